@@ -35,10 +35,11 @@ func enlist(tx *kv.Tx, key ShardKey) error {
 }
 
 func delist(tx *kv.Tx, key ShardKey) error {
-	if key.Outbox() {
+	rows := tx.Bucket(partitionsName)
+	if key.Outbox() || rows == nil { // a new group may have no more than a part of a shard, from a move
 		return nil
 	}
-	return tx.Bucket(partitionsName).Delete(partitionKey(key))
+	return rows.Delete(partitionKey(key))
 }
 
 func decodePartitionKey(row []byte) (ShardKey, error) {

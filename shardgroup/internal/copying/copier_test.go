@@ -355,3 +355,24 @@ func (p *pair) wantSame() {
 		p.t.Errorf("the source is %s, the target %s", p.source.state(), p.target.state())
 	}
 }
+
+// A new group has no tables. What it has of its first index shard goes all the same.
+func TestCancelledWithinTheFirstShard(t *testing.T) {
+	p := newPair(t)
+	p.options.ChunkBytes = 1
+	p.during(func(step *raftlogv1.MoveStep, _ func()) error {
+		if step.GetNumber() == 2 {
+			return errDown
+		}
+		return nil
+	})
+	if _, err := p.copier().Run(t.Context()); !errors.Is(err, errDown) {
+		t.Fatalf("got %v", err)
+	}
+	p.target.take(p.step(leave, 0))
+	for p.target.take(p.step(purge, 0)).GetOutcome().GetMore() {
+	}
+	if state := p.target.state(); state != raftlogv1.Move_STATE_UNSPECIFIED {
+		t.Errorf("the target is %s", state)
+	}
+}
