@@ -27,6 +27,7 @@ type metrics struct {
 	misdirected *prometheus.CounterVec
 	actions     *prometheus.CounterVec
 	moves       *prometheus.CounterVec
+	moveRest    prometheus.Gauge
 
 	duties   *duties.Metrics
 	adaptive *adaptive.Metrics
@@ -59,7 +60,11 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m.moves = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_controller_moves_total", Help: "Moves of ranges to other groups that the directory's leader ended: moved or given_up.",
 	}, []string{"outcome"})
-	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.readsInProgress, m.readsRefused)
+	m.moveRest = prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "skerry_moves_rest_ratio",
+		Help: "How many times as long as they work the node has moves of ranges rest. It rises up to 9 while they make its adds or queries slower; 0 without clients.",
+	})
+	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.moveRest, m.readsInProgress, m.readsRefused)
 	m.duties = duties.NewMetrics()
 	m.collectors = append(m.collectors, m.duties.Collectors()...)
 	m.adaptive = adaptive.NewMetrics()

@@ -3,7 +3,9 @@ package shardgroup
 import (
 	"context"
 	"fmt"
+	"slices"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -59,7 +61,7 @@ func stepAnswer(group uint64, result *raftlogv1.Result) (*nodev1.StepMoveRespons
 
 // CopyRange is answered by the group's leader only.
 func (s service) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error) {
-	response, err := s.node.duties.CopyRange(ctx, request.GetOperation())
+	response, err := s.node.duties.CopyRange(ctx, request)
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetOperation().GetGroupId())
 	}
@@ -77,4 +79,13 @@ func (s service) DigestMove(ctx context.Context, request *nodev1.DigestMoveReque
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
 	return answer.(*nodev1.DigestMoveResponse), nil
+}
+
+// moveRest tells how long moves are to rest for the node's clients. It is asked once for each report.
+func (n *Node) moveRest() float64 {
+	m := n.cluster.Map()
+	moving := m != nil && slices.ContainsFunc(m.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })
+	rest := n.brake.Look(moving)
+	n.metrics.moveRest.Set(rest)
+	return rest
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/controller"
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/membership"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
@@ -39,6 +40,7 @@ type Node struct {
 	peerless bool
 	member   *membership.Member
 	limits   *limits
+	brake    load.Brake
 	engine   *kv.Engine
 	host     *raft.Host
 	duties   *duties.Duties

@@ -2,9 +2,11 @@ package shardgroup
 
 import (
 	"context"
+	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -21,10 +23,14 @@ type reading struct {
 // context that ends, also if the caller's does not. Where it looks at that it lets others work,
 // so it should do so now and then. It should tell how its answer grows.
 func read[T any](ctx context.Context, s service, what reading, query func(context.Context, growth) statemachine.Query) (T, error) {
+	began := time.Now()
 	answer, err := s.read(ctx, what, query)
 	if err != nil {
 		var none T
 		return none, fault.ToStatus(err, what.group)
+	}
+	if what.who.asks() {
+		s.node.brake.Took(load.Query, began, time.Now())
 	}
 	return answer.(T), nil
 }

@@ -16,6 +16,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		ServesClients:   n.serving.Load(),
 		Clock:           n.clock.Report(),
 		Reads:           n.limits.usage.report(),
+		MoveRest:        n.moveRest(),
 	}
 	if n.options.Certificates != nil {
 		report.Certificates = n.options.Certificates()

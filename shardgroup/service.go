@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/oklog/ulid/v2"
 
@@ -14,6 +15,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/proto/selector"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -40,12 +42,14 @@ func (s service) AddBlock(ctx context.Context, request *nodev1.AddBlockRequest) 
 // AddCheckedBlock is AddBlock for a router in the same process, which has decoded and
 // checked the block of the request as AddBlock would: it is valid and within limits.
 func (s service) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
+	began := time.Now()
 	added, err := s.node.proposeBlock(ctx, request, s.node.adaptive.counting(block))
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
 	if request.GetFromClient() {
 		s.node.served()
+		s.node.brake.Took(load.Add, began, time.Now())
 	}
 	return &nodev1.AddBlockResponse{Added: added}, nil
 }

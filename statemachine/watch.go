@@ -79,6 +79,8 @@ type RangeState struct {
 	rows moves.Rows
 	// Names of rows that have changed after the state before, in order.
 	changed []string
+	// See SentUpTo; nil for all.
+	last []byte
 }
 
 // Next returns the present state of the range, with what has changed since the last call. Close
@@ -93,7 +95,7 @@ func (w *Watch) Next() (*RangeState, error) {
 	if err != nil {
 		return nil, err
 	}
-	state := &RangeState{tx, moves.Sent(tx, w.of, w.operation), slices.Sorted(maps.Keys(w.names))}
+	state := &RangeState{tx: tx, rows: moves.Sent(tx, w.of, w.operation), changed: slices.Sorted(maps.Keys(w.names))}
 	w.names = map[string]struct{}{}
 	return state, nil
 }
@@ -101,12 +103,21 @@ func (w *Watch) Next() (*RangeState, error) {
 // Close ends the use of the state.
 func (s *RangeState) Close() error { return s.tx.Rollback() }
 
+// SentUpTo leaves out the changes of rows behind a name: they were not sent yet, and Whole reads them as they are.
+func (s *RangeState) SentUpTo(last []byte) {
+	behind, _ := slices.BinarySearch(s.changed, string(last)+"\x00")
+	s.changed, s.last = s.changed[:behind], last
+}
+
 // Changes returns how many rows have changed.
 func (s *RangeState) Changes() int { return len(s.changed) }
 
 // rowCost is what a row costs beside its bytes, counted as bytes: one command could have ten times as
 // many small rows as large ones otherwise, and the other group would do nothing else for that long.
 const rowCost = 256
+
+// digestCost is the same for a row that is only read.
+const digestCost = 64
 
 func costOf(name, value []byte) int { return len(name) + len(value) + rowCost }
 
@@ -140,6 +151,9 @@ func (s *RangeState) Changed(size int) ([]*raftlogv1.MovedRow, error) {
 			for row, err := range s.rows.Shard(name) {
 				if err != nil {
 					return nil, err
+				}
+				if s.last != nil && bytes.Compare(row.Name, s.last) > 0 {
+					break
 				}
 				rows = append(rows, &raftlogv1.MovedRow{Name: row.Name, Value: row.Value})
 				size -= costOf(row.Name, row.Value)
@@ -180,7 +194,7 @@ func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan,
 			span.To = last
 			break
 		}
-		size -= len(row.Name) + len(row.Value)
+		size -= len(row.Name) + len(row.Value) + digestCost
 		last = append(last[:0], row.Name...)
 		digest.Add(row)
 		if answer.Rows++; answer.Rows%1024 == 0 && ctx.Err() != nil {

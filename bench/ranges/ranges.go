@@ -18,7 +18,7 @@ import (
 
 const (
 	// Progress is told only until the old data is removed, which may take no longer than that.
-	lookEach = 10 * time.Millisecond
+	lookEach = 50 * time.Millisecond
 	// Of one call.
 	callLimit = 10 * time.Second
 	// How long nobody may know how far a move is, as when leaders change.

@@ -1254,7 +1254,9 @@ type MoveProgress struct {
 	// Why it does not go on; empty if it does.
 	Waits string `protobuf:"bytes,6,opt,name=waits,proto3" json:"waits,omitempty"`
 	// Nanoseconds for which writes waited, once it was decided.
-	WritePause    int64 `protobuf:"varint,7,opt,name=write_pause,json=writePause,proto3" json:"write_pause,omitempty"`
+	WritePause int64 `protobuf:"varint,7,opt,name=write_pause,json=writePause,proto3" json:"write_pause,omitempty"`
+	// How many times as long as it works it rests, so that clients come first.
+	Rest          float64 `protobuf:"fixed64,8,opt,name=rest,proto3" json:"rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1334,6 +1336,13 @@ func (x *MoveProgress) GetWaits() string {
 func (x *MoveProgress) GetWritePause() int64 {
 	if x != nil {
 		return x.WritePause
+	}
+	return 0
+}
+
+func (x *MoveProgress) GetRest() float64 {
+	if x != nil {
+		return x.Rest
 	}
 	return 0
 }
@@ -1841,7 +1850,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"STATE_DONE\x10\x02\x12\x10\n" +
 	"\fSTATE_FAILED\x10\x03\x12\x0f\n" +
 	"\vSTATE_MOVED\x10\x04\x12\x12\n" +
-	"\x0eSTATE_GIVEN_UP\x10\x05\"\xd0\x01\n" +
+	"\x0eSTATE_GIVEN_UP\x10\x05\"\xe4\x01\n" +
 	"\fMoveProgress\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x12\n" +
 	"\x04rows\x18\x02 \x01(\x04R\x04rows\x12\x14\n" +
@@ -1851,7 +1860,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x10bytes_per_second\x18\x05 \x01(\x04R\x0ebytesPerSecond\x12\x14\n" +
 	"\x05waits\x18\x06 \x01(\tR\x05waits\x12\x1f\n" +
 	"\vwrite_pause\x18\a \x01(\x03R\n" +
-	"writePause\"y\n" +
+	"writePause\x12\x12\n" +
+	"\x04rest\x18\b \x01(\x01R\x04rest\"y\n" +
 	"\bRangeRef\x127\n" +
 	"\bkeyspace\x18\x01 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x0e\n" +
 	"\x02lo\x18\x02 \x01(\x06R\x02lo\x12\x0e\n" +

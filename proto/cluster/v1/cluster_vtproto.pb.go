@@ -10,6 +10,7 @@ import (
 	protohelpers "github.com/planetscale/vtprotobuf/protohelpers"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	io "io"
+	math "math"
 )
 
 const (
@@ -652,6 +653,12 @@ func (m *MoveProgress) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Rest != 0 {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(math.Float64bits(float64(m.Rest))))
+		i--
+		dAtA[i] = 0x41
 	}
 	if m.WritePause != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WritePause))
@@ -1414,6 +1421,9 @@ func (m *MoveProgress) SizeVT() (n int) {
 	}
 	if m.WritePause != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.WritePause))
+	}
+	if m.Rest != 0 {
+		n += 9
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3508,6 +3518,17 @@ func (m *MoveProgress) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 8:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Rest", wireType)
+			}
+			var v uint64
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
+			m.Rest = float64(math.Float64frombits(v))
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -2829,8 +2829,11 @@ type NodeReport struct {
 	// Missing from the first release.
 	Clock *ClockReport `protobuf:"bytes,10,opt,name=clock,proto3" json:"clock,omitempty"`
 	// Of the files that the node's TLS goes by; none without TLS.
-	Certificates  []*CertificateReport `protobuf:"bytes,11,rep,name=certificates,proto3" json:"certificates,omitempty"`
-	Reads         *ReadReport          `protobuf:"bytes,12,opt,name=reads,proto3" json:"reads,omitempty"`
+	Certificates []*CertificateReport `protobuf:"bytes,11,rep,name=certificates,proto3" json:"certificates,omitempty"`
+	Reads        *ReadReport          `protobuf:"bytes,12,opt,name=reads,proto3" json:"reads,omitempty"`
+	// How many times as long as they work moves of ranges are to rest, for the sake of the node's
+	// clients; 0 if it has none.
+	MoveRest      float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest,proto3" json:"move_rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2947,6 +2950,13 @@ func (x *NodeReport) GetReads() *ReadReport {
 		return x.Reads
 	}
 	return nil
+}
+
+func (x *NodeReport) GetMoveRest() float64 {
+	if x != nil {
+		return x.MoveRest
+	}
+	return 0
 }
 
 // ReadReport says who had most of the node's reads in the last minute.
@@ -4404,10 +4414,16 @@ func (x *StepMoveResponse) GetAlready() bool {
 }
 
 type CopyRangeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Operation     *v1.Operation          `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Operation *v1.Operation          `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	// Nanoseconds after which the answer is wanted; 0 for shortly before the call's deadline.
+	Slice int64 `protobuf:"varint,2,opt,name=slice,proto3" json:"slice,omitempty"`
+	// How many times as long as it works the copy rests.
+	Rest float64 `protobuf:"fixed64,3,opt,name=rest,proto3" json:"rest,omitempty"`
+	// 0 for no limit.
+	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CopyRangeRequest) Reset() {
@@ -4445,6 +4461,27 @@ func (x *CopyRangeRequest) GetOperation() *v1.Operation {
 		return x.Operation
 	}
 	return nil
+}
+
+func (x *CopyRangeRequest) GetSlice() int64 {
+	if x != nil {
+		return x.Slice
+	}
+	return 0
+}
+
+func (x *CopyRangeRequest) GetRest() float64 {
+	if x != nil {
+		return x.Rest
+	}
+	return 0
+}
+
+func (x *CopyRangeRequest) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
 }
 
 type CopyRangeResponse struct {
@@ -9011,7 +9048,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\xbc\x04\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\xd9\x04\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9028,7 +9065,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05clock\x18\n" +
 	" \x01(\v2\x1b.skerry.node.v1.ClockReportR\x05clock\x12E\n" +
 	"\fcertificates\x18\v \x03(\v2!.skerry.node.v1.CertificateReportR\fcertificates\x120\n" +
-	"\x05reads\x18\f \x01(\v2\x1a.skerry.node.v1.ReadReportR\x05reads\"\xc2\x01\n" +
+	"\x05reads\x18\f \x01(\v2\x1a.skerry.node.v1.ReadReportR\x05reads\x12\x1b\n" +
+	"\tmove_rest\x18\r \x01(\x01R\bmoveRest\"\xc2\x01\n" +
 	"\n" +
 	"ReadReport\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
@@ -9163,9 +9201,12 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x10StepMoveResponse\x128\n" +
 	"\aoutcome\x18\x01 \x01(\v2\x1e.skerry.raftlog.v1.MoveOutcomeR\aoutcome\x12\x18\n" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x18\n" +
-	"\aalready\x18\x03 \x01(\bR\aalready\"N\n" +
+	"\aalready\x18\x03 \x01(\bR\aalready\"\xa2\x01\n" +
 	"\x10CopyRangeRequest\x12:\n" +
-	"\toperation\x18\x01 \x01(\v2\x1c.skerry.cluster.v1.OperationR\toperation\"\xb7\x01\n" +
+	"\toperation\x18\x01 \x01(\v2\x1c.skerry.cluster.v1.OperationR\toperation\x12\x14\n" +
+	"\x05slice\x18\x02 \x01(\x03R\x05slice\x12\x12\n" +
+	"\x04rest\x18\x03 \x01(\x01R\x04rest\x12(\n" +
+	"\x10bytes_per_second\x18\x04 \x01(\x04R\x0ebytesPerSecond\"\xb7\x01\n" +
 	"\x11CopyRangeResponse\x12;\n" +
 	"\bprogress\x18\x01 \x01(\v2\x1f.skerry.cluster.v1.MoveProgressR\bprogress\x12\x16\n" +
 	"\x06sealed\x18\x02 \x01(\bR\x06sealed\x12\x18\n" +

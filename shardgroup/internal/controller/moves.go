@@ -16,9 +16,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// How long one call may copy a range, or one step remove what is left of it. Then it is due
-// again: so others get a turn, and people hear how far it is.
-const copyTimeout = 10 * time.Second
+const (
+	// How long one call may copy a range, or one step remove what is left of it. Then it is due again.
+	copyTimeout = 10 * time.Second
+	// How long a call is meant to copy. Then people hear how far it is, and the pace is set anew.
+	copySlice = time.Second
+)
 
 // move has the next step of a move taken, unless one is under way.
 func (c *Controller) move(ctx context.Context, picture placement.Picture, operation *clusterv1.Operation) {
@@ -39,6 +42,9 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, operat
 	c.launch(ctx, due.pace, due.work, leaderOf(picture, due.group), func(ctx context.Context) bool {
 		err := due.take(ctx)
 		first := m.ledger.took(operation, err)
+		if err == nil && !m.urgent && operation.GetState() == clusterv1.Operation_STATE_RUNNING {
+			return true // a slice of the copy is no news
+		}
 		id := fmt.Sprint(operation.GetOperationId())
 		return c.count("operation", id, "operation "+id, err) || m.urgent || first
 	})
@@ -58,6 +64,8 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, operat
 type mover struct {
 	operation *clusterv1.Operation
 	ledger    *ledger
+	// Of the copy; 0 for no limit.
+	bytesPerSecond uint64
 	// What the mover found out: the next step must not wait.
 	urgent bool
 
@@ -124,7 +132,7 @@ func (m *mover) copy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	source := m.operation.GetGroupId()
+	source, target := sides(m.operation)
 	leader := leaderOf(picture, source)
 	if leader == "" {
 		return fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, source)
@@ -138,7 +146,9 @@ func (m *mover) copy(ctx context.Context) error {
 		m.ledger.begin(m.operation)
 	}
 	copying, cancel := context.WithTimeout(ctx, copyTimeout)
-	answer, err := client.CopyRange(copying, &nodev1.CopyRangeRequest{Operation: m.operation})
+	answer, err := client.CopyRange(copying, &nodev1.CopyRangeRequest{
+		Operation: m.operation, Slice: int64(copySlice), Rest: m.rest(picture, source, target), BytesPerSecond: m.bytesPerSecond,
+	})
 	cancel()
 	if err != nil {
 		return fmt.Errorf("group %d: %w", source, err)
@@ -147,7 +157,6 @@ func (m *mover) copy(ctx context.Context) error {
 		m.ledger.hear(m.operation, answer.GetProgress())
 	}
 	if left := answer.GetObstacle(); left != nil {
-		_, target := sides(m.operation)
 		m.urgent, err = m.makeWay(ctx, target, &raftlogv1.MoveOutcome{Obstacle: left.GetOperationId(), Move: left})
 		return err
 	}
@@ -167,6 +176,16 @@ func (m *mover) copy(ctx context.Context) error {
 		m.ledger.waited(m.operation, time.Since(sealed))
 	}
 	return nil
+}
+
+// rest returns the longest rest that a node of the groups asks for: each of them applies what a move writes.
+func (m *mover) rest(p placement.Picture, groups ...uint64) (rest float64) {
+	for _, group := range groups {
+		for _, id := range replicasOf(p, group, m.aliveWithin) {
+			rest = max(rest, p.Nodes[id].Report.GetMoveRest())
+		}
+	}
+	return rest
 }
 
 // decide records what becomes of the move; the mover goes on by that.

@@ -11,7 +11,9 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/copying"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
 // A replica that does not answer for that long is passed over for another one.
@@ -74,10 +76,16 @@ func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*cluster
 // than it had time for.
 func (m *mover) purge(ctx context.Context, group uint64, operation *clusterv1.Operation) (more bool, err error) {
 	for began := time.Now(); time.Since(began) < copyTimeout; {
+		sent := time.Now()
 		outcome, err := m.send(ctx, group, raftlogv1.MoveStep_STEP_PURGE, operation)
 		if err != nil || !outcome.GetMore() {
 			return false, err
 		}
+		picture, _, err := m.look()
+		if err != nil {
+			return false, err
+		}
+		loops.Pause(ctx, copying.Pace{Rest: m.rest(picture, group)}.After(time.Since(sent), 0))
 	}
 	return true, nil
 }

@@ -9,7 +9,6 @@
 package copying
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +42,8 @@ type Options struct {
 	ChunkBytes int
 	// Compared at a time.
 	CheckBytes int
+	// How often changes are sent while rows are copied and checked; 0 for afterwards.
+	FollowEach time.Duration
 	// The source is fenced once so few rows have changed while the last ones were sent.
 	FenceRows int
 	// How long it may be fenced for the last rows.
@@ -57,7 +58,7 @@ type Options struct {
 // Defaults returns the options of a node.
 func Defaults() Options {
 	return Options{
-		ChunkBytes: 512 << 10, CheckBytes: 16 << 20, FenceRows: 1000, FenceTimeout: time.Second, Attempts: 3,
+		ChunkBytes: 512 << 10, CheckBytes: 1 << 20, FollowEach: 250 * time.Millisecond, FenceRows: 200, FenceTimeout: time.Second, Attempts: 3,
 		Now: time.Now, Pause: loops.Pause,
 	}
 }
@@ -87,11 +88,20 @@ type Copier struct {
 	// Times that changes were sent since then.
 	rounds int
 	// Rows that have changed, and that the target may not have.
-	unsent   []*raftlogv1.MovedRow
+	unsent []*raftlogv1.MovedRow
+	// Size of the rows behind after, while the target may or may not have them; else 0.
+	chunk    int
 	wrong    int
-	pace     pace
 	progress *clusterv1.MoveProgress
 	began    time.Time
+
+	pace Pace
+	// What the last piece of work took, and rest that is due before the next.
+	worked, owed time.Duration
+	// Rows that clients may have added to what is left to do: as many go without a rest.
+	free int
+	// When Run was called, and when the target had all changes.
+	called, followed time.Time
 }
 
 // New returns a copier for a move that runs, during a leadership. Close must follow.
@@ -111,13 +121,14 @@ type Outcome struct {
 
 var errWrong = errors.New("the target does not have what was sent")
 
-// Run goes on with the copy until it is complete, the context ends or something fails. The source
+// Run goes on with the copy until it is complete, the slice or the context ends, or something fails. The source
 // takes writes afterwards, but if it is sealed.
 func (c *Copier) Run(ctx context.Context) (Outcome, error) {
+	c.called = c.options.Now()
 	for {
 		outcome, err := c.run(ctx)
 		switch {
-		case err == nil:
+		case err == nil || errors.Is(err, errSliceOver):
 			return outcome, nil
 		case errors.Is(err, errWrong):
 			if c.wrong++; c.wrong >= c.options.Attempts {
@@ -163,6 +174,9 @@ func (c *Copier) run(ctx context.Context) (Outcome, error) {
 		}
 		if c.few(rows, c.options.Now().Sub(began)) {
 			return c.finish()
+		}
+		if err := c.over(ctx); err != nil {
+			return Outcome{}, err
 		}
 	}
 }
@@ -260,7 +274,7 @@ func (c *Copier) follow() error {
 		return err
 	}
 	c.after, c.same, c.whole, c.checked, c.rounds, c.unsent, c.began = nil, nil, false, false, 0, nil, c.options.Now()
-	c.progress = &clusterv1.MoveProgress{}
+	c.progress, c.chunk, c.free, c.followed = &clusterv1.MoveProgress{}, 0, 0, c.began
 	return c.next()
 }
 
@@ -297,7 +311,11 @@ func (c *Copier) next() error {
 		c.drop()
 		return err
 	}
-	c.state = state
+	c.state, c.free = state, c.free+state.Changes()
+	if !c.whole {
+		state.SentUpTo(c.after)
+		c.free -= state.Changes()
+	}
 	return nil
 }
 
@@ -320,90 +338,6 @@ func (c *Copier) drop() {
 
 // Close ends the copier. What it has sent stays until the next copy begins.
 func (c *Copier) Close() { c.drop() }
-
-// sendWhole sends all rows once.
-func (c *Copier) sendWhole(ctx context.Context) error {
-	for !c.whole {
-		c.phase("copying")
-		began := c.options.Now()
-		rows, span, err := c.state.Whole(c.after, c.options.ChunkBytes)
-		if err != nil {
-			return err
-		}
-		read := c.options.Now().Sub(began)
-		if err := c.sendRows(ctx, rows, span); err != nil {
-			return err
-		}
-		c.after, c.whole = span.GetTo(), len(span.GetTo()) == 0
-		c.estimate()
-		if c.options.Pause(ctx, c.pace.rest(read)); ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-// sendRows sends the next command with rows, which may have come before.
-func (c *Copier) sendRows(ctx context.Context, rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan) error {
-	began := c.options.Now()
-	number := c.step.GetNumber() + 1
-	for more := true; more; { // older rows may have to go first
-		answer, err := c.must(ctx, c.target, raftlogv1.MoveStep_STEP_ROWS, func(s *raftlogv1.MoveStep) { s.Number, s.Rows, s.Whole = number, rows, whole })
-		if err != nil {
-			return err
-		}
-		more = answer.GetOutcome().GetMore()
-	}
-	c.step.Number = number
-	c.pace.took(c.options.Now().Sub(began))
-	c.progress.Rows += uint64(len(rows))
-	for _, row := range rows {
-		c.progress.Bytes += uint64(len(row.GetName()) + len(row.GetValue()))
-	}
-	return nil
-}
-
-// sendChanges sends what has changed since the state before was read, and returns how many rows.
-func (c *Copier) sendChanges(ctx context.Context) (sent int, err error) {
-	if len(c.unsent) == 0 && c.state.Changes() == 0 {
-		if err := c.next(); err != nil {
-			return 0, err
-		}
-	}
-	sent = c.state.Changes()
-	for {
-		if len(c.unsent) == 0 {
-			if c.unsent, err = c.state.Changed(c.options.ChunkBytes); err != nil || len(c.unsent) == 0 {
-				return sent, err
-			}
-		}
-		if err := c.sendRows(ctx, c.unsent, nil); err != nil {
-			return 0, err
-		}
-		c.unsent = nil
-	}
-}
-
-// check compares what both sides have, span by span, as a call may end before all is read. Changes of a
-// span since then come after it.
-func (c *Copier) check(ctx context.Context) error {
-	c.phase("checking")
-	for !c.checked {
-		here, span, err := c.state.Digest(ctx, c.same, c.options.CheckBytes)
-		if err != nil {
-			return err
-		}
-		there, err := c.target.Digest(ctx, c.operation.GetOperationId(), span)
-		if err != nil {
-			return err
-		}
-		if !bytes.Equal(here.GetDigest(), there.GetDigest()) {
-			return fmt.Errorf("%w: %d rows instead of %d, or others", errWrong, there.GetRows(), here.GetRows())
-		}
-		c.same, c.checked = span.GetTo(), len(span.GetTo()) == 0
-	}
-	return nil
-}
 
 // finish fences the source, sends the last rows and seals it. It does not end with the caller's
 // context: the source must not stay fenced.

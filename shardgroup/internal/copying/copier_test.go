@@ -315,7 +315,7 @@ func TestSteadyWrites(t *testing.T) {
 func TestLargeRangesAreCompared(t *testing.T) {
 	p := newPair(t)
 	p.changing = open // else each call has much to send
-	p.options.CheckBytes = 2500
+	p.options.CheckBytes = 6000
 	read := 0
 	p.reading = func() error {
 		if read++; read%3 == 0 {

@@ -63,7 +63,8 @@ func newPair(t *testing.T) *pair {
 		reading: func() error { return nil },
 		wait:    func(context.Context, *raftlogv1.MoveStep) error { return nil }, event: func(*raftlogv1.MoveStep, func()) error { return nil },
 	}
-	p.options.ChunkBytes, p.options.CheckBytes, p.options.FenceTimeout = 20_000, 5000, time.Minute
+	p.options.ChunkBytes, p.options.CheckBytes, p.options.FenceTimeout = 20_000, 10_000, time.Minute
+	p.options.FollowEach = 0
 	p.options.Pause = func(context.Context, time.Duration) {}
 	p.source, p.target = p.group(engine, 2, p.before()), p.group(engine, 3, nil)
 	t.Cleanup(func() {

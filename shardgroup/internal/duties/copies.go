@@ -112,9 +112,10 @@ func (c *copies) forget(id uint64, one *copied) {
 	<-one.turn
 }
 
-// CopyRange goes on with the copy of a range until it is complete or the context ends. While the
+// CopyRange goes on with the copy of a range until it is complete or the time is over. While the
 // move is paused, it only has the range take writes.
-func (d *Duties) CopyRange(ctx context.Context, operation *clusterv1.Operation) (*nodev1.CopyRangeResponse, error) {
+func (d *Duties) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error) {
+	operation := request.GetOperation()
 	if len(operation.GetBefore()) != 1 || len(operation.GetAfter()) != 1 || operation.GetKind() != clusterv1.Operation_KIND_MOVE {
 		return nil, fmt.Errorf("%w: operation %d does not move a range", fault.ErrBadRequest, operation.GetOperationId())
 	}
@@ -140,9 +141,11 @@ func (d *Duties) CopyRange(ctx context.Context, operation *clusterv1.Operation) 
 		return &nodev1.CopyRangeResponse{Sealed: outcome.Sealed}, err
 	}
 	before := one.copier.Progress()
+	one.copier.SetPace(copying.Pace{Rest: request.GetRest(), BytesPerSecond: request.GetBytesPerSecond(), Slice: time.Duration(request.GetSlice())})
 	outcome, err := one.copier.Run(ctx)
 	d.options.Metrics.copies.went(before, one.copier.Progress())
 	response := &nodev1.CopyRangeResponse{Progress: one.copier.Progress(), Sealed: outcome.Sealed, Refusal: outcome.Refusal, Obstacle: outcome.Obstacle}
+	response.Progress.Rest = request.GetRest()
 	if err != nil && ctx.Err() == nil {
 		response.Progress.Waits = err.Error()
 	}

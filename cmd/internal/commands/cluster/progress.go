@@ -19,6 +19,7 @@ type moveProgressView struct {
 	BytesPerSecond    uint64  `json:"bytes_per_second"`
 	Waits             string  `json:"waits"`
 	WritePauseSeconds float64 `json:"write_pause_seconds"`
+	Rest              float64 `json:"rest_ratio,omitempty"`
 }
 
 func newMoveProgressView(p *clusterv1.MoveProgress) *moveProgressView {
@@ -27,7 +28,7 @@ func newMoveProgressView(p *clusterv1.MoveProgress) *moveProgressView {
 	}
 	return &moveProgressView{
 		Phase: p.GetPhase(), Rows: p.GetRows(), Bytes: p.GetBytes(), TotalBytes: p.GetTotalBytes(), BytesPerSecond: p.GetBytesPerSecond(),
-		Waits: p.GetWaits(), WritePauseSeconds: time.Duration(p.GetWritePause()).Seconds(),
+		Waits: p.GetWaits(), WritePauseSeconds: time.Duration(p.GetWritePause()).Seconds(), Rest: p.GetRest(),
 	}
 }
 
@@ -111,6 +112,9 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 	const longest = 365 * 24 * time.Hour
 	if left := float64(total-min(done, total)) / float64(speed); left > 0 && left < longest.Seconds() {
 		text += ", " + output.Span(time.Duration(left*float64(time.Second))) + " left"
+	}
+	if rest := p.GetRest(); rest > 0 {
+		text += fmt.Sprintf("; it works %.0f%% of the time, as clients come first", 100/(1+rest))
 	}
 	return text
 }
