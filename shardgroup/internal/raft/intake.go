@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
@@ -15,6 +16,8 @@ import (
 //
 //	chunks of a snapshot   are taken for replicas that run, as long as they fit on the disk
 //	heartbeats             tell whether the log still has what the leader was told it has
+//
+// It also repeats calls to take over the lead, see remind.
 type intake struct {
 	host *Host
 	// The log lost its end: the node must not vote any more, see lostEnd.
@@ -102,10 +105,44 @@ func (i *intake) messages(next raftio.MessageHandler) raftio.MessageHandler {
 		batch.Requests = slices.DeleteFunc(batch.Requests, func(message raftpb.Message) bool {
 			return message.Type == raftpb.Heartbeat && !i.agrees(message)
 		})
+		for _, message := range batch.Requests {
+			if message.Type == raftpb.TimeoutNow {
+				i.remind(next, batch, message)
+			}
+		}
 		if len(batch.Requests) > 0 {
 			next(batch)
 		}
 	}
+}
+
+// remind repeats a leader's call to take over, until the group has another leader or the old one gives up.
+// Dragonboat sends it once, and ignores it while committed entries are not applied, which is the rule under
+// load: the group would take no writes for an election's time, and keep its leader. Raft allows any message
+// to come twice, and repeats are of a past term once the replica campaigns.
+func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, call raftpb.Message) {
+	g := i.host.Replica(call.ShardID)
+	if g == nil || g.ID != call.To {
+		return
+	}
+	another, over := g.leader.another(), time.After(ElectionRTT*i.host.options.RTT)
+	go func() {
+		for pause := time.Millisecond; ; pause += pause / 2 {
+			select {
+			case <-another:
+				return
+			case <-over:
+				return
+			case <-g.life.Done():
+				return
+			case <-time.After(pause):
+			}
+			if !i.deaf.Load() {
+				batch.Requests = []raftpb.Message{call}
+				next(batch)
+			}
+		}
+	}()
 }
 
 // agrees tells whether the log has what a leader counts on. A heartbeat's commit index is one that

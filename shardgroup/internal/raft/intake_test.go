@@ -40,3 +40,24 @@ func TestHeartbeatsPassStarts(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// A replica that has entries to apply ignores the call to take over, so it hears it again, with its term.
+func TestCallsToTakeOverAreRepeated(t *testing.T) {
+	h := openHost(t)
+	g := h.Replicas()[0]
+	heard := make(chan raftpb.Message, 100)
+	deliver := newIntake(h).messages(func(batch raftpb.MessageBatch) { heard <- batch.Requests[0] })
+	for term := uint64(1); term <= 20; term++ { // an election, or a busy machine, ends the repeats
+		deliver(raftpb.MessageBatch{Requests: []raftpb.Message{{Type: raftpb.TimeoutNow, ShardID: g.GroupID, To: g.ID, Term: term}}})
+		<-heard
+		select {
+		case again := <-heard:
+			if again.Type != raftpb.TimeoutNow || again.Term == 0 {
+				t.Errorf("got %v", again)
+			}
+			return
+		case <-time.After(time.Second):
+		}
+	}
+	t.Error("no call was repeated")
+}
