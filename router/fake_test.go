@@ -26,6 +26,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // fakeCluster is a cluster without Raft: it holds the true map and the blocks,
 // and its nodes check every reference against the truth, as groups do.
 type fakeCluster struct {
+	// What each node says of its replicas; nil if all say the same.
+	statusOf func(node string) []*nodev1.GroupReplica
+
 	mu        sync.Mutex
 	truth     *clusterv1.Map
 	published *clusterv1.RangeMap // what RangeMap answers; the truth if nil
@@ -378,6 +381,9 @@ func (n *fakeNode) GroupStatus(ctx context.Context, in *nodev1.GroupStatusReques
 	}
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
+	if n.cluster.statusOf != nil {
+		return &nodev1.GroupStatusResponse{NodeId: n.id, Replicas: n.cluster.statusOf(n.id)}, nil
+	}
 	if n.cluster.status != nil {
 		return &nodev1.GroupStatusResponse{NodeId: n.id, Replicas: n.cluster.status, Disk: n.cluster.disk}, nil
 	}

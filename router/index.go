@@ -94,7 +94,7 @@ func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev
 				Ids: found.Missing(), MaxBytes: size.Left(),
 			})
 			return func() error {
-				if err := merge.TakeIn(whole, node, answer.SizeVT()); err != nil {
+				if err := merge.TakeIn(whole, node, p.Received(answer.SizeVT())); err != nil {
 					return err
 				}
 				return found.Add(answer.GetBlocks())

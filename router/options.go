@@ -15,6 +15,9 @@ type Options struct {
 	ID string
 	// AdvertiseAddress is shown in NodeInfo; host and port. Default empty.
 	AdvertiseAddress string
+	// Zone is where the router runs: it reads from replicas there, as long as they
+	// have caught up and have time. Default none.
+	Zone string
 	// AllowTenantDeletion makes DeleteTenant delete instead of refusing.
 	AllowTenantDeletion bool
 	// Version and Revision of the build, shown in NodeInfo and Status.

@@ -38,7 +38,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 				return nil, nil, status.Errorf(codes.Internal, "group %d answered out of order", p.Group)
 			}
 			return answer.GetCost(), func() error {
-				if err := merge.TakeIn(whole, node, answer.SizeVT()); err != nil {
+				if err := merge.TakeIn(whole, node, p.Received(answer.SizeVT())); err != nil {
 					return err
 				}
 				return found.Add(answer)
@@ -77,7 +77,7 @@ func (s *queryService) QueryMetadataLabels(ctx context.Context, request *metasto
 			answer, err := node.QueryLabels(ctx, selection.ask(p, size.Left()))
 			return answer.GetCost(), func() error {
 				// A label takes more than its text.
-				if err := merge.TakeIn(whole, node, 4*answer.SizeVT()); err != nil {
+				if err := merge.TakeIn(whole, node, 4*p.Received(answer.SizeVT())); err != nil {
 					return err
 				}
 				return found.Add(answer)

@@ -61,7 +61,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	background := tasks.New(log)
 	source := rangemap.New(seeds, nodes, options.ClusterID, options.RefreshTimeout, background, log)
 	watcher := rangemap.NewWatcher(source, options.RefreshInterval)
-	fanout := fanout.New(source, nodes, background, options.FanOut, options.Tracing, log)
+	fanout := fanout.New(source, nodes, background, options.FanOut, options.Zone, options.Tracing, log)
 	r := &Router{
 		options: options, source: source, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
 		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),

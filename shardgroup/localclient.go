@@ -47,3 +47,7 @@ func (c remoteClient) StepMove(ctx context.Context, in *nodev1.StepMoveRequest) 
 func (c remoteClient) CopyRange(ctx context.Context, in *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error) {
 	return c.NodeServiceClient.CopyRange(ctx, in)
 }
+
+func (c remoteClient) MeasureLoad(ctx context.Context, in *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error) {
+	return c.NodeServiceClient.MeasureLoad(ctx, in)
+}

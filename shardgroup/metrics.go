@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skerrydb/skerry/shardgroup/internal/adaptive"
+	"github.com/skerrydb/skerry/shardgroup/internal/controller"
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
@@ -31,6 +32,7 @@ type metrics struct {
 
 	duties   *duties.Metrics
 	adaptive *adaptive.Metrics
+	balance  *controller.BalanceMetrics
 }
 
 func newMetrics(registerer prometheus.Registerer) *metrics {
@@ -69,6 +71,8 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m.collectors = append(m.collectors, m.duties.Collectors()...)
 	m.adaptive = adaptive.NewMetrics()
 	m.collectors = append(m.collectors, m.adaptive.Collectors()...)
+	m.balance = controller.NewBalanceMetrics()
+	m.collectors = append(m.collectors, m.balance.Collectors()...)
 	registerer.MustRegister(m.collectors...)
 	return m
 }

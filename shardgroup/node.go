@@ -41,6 +41,8 @@ type Node struct {
 	member   *membership.Member
 	limits   *limits
 	brake    load.Brake
+	meter    *load.Meter
+	census   *load.Census
 	engine   *kv.Engine
 	host     *raft.Host
 	duties   *duties.Duties
@@ -99,6 +101,7 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 	n.disk = &diskGuard{dir: options.DataDir, log: log, fail: n.fail, life: n.life, background: &n.background}
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
 	n.limits = newLimits(options, n.metrics, newReadUsage(log.Named("reads")))
+	n.meter, n.census = load.NewMeter(time.Now()), load.NewCensus(n.counted)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
 	if err := n.start(id); err != nil {
 		return nil, errors.Join(err, n.Close())
@@ -168,6 +171,7 @@ func (n *Node) start(id cluster.Identity) error {
 		return err
 	}
 	n.background.Go(func() { n.host.KeepRecords(n.life) })
+	n.background.Go(func() { n.census.Run(n.life) })
 	return nil
 }
 
@@ -316,7 +320,7 @@ func (n *Node) control(ctx context.Context) {
 	}
 	c := controller.New(g, controller.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, HeartbeatInterval: n.options.HeartbeatInterval, RTT: n.options.RTT,
-		Steps: n.metrics.actions, Moves: n.metrics.moves, Node: n.localOrPeer, Findings: n.adaptive.findings,
+		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Node: n.localOrPeer, Findings: n.adaptive.findings,
 	}, n.log.Named("controller"))
 	n.controller.Store(c)
 	defer n.controller.CompareAndSwap(c, nil)

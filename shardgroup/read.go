@@ -7,6 +7,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -16,6 +17,8 @@ type reading struct {
 	ranges []*clusterv1.RangeRef
 	// Who it counts for; several tenants count as the first.
 	who readKind
+	// Of a query, which counts as load of its ranges; else nil.
+	effort *load.Effort
 }
 
 // read runs a query on a group within the node's limits and returns its answer,
@@ -54,6 +57,10 @@ func (s service) read(ctx context.Context, what reading, query func(context.Cont
 		return nil, err
 	}
 	return l.within(ctx, what.who, func(ctx context.Context, grown growth) (any, error) {
-		return g.Lookup(ctx, ready, query(ctx, grown))
+		answer, err := g.Lookup(ctx, ready, query(ctx, grown))
+		if turn, timed := ctx.(*turns.Read); timed && what.effort != nil {
+			s.node.meter.Read(what.ranges, what.effort, turn.Spent())
+		}
+		return answer, err
 	})
 }

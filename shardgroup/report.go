@@ -9,6 +9,9 @@ import (
 
 // report tells what the node is doing.
 func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
+	if m := n.cluster.Map(); m != nil {
+		n.meter.Fade(time.Now(), m.Proto().GetCluster().GetSettings().LoadWindow())
+	}
 	report := &nodev1.NodeReport{
 		Node: n.cluster.Record, ProcessId: n.processID, Replicas: n.replicas(ctx), Disk: n.host.ShortDisk(n.disk.report()),
 		MapVersion: n.cluster.Maps.Version(), Stopping: n.member.Stopping(), Retention: n.duties.RetentionReport(),

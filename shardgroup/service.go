@@ -47,6 +47,7 @@ func (s service) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
+	s.node.meter.Added(block.TenantName(), block.GetShard(), 1, len(request.GetBlock()))
 	if request.GetFromClient() {
 		s.node.served()
 		s.node.brake.Took(load.Add, began, time.Now())
@@ -118,7 +119,7 @@ func (s service) GetBlocks(ctx context.Context, request *nodev1.GetBlocksRequest
 		}
 		ids[i] = id
 	}
-	what := reading{request.GetGroupId(), []*clusterv1.RangeRef{request.GetRange()}, readKind{request.GetTenant(), "metadata"}}
+	what := reading{request.GetGroupId(), []*clusterv1.RangeRef{request.GetRange()}, readKind{request.GetTenant(), "metadata"}, nil}
 	blocks, err := read[[][]byte](ctx, s, what, func(ctx context.Context, grown growth) statemachine.Query {
 		return statemachine.GetBlocks{
 			Context: ctx, Range: request.GetRange(), Tenant: request.GetTenant(), Shard: request.GetShard(),
@@ -133,8 +134,9 @@ func (s service) QueryBlocks(ctx context.Context, request *nodev1.QueryRequest) 
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
-	answer, err := read[*nodev1.QueryBlocksResponse](ctx, s, readingOf(request, questionBlocks), func(ctx context.Context, grown growth) statemachine.Query {
-		query.Context, query.Grown = ctx, grown
+	what := readingOf(request, questionBlocks)
+	answer, err := read[*nodev1.QueryBlocksResponse](ctx, s, what, func(ctx context.Context, grown growth) statemachine.Query {
+		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
 		return statemachine.QueryBlocks(query)
 	})
 	s.queried(request, answer.GetCost())
@@ -146,8 +148,9 @@ func (s service) QueryLabels(ctx context.Context, request *nodev1.QueryRequest) 
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
-	answer, err := read[*nodev1.QueryLabelsResponse](ctx, s, readingOf(request, questionLabels), func(ctx context.Context, grown growth) statemachine.Query {
-		query.Context, query.Grown = ctx, grown
+	what := readingOf(request, questionLabels)
+	answer, err := read[*nodev1.QueryLabelsResponse](ctx, s, what, func(ctx context.Context, grown growth) statemachine.Query {
+		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
 		return statemachine.QueryLabels(query)
 	})
 	s.queried(request, answer.GetCost())
@@ -164,7 +167,7 @@ func blockQuery(request *nodev1.QueryRequest) (statemachine.BlockQuery, error) {
 }
 
 func readingOf(request *nodev1.QueryRequest, kind string) reading {
-	what := reading{request.GetGroupId(), request.GetRanges(), readKind{kind: kind}}
+	what := reading{request.GetGroupId(), request.GetRanges(), readKind{kind: kind}, &load.Effort{}}
 	if tenants := request.GetTenants(); len(tenants) > 0 {
 		what.who.tenant = tenants[0]
 	}
@@ -196,7 +199,7 @@ func (s service) ListTenants(ctx context.Context, request *nodev1.ListTenantsReq
 }
 
 func (s service) TenantStats(ctx context.Context, request *nodev1.TenantStatsRequest) (*nodev1.TenantStatsResponse, error) {
-	return read[*nodev1.TenantStatsResponse](ctx, s, reading{request.GetGroupId(), request.GetRanges(), readKind{request.GetTenant(), "tenants"}}, func(ctx context.Context, _ growth) statemachine.Query {
+	return read[*nodev1.TenantStatsResponse](ctx, s, reading{request.GetGroupId(), request.GetRanges(), readKind{request.GetTenant(), "tenants"}, nil}, func(ctx context.Context, _ growth) statemachine.Query {
 		return statemachine.TenantStats{Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant()}
 	})
 }

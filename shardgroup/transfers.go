@@ -55,6 +55,9 @@ func (s service) acceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 	s.node.reached("accepted")
 	switch result.GetStatus() {
 	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
+		for _, transfer := range request.GetTransfers().GetTransfers() {
+			s.node.meter.Added(transfer.GetTenant(), transfer.GetStream(), len(transfer.GetBlocks()), transfer.SizeVT())
+		}
 		outcomes := &raftlogv1.AcceptOutcomes{}
 		return outcomes, outcomes.UnmarshalVT(result.GetPayload())
 	case raftlogv1.Result_STATUS_INVALID:

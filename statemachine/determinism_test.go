@@ -361,6 +361,7 @@ func TestRecordedLog(t *testing.T) {
 		"transfers-v3": {statemachine.NewData, of(transfers, inTurn)},
 		"directory-v1": {statemachine.NewDirectory, directoryChanges},
 		"directory-v4": {statemachine.NewDirectory, moreDirectoryChanges},
+		"directory-v5": {statemachine.NewDirectory, rebalances},
 		"moves-v4":     {statemachine.NewData, moved},
 	} {
 		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log) })

@@ -136,6 +136,8 @@ type BlockQuery struct {
 	MaxBytes   uint64
 	// Hears of the answer's size as it grows; its error ends the query. May be nil.
 	Grown func(bytes uint64) error
+	// Hears how the work is divided between the keyspaces. May be nil.
+	Worked func(keyspace clusterv1.Keyspace, work uint64)
 }
 
 // index returns the query, and how far transfers to its tenants are.
@@ -150,7 +152,7 @@ func (q BlockQuery) index(v *view) (index.Query, *nodev1.Watermarks, error) {
 	marks, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
 	return index.Query{
 		Spans: q.Ranges, Tenants: q.Tenants, Time: index.Bounds{Min: q.Start, Max: q.End},
-		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Hidden: hidden,
+		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Worked: q.Worked, Hidden: hidden,
 		Transfer: (&transferNumbers{outbox.NewView(v.tx), map[chainOf]map[string]uint64{}}).of,
 		Loose:    v.loose(q.Context, marks),
 	}, marks, err
@@ -284,6 +286,8 @@ type Directory struct {
 	Map *clusterv1.RangeMap // nil before bootstrap
 	// Those that run, and the last ones that ended; the youngest first.
 	Operations []*clusterv1.Operation
+	// The last one; nil if there never was any.
+	Rebalance *clusterv1.Rebalance
 }
 
 func (ReadDirectory) read(v *view) (any, error) {
@@ -292,8 +296,12 @@ func (ReadDirectory) read(v *view) (any, error) {
 		return nil, err
 	}
 	operations, err := directory.LoadOperations(v.tx)
+	if err != nil {
+		return nil, err
+	}
 	slices.Reverse(operations)
-	return Directory{m, operations}, err
+	rebalance, err := directory.LoadRebalance(v.tx)
+	return Directory{m, operations, rebalance}, err
 }
 
 // ReadStatus returns a Status.

@@ -97,7 +97,7 @@ func (d *diagnosis) namelessCallers() []string {
 
 // leaders looks for a spread that balance should have evened out.
 func (d *diagnosis) leaders() {
-	if d.picture.Map.GetCluster().GetSettings().GetLeaderBalanceOff() || !d.Settled {
+	if d.picture.Map.GetCluster().GetSettings().GetLeaderBalanceOff() || !d.Settled || d.picture.Unsteady {
 		return
 	}
 	var low, high *placement.NodeHealth
@@ -113,9 +113,13 @@ func (d *diagnosis) leaders() {
 		}
 	}
 	// As much as the heaviest leader twice, and the directory's, which stays.
-	if low == nil || high.Leaders-low.Leaders <= 5 || low.Replicas == 0 {
+	usual, counted := 5, "streams count twice"
+	for _, weight := range d.picture.Weights {
+		usual, counted = max(usual, 5+2*weight.Leader), "weighed by their adds"
+	}
+	if low == nil || high.Leaders-low.Leaders <= usual+high.Leaders/10*min(1, len(d.picture.Weights)) || low.Replicas == 0 {
 		return
 	}
-	d.find(info, "leaders-uneven", "cluster", fmt.Sprintf("node %s leads %d, node %s %d (streams count twice)", high.ID, high.Leaders, low.ID, low.Leaders),
+	d.find(info, "leaders-uneven", "cluster", fmt.Sprintf("node %s leads %d, node %s %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
 		"the first does most of the work", "nothing, if it passes; skerry leaders shows who leads")
 }

@@ -15,15 +15,15 @@ type balancer struct{ *world }
 // balanceReplicas begins one move, if nothing else goes on in the cluster: first to
 // spread a group better over zones, then to even out the nodes. Each move makes the
 // sum over groups of squared replicas by zone smaller, or keeps it and makes that of
-// squared replicas by node smaller; so there is a last one.
+// squared weights by node smaller; so there is a last one.
 func (w balancer) balanceReplicas() {
-	if !w.calm() {
+	if w.Unsteady || !w.calm() {
 		return
 	}
 	var from *replica
 	var of *group
 	var to *node
-	bestZones, bestLoad, least := 0, 1, math.MaxInt
+	bestZones, bestLoad, least := 0, 0, math.MaxInt
 	for _, n := range w.nodes {
 		if n.welcomes() {
 			least = min(least, n.load)
@@ -35,7 +35,7 @@ func (w balancer) balanceReplicas() {
 		return zones > bestZones || zones == bestZones && load > bestLoad
 	}
 	for _, g := range w.groups {
-		if g.state == clusterv1.GroupState_GROUP_STATE_CREATING || !w.movable(g) {
+		if g.state == clusterv1.GroupState_GROUP_STATE_CREATING || g.moving || !w.movable(g) {
 			continue
 		}
 		in, fullest, most := zones(g.rows), 0, 0
@@ -46,11 +46,11 @@ func (w balancer) balanceReplicas() {
 			most = max(most, r.node.load)
 		}
 		// Quickly past groups and nodes that cannot gain: nearly all, at rest.
-		if !gains(fullest-w.emptiest(in)-1, most-least) {
+		if !gains(fullest-w.emptiest(in)-1, w.eases(g, g.burden(), most, least)) {
 			continue
 		}
 		for _, n := range w.nodes {
-			if !gains(fullest-in[n.zone]-1, most-n.load) || !n.welcomes() || g.occupied(n.id) {
+			if !gains(fullest-in[n.zone]-1, w.eases(g, g.burden(), most, n.load)) || !n.welcomes() || g.occupied(n.id) {
 				continue
 			}
 			r := g.displaced(n)
@@ -61,7 +61,7 @@ func (w balancer) balanceReplicas() {
 			if r.node.zone == n.zone {
 				better = 0
 			}
-			even := r.node.load - n.load
+			even := w.eases(g, g.burden(), r.node.load, n.load)
 			if better < 0 || better < bestZones || better == bestZones && even <= bestLoad {
 				continue
 			}
@@ -72,9 +72,21 @@ func (w balancer) balanceReplicas() {
 	case of == nil:
 	case bestZones > 0:
 		w.addReplica(of, to, "to take the place of replica %d on node %s: the group is spread over more zones", from.id, from.nodeID)
+	case len(w.Weights) > 0:
+		w.addReplica(of, to, "to take the place of replica %d on node %s, whose replicas weigh %d by load and size, this one's %d", from.id, from.nodeID, from.node.load, to.load)
 	default:
 		w.addReplica(of, to, "to take the place of replica %d on node %s, which has %d replicas, this one %d", from.id, from.nodeID, from.node.load, to.load)
 	}
+}
+
+// eases is half of what the sum of squares falls by if a weight goes from one node to another. Weights are
+// measured, so a node must stay a tenth lighter than the other one was; and the directory's is too small to matter.
+func (w *world) eases(g *group, weight, from, to int) int {
+	by := from - to - weight
+	if len(w.Weights) > 0 && (by <= from/10 || g.id == DirectoryGroup) {
+		by = min(by, 0)
+	}
+	return weight * by
 }
 
 // emptiest is the least number of a group's replicas in a zone that is open for more.
@@ -124,8 +136,8 @@ func (w balancer) calm() bool {
 // be that one.
 func (g *group) displaced(n *node) *replica {
 	added := &replica{id: ^uint64(0), node: n, nodeID: n.id, report: &nodev1.GroupReplica{}}
-	n.load++
-	defer func() { n.load-- }()
+	n.load += g.burden()
+	defer func() { n.load -= g.burden() }()
 	if r := g.worst(append(g.kept(), added)); r != added {
 		return r
 	}
@@ -134,12 +146,10 @@ func (g *group) displaced(n *node) *replica {
 
 // weight is what a leader costs its node. Those of streams carry every query and
 // every new block.
-func (g *group) weight() int {
-	if g.streams {
-		return 2
-	}
-	return 1
-}
+func (g *group) weight() int { return 1 + yes(g.streams) + g.extra.Leader }
+
+// burden is what a replica costs its node.
+func (g *group) burden() int { return 1 + g.extra.Replica }
 
 // heir is the best voter to take over the lead from another; nil if none has caught
 // up on a node that may lead.
@@ -206,7 +216,7 @@ func (w balancer) transferred(g *group) bool {
 // balanceLeaders moves leaders between nodes that may lead. Each move makes the sum
 // of squared loads smaller, by twice its gain: so there is a last one.
 func (w balancer) balanceLeaders() {
-	if w.settings.GetLeaderBalanceOff() || !w.settled {
+	if w.settings.GetLeaderBalanceOff() || !w.settled || w.Unsteady {
 		return
 	}
 	for range w.c.BalanceMax {
@@ -224,7 +234,7 @@ func (w balancer) balanceLeaders() {
 			if heir == nil {
 				continue
 			}
-			if by := g.weight() * (from.node.leads - heir.node.leads - g.weight()); by > gain {
+			if by := w.eases(g, g.weight(), from.node.leads, heir.node.leads); by > gain {
 				of, to, gain = g, heir, by
 			}
 		}
@@ -232,7 +242,11 @@ func (w balancer) balanceLeaders() {
 			return
 		}
 		from := of.leading()
-		w.transfer(of, to, "node %s leads %d, this one %d", from.nodeID, from.node.leads, to.node.leads)
+		why := "node %s leads %d, this one %d"
+		if len(w.Weights) > 0 {
+			why = "what node %s leads weighs %d by its adds, this one's %d"
+		}
+		w.transfer(of, to, why, from.nodeID, from.node.leads, to.node.leads)
 	}
 }
 

@@ -118,7 +118,8 @@ func (w stepper) add(n need) {
 func (w *world) addReplica(g *group, to *node, format string, args ...any) {
 	w.act(Action{Kind: AddReplica, Group: g.id, Node: to.id}, format, args...)
 	w.adding++
-	to.load++
+	to.replicas++
+	to.load += g.burden()
 }
 
 // target is the best node for another replica of a group; nil if there is none.
@@ -126,7 +127,7 @@ func (w *world) target(g *group) *node {
 	return best(w.nodes, zones(g.kept()), func(n *node) bool { return n.eligible() && !g.occupied(n.id) })
 }
 
-// best chooses a node: the emptiest zone, then a disk that is not slow, then the fewest replicas.
+// best chooses a node: the emptiest zone, then a disk that is not slow, then the least weight of replicas.
 func best(nodes []*node, zones map[string]int, allowed func(*node) bool) *node {
 	var chosen *node
 	for _, n := range nodes {
@@ -177,6 +178,7 @@ func (w *world) noTarget(g *group) string {
 // call it with a map that has this one. It fails without any node that may be given
 // replicas.
 func ChooseNodes(p Picture, c Config) ([]string, error) {
+	p.Weights = nil // it will weigh as much as others, once it is filled
 	w := newWorld(p, c)
 	if w == nil {
 		return nil, errors.New("there is no map yet")

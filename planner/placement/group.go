@@ -26,6 +26,8 @@ type group struct {
 	streams     bool
 	// A range comes or goes.
 	moving bool
+	// For its load and size.
+	extra Weight
 	// Voters wanted, nodes permitting.
 	factor int
 }

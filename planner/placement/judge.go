@@ -81,7 +81,7 @@ func Judge(p Picture, c Config) Judgement {
 	for _, n := range w.nodes {
 		j.Nodes = append(j.Nodes, NodeHealth{
 			ID: n.id, State: n.state, Alive: n.alive, Dead: n.dead, Silent: n.silent, Eligible: n.eligible(), MayLead: n.eligible() && n.noLeader() == "", SlowDisk: n.slow,
-			Replicas: n.load, Leaders: n.leads, Report: n.report,
+			Replicas: n.replicas, Leaders: n.leads, Report: n.report,
 		})
 	}
 	for _, g := range w.groups {

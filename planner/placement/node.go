@@ -24,8 +24,8 @@ type node struct {
 	// Its disk is slow, and most are much quicker: it leads what no other can, and gets
 	// replicas if there is no other place.
 	slow bool
-	// Replicas in the map that stay, and what they weigh that lead here.
-	load, leads int
+	// Replicas in the map that stay, what they weigh, and what they weigh that lead here.
+	replicas, load, leads int
 }
 
 func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration) *node {

@@ -91,7 +91,7 @@ func newWorld(p Picture, c Config) *world {
 	}
 	for _, row := range p.Map.GetGroups() {
 		g := newGroup(row, w.byID, reports[row.GetGroupId()], w.settings)
-		g.streams, g.moving = streams[g.id], p.Moving[g.id]
+		g.streams, g.moving, g.extra = streams[g.id], p.Moving[g.id], p.Weights[g.id]
 		w.groups = append(w.groups, g)
 		w.weigh(g)
 	}
@@ -121,7 +121,8 @@ func (w *world) countPlaces() {
 func (w *world) weigh(g *group) {
 	for _, r := range g.rows {
 		if r.node != nil && r.role != leavingRole {
-			r.node.load++
+			r.node.replicas++
+			r.node.load += g.burden()
 		}
 		// One that catches up, or has yet to start.
 		if r.role == learnerRole && r.trouble() == "" && !(r.member() && g.caughtUp(r, w.c.GapMax)) {
@@ -179,6 +180,12 @@ type Picture struct {
 	Since planner.Time
 	// Groups between which a range moves.
 	Moving map[uint64]bool
+	// The last one; nil for none.
+	Rebalance *clusterv1.Rebalance
+	// Of groups with much load or data. Without any, replicas and leaders are balanced by their numbers.
+	Weights map[uint64]Weight
+	// The weights are about to change: nothing is moved for balance.
+	Unsteady bool
 }
 
 // NodeView is what was heard of a node.

@@ -154,6 +154,10 @@ func (c *change) decide() (step, error) {
 		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.endMove(change.EndMove) })
 	case *raftlogv1.DirectoryChange_PauseMove:
 		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.pauseMove(change.PauseMove) })
+	case *raftlogv1.DirectoryChange_BeginRebalance:
+		return c.of(clusterv1.FifthFormat, func() (step, error) { return c.beginRebalance(change.BeginRebalance) })
+	case *raftlogv1.DirectoryChange_SteerRebalance:
+		return c.of(clusterv1.FifthFormat, func() (step, error) { return c.steerRebalance(change.SteerRebalance) })
 	}
 	return badChange("no change of the directory that this release knows")
 }

@@ -2,7 +2,7 @@
 // its nodes, its groups, the ranges that place tenants and streams, and the
 // operations that change ranges; and of the rules by which commands change them.
 //
-// Layout: root bucket "directory" with the key "cluster" and the buckets
+// Layout: root bucket "directory" with the keys "cluster" and "rebalance", and the buckets
 // "nodes" (by node id), "groups", "ranges" and "operations" (by id, 8 bytes, big
 // endian); values are the messages of cluster.v1.
 package directory

@@ -39,6 +39,17 @@ type Query struct {
 	Transfer func(stream uint32, tenant, id string) (uint64, error)
 	// Blocks that wait outside of the index; nil for none.
 	Loose LooseBlocks
+	// Hears of the work in each keyspace, in blocks that could be tested meanwhile. May be nil.
+	Worked func(keyspace clusterv1.Keyspace, work uint64)
+}
+
+// What it takes to open an index shard and to decode a block, in blocks that are tested.
+const shardWork, decodeWork = 32, 8
+
+func (q *Query) worked(key ShardKey, work uint64) {
+	if q.Worked != nil {
+		q.Worked(key.Keyspace, work)
+	}
 }
 
 // room is what is left of the answer's bound.
@@ -122,6 +133,7 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 			continue
 		}
 		cost.Shards++
+		q.worked(key, shardWork)
 		loaded, err := r.learn(shard)
 		cost.BytesLoaded += uint64(loaded)
 		if err != nil {
@@ -138,9 +150,11 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 		if err != nil {
 			return err
 		}
+		tested, decoded := cost.BlocksTested, cost.BlocksDecoded
 		if err := fn(shard, tenants, selected); err != nil {
 			return shard.wrap(err)
 		}
+		q.worked(key, cost.BlocksTested-tested+decodeWork*(cost.BlocksDecoded-decoded))
 	}
 	return q.loose(ctx, asked, cost, fn)
 }

@@ -92,6 +92,8 @@ func (d *Drawing) cluster(key, value string) error {
 		c.Settings.RepairAfter = int64(span(value))
 	case "balance":
 		c.Settings.LeaderBalanceOff = value == "off"
+	case "unsteady":
+		d.Unsteady = true
 	case "next":
 		c.NextReplicaId = number(value)
 	case "format":

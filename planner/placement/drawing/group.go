@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -73,6 +74,12 @@ func (d *Drawing) group(id string, words []string) error {
 		switch key = strings.TrimSuffix(key, ":"); key {
 		case "streams":
 			d.Map.Ranges = append(d.Map.Ranges, &clusterv1.Range{GroupId: g.GroupId, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM})
+		case "weight": // beyond that of an empty group: of a replica/of the leader
+			replica, leader, _ := strings.Cut(value, "/")
+			if d.Weights == nil {
+				d.Weights = map[uint64]placement.Weight{}
+			}
+			d.Weights[g.GroupId] = placement.Weight{Replica: int(number(replica)), Leader: int(number(leader))}
 		case "creating":
 			g.State = clusterv1.GroupState_GROUP_STATE_CREATING
 		case "empty": // without identity

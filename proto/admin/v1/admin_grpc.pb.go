@@ -10,6 +10,7 @@ package adminv1
 
 import (
 	context "context"
+	v1 "github.com/skerrydb/skerry/proto/node/v1"
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -35,6 +36,7 @@ const (
 	AdminService_GetDLQEntry_FullMethodName       = "/skerry.admin.v1.AdminService/GetDLQEntry"
 	AdminService_RetryDLQ_FullMethodName          = "/skerry.admin.v1.AdminService/RetryDLQ"
 	AdminService_PurgeDLQ_FullMethodName          = "/skerry.admin.v1.AdminService/PurgeDLQ"
+	AdminService_PlanRebalance_FullMethodName     = "/skerry.admin.v1.AdminService/PlanRebalance"
 	AdminService_Operate_FullMethodName           = "/skerry.admin.v1.AdminService/Operate"
 	AdminService_ImportBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/ImportBlocks"
 	AdminService_ImportTombstones_FullMethodName  = "/skerry.admin.v1.AdminService/ImportTombstones"
@@ -81,6 +83,8 @@ type AdminServiceClient interface {
 	RetryDLQ(ctx context.Context, in *RetryDLQRequest, opts ...grpc.CallOption) (*RetryDLQResponse, error)
 	// PurgeDLQ deletes rejected dead letters.
 	PurgeDLQ(ctx context.Context, in *PurgeDLQRequest, opts ...grpc.CallOption) (*PurgeDLQResponse, error)
+	// PlanRebalance tells what would even out the groups. Nothing is changed.
+	PlanRebalance(ctx context.Context, in *v1.PlanRebalanceRequest, opts ...grpc.CallOption) (*v1.PlanRebalanceResponse, error)
 	// Operate changes the cluster: nodes, groups, ranges, leaders, settings.
 	Operate(ctx context.Context, in *OperateRequest, opts ...grpc.CallOption) (*OperateResponse, error)
 	// ImportBlocks adds many blocks at once, each as AddBlock does. An error leaves
@@ -248,6 +252,16 @@ func (c *adminServiceClient) PurgeDLQ(ctx context.Context, in *PurgeDLQRequest, 
 	return out, nil
 }
 
+func (c *adminServiceClient) PlanRebalance(ctx context.Context, in *v1.PlanRebalanceRequest, opts ...grpc.CallOption) (*v1.PlanRebalanceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.PlanRebalanceResponse)
+	err := c.cc.Invoke(ctx, AdminService_PlanRebalance_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) Operate(ctx context.Context, in *OperateRequest, opts ...grpc.CallOption) (*OperateResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OperateResponse)
@@ -337,6 +351,8 @@ type AdminServiceServer interface {
 	RetryDLQ(context.Context, *RetryDLQRequest) (*RetryDLQResponse, error)
 	// PurgeDLQ deletes rejected dead letters.
 	PurgeDLQ(context.Context, *PurgeDLQRequest) (*PurgeDLQResponse, error)
+	// PlanRebalance tells what would even out the groups. Nothing is changed.
+	PlanRebalance(context.Context, *v1.PlanRebalanceRequest) (*v1.PlanRebalanceResponse, error)
 	// Operate changes the cluster: nodes, groups, ranges, leaders, settings.
 	Operate(context.Context, *OperateRequest) (*OperateResponse, error)
 	// ImportBlocks adds many blocks at once, each as AddBlock does. An error leaves
@@ -404,6 +420,9 @@ func (UnimplementedAdminServiceServer) RetryDLQ(context.Context, *RetryDLQReques
 }
 func (UnimplementedAdminServiceServer) PurgeDLQ(context.Context, *PurgeDLQRequest) (*PurgeDLQResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PurgeDLQ not implemented")
+}
+func (UnimplementedAdminServiceServer) PlanRebalance(context.Context, *v1.PlanRebalanceRequest) (*v1.PlanRebalanceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PlanRebalance not implemented")
 }
 func (UnimplementedAdminServiceServer) Operate(context.Context, *OperateRequest) (*OperateResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Operate not implemented")
@@ -692,6 +711,24 @@ func _AdminService_PurgeDLQ_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_PlanRebalance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.PlanRebalanceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).PlanRebalance(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_PlanRebalance_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).PlanRebalance(ctx, req.(*v1.PlanRebalanceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_Operate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(OperateRequest)
 	if err := dec(in); err != nil {
@@ -844,6 +881,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PurgeDLQ",
 			Handler:    _AdminService_PurgeDLQ_Handler,
+		},
+		{
+			MethodName: "PlanRebalance",
+			Handler:    _AdminService_PlanRebalance_Handler,
 		},
 		{
 			MethodName: "Operate",

@@ -124,6 +124,59 @@ func (HashFunction) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
+// RebalanceMode is what the cluster does about groups that are uneven.
+type RebalanceMode int32
+
+const (
+	// It tells.
+	RebalanceMode_REBALANCE_MODE_ADVISE RebalanceMode = 0
+	// It moves ranges.
+	RebalanceMode_REBALANCE_MODE_AUTO RebalanceMode = 1
+	// It does not look.
+	RebalanceMode_REBALANCE_MODE_OFF RebalanceMode = 2
+)
+
+// Enum value maps for RebalanceMode.
+var (
+	RebalanceMode_name = map[int32]string{
+		0: "REBALANCE_MODE_ADVISE",
+		1: "REBALANCE_MODE_AUTO",
+		2: "REBALANCE_MODE_OFF",
+	}
+	RebalanceMode_value = map[string]int32{
+		"REBALANCE_MODE_ADVISE": 0,
+		"REBALANCE_MODE_AUTO":   1,
+		"REBALANCE_MODE_OFF":    2,
+	}
+)
+
+func (x RebalanceMode) Enum() *RebalanceMode {
+	p := new(RebalanceMode)
+	*p = x
+	return p
+}
+
+func (x RebalanceMode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RebalanceMode) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_v1_cluster_proto_enumTypes[2].Descriptor()
+}
+
+func (RebalanceMode) Type() protoreflect.EnumType {
+	return &file_cluster_v1_cluster_proto_enumTypes[2]
+}
+
+func (x RebalanceMode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RebalanceMode.Descriptor instead.
+func (RebalanceMode) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
 // NodeState is what an operator wants of a node. Whether it is alive is another
 // matter, which is not recorded.
 type NodeState int32
@@ -173,11 +226,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_v1_cluster_proto_enumTypes[2].Descriptor()
+	return file_cluster_v1_cluster_proto_enumTypes[3].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_cluster_v1_cluster_proto_enumTypes[2]
+	return &file_cluster_v1_cluster_proto_enumTypes[3]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -186,7 +239,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 type GroupState int32
@@ -226,11 +279,11 @@ func (x GroupState) String() string {
 }
 
 func (GroupState) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_v1_cluster_proto_enumTypes[3].Descriptor()
+	return file_cluster_v1_cluster_proto_enumTypes[4].Descriptor()
 }
 
 func (GroupState) Type() protoreflect.EnumType {
-	return &file_cluster_v1_cluster_proto_enumTypes[3]
+	return &file_cluster_v1_cluster_proto_enumTypes[4]
 }
 
 func (x GroupState) Number() protoreflect.EnumNumber {
@@ -239,7 +292,7 @@ func (x GroupState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GroupState.Descriptor instead.
 func (GroupState) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 type ReplicaRole int32
@@ -280,11 +333,11 @@ func (x ReplicaRole) String() string {
 }
 
 func (ReplicaRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_v1_cluster_proto_enumTypes[4].Descriptor()
+	return file_cluster_v1_cluster_proto_enumTypes[5].Descriptor()
 }
 
 func (ReplicaRole) Type() protoreflect.EnumType {
-	return &file_cluster_v1_cluster_proto_enumTypes[4]
+	return &file_cluster_v1_cluster_proto_enumTypes[5]
 }
 
 func (x ReplicaRole) Number() protoreflect.EnumNumber {
@@ -293,7 +346,7 @@ func (x ReplicaRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaRole.Descriptor instead.
 func (ReplicaRole) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 type Operation_Kind int32
@@ -333,11 +386,11 @@ func (x Operation_Kind) String() string {
 }
 
 func (Operation_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_v1_cluster_proto_enumTypes[5].Descriptor()
+	return file_cluster_v1_cluster_proto_enumTypes[6].Descriptor()
 }
 
 func (Operation_Kind) Type() protoreflect.EnumType {
-	return &file_cluster_v1_cluster_proto_enumTypes[5]
+	return &file_cluster_v1_cluster_proto_enumTypes[6]
 }
 
 func (x Operation_Kind) Number() protoreflect.EnumNumber {
@@ -395,11 +448,11 @@ func (x Operation_State) String() string {
 }
 
 func (Operation_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_v1_cluster_proto_enumTypes[6].Descriptor()
+	return file_cluster_v1_cluster_proto_enumTypes[7].Descriptor()
 }
 
 func (Operation_State) Type() protoreflect.EnumType {
-	return &file_cluster_v1_cluster_proto_enumTypes[6]
+	return &file_cluster_v1_cluster_proto_enumTypes[7]
 }
 
 func (x Operation_State) Number() protoreflect.EnumNumber {
@@ -462,11 +515,11 @@ func (x RouteError_Reason) String() string {
 }
 
 func (RouteError_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_v1_cluster_proto_enumTypes[7].Descriptor()
+	return file_cluster_v1_cluster_proto_enumTypes[8].Descriptor()
 }
 
 func (RouteError_Reason) Type() protoreflect.EnumType {
-	return &file_cluster_v1_cluster_proto_enumTypes[7]
+	return &file_cluster_v1_cluster_proto_enumTypes[8]
 }
 
 func (x RouteError_Reason) Number() protoreflect.EnumNumber {
@@ -628,9 +681,18 @@ type Settings struct {
 	// elsewhere. Nanoseconds; default 5 minutes; negative: never.
 	RepairAfter int64 `protobuf:"varint,3,opt,name=repair_after,json=repairAfter,proto3" json:"repair_after,omitempty"`
 	// Leadership stays where elections put it, except for drains.
-	LeaderBalanceOff bool `protobuf:"varint,4,opt,name=leader_balance_off,json=leaderBalanceOff,proto3" json:"leader_balance_off,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	LeaderBalanceOff bool          `protobuf:"varint,4,opt,name=leader_balance_off,json=leaderBalanceOff,proto3" json:"leader_balance_off,omitempty"`
+	Rebalance        RebalanceMode `protobuf:"varint,5,opt,name=rebalance,proto3,enum=skerry.cluster.v1.RebalanceMode" json:"rebalance,omitempty"`
+	// How long an imbalance must last to count. Nanoseconds; default 5 minutes.
+	RebalanceAfter int64 `protobuf:"varint,6,opt,name=rebalance_after,json=rebalanceAfter,proto3" json:"rebalance_after,omitempty"`
+	// Bytes that a rebalance copies in a second. Default 16 MiB.
+	RebalanceRate uint64 `protobuf:"varint,7,opt,name=rebalance_rate,json=rebalanceRate,proto3" json:"rebalance_rate,omitempty"`
+	// Ranges that it moves at a time. Default 2.
+	RebalanceMoves uint32 `protobuf:"varint,8,opt,name=rebalance_moves,json=rebalanceMoves,proto3" json:"rebalance_moves,omitempty"`
+	// Segments that one group can take in a second. Default 2,000.
+	GroupAdds     uint32 `protobuf:"varint,9,opt,name=group_adds,json=groupAdds,proto3" json:"group_adds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -689,6 +751,41 @@ func (x *Settings) GetLeaderBalanceOff() bool {
 		return x.LeaderBalanceOff
 	}
 	return false
+}
+
+func (x *Settings) GetRebalance() RebalanceMode {
+	if x != nil {
+		return x.Rebalance
+	}
+	return RebalanceMode_REBALANCE_MODE_ADVISE
+}
+
+func (x *Settings) GetRebalanceAfter() int64 {
+	if x != nil {
+		return x.RebalanceAfter
+	}
+	return 0
+}
+
+func (x *Settings) GetRebalanceRate() uint64 {
+	if x != nil {
+		return x.RebalanceRate
+	}
+	return 0
+}
+
+func (x *Settings) GetRebalanceMoves() uint32 {
+	if x != nil {
+		return x.RebalanceMoves
+	}
+	return 0
+}
+
+func (x *Settings) GetGroupAdds() uint32 {
+	if x != nil {
+		return x.GroupAdds
+	}
+	return 0
 }
 
 // Node is one process with a data directory. Addresses are not identity.
@@ -1773,12 +1870,18 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x11next_operation_id\x18\n" +
 	" \x01(\x04R\x0fnextOperationId\x127\n" +
 	"\bsettings\x18\v \x01(\v2\x1b.skerry.cluster.v1.SettingsR\bsettings\x12\"\n" +
-	"\rtaken_over_at\x18\f \x01(\x03R\vtakenOverAt\"\xb9\x01\n" +
+	"\rtaken_over_at\x18\f \x01(\x03R\vtakenOverAt\"\x91\x03\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
 	"\frepair_after\x18\x03 \x01(\x03R\vrepairAfter\x12,\n" +
-	"\x12leader_balance_off\x18\x04 \x01(\bR\x10leaderBalanceOff\"\xfa\x02\n" +
+	"\x12leader_balance_off\x18\x04 \x01(\bR\x10leaderBalanceOff\x12>\n" +
+	"\trebalance\x18\x05 \x01(\x0e2 .skerry.cluster.v1.RebalanceModeR\trebalance\x12'\n" +
+	"\x0frebalance_after\x18\x06 \x01(\x03R\x0erebalanceAfter\x12%\n" +
+	"\x0erebalance_rate\x18\a \x01(\x04R\rrebalanceRate\x12'\n" +
+	"\x0frebalance_moves\x18\b \x01(\rR\x0erebalanceMoves\x12\x1d\n" +
+	"\n" +
+	"group_adds\x18\t \x01(\rR\tgroupAdds\"\xfa\x02\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +
@@ -1905,7 +2008,11 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x0fKEYSPACE_STREAM\x10\x02*F\n" +
 	"\fHashFunction\x12\x1d\n" +
 	"\x19HASH_FUNCTION_UNSPECIFIED\x10\x00\x12\x17\n" +
-	"\x13HASH_FUNCTION_XXH64\x10\x01*\xa0\x01\n" +
+	"\x13HASH_FUNCTION_XXH64\x10\x01*[\n" +
+	"\rRebalanceMode\x12\x19\n" +
+	"\x15REBALANCE_MODE_ADVISE\x10\x00\x12\x17\n" +
+	"\x13REBALANCE_MODE_AUTO\x10\x01\x12\x16\n" +
+	"\x12REBALANCE_MODE_OFF\x10\x02*\xa0\x01\n" +
 	"\tNodeState\x12\x1a\n" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x17\n" +
@@ -1937,64 +2044,66 @@ func file_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_cluster_v1_cluster_proto_rawDescData
 }
 
-var file_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
 var file_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_cluster_v1_cluster_proto_goTypes = []any{
 	(Keyspace)(0),          // 0: skerry.cluster.v1.Keyspace
 	(HashFunction)(0),      // 1: skerry.cluster.v1.HashFunction
-	(NodeState)(0),         // 2: skerry.cluster.v1.NodeState
-	(GroupState)(0),        // 3: skerry.cluster.v1.GroupState
-	(ReplicaRole)(0),       // 4: skerry.cluster.v1.ReplicaRole
-	(Operation_Kind)(0),    // 5: skerry.cluster.v1.Operation.Kind
-	(Operation_State)(0),   // 6: skerry.cluster.v1.Operation.State
-	(RouteError_Reason)(0), // 7: skerry.cluster.v1.RouteError.Reason
-	(*Cluster)(nil),        // 8: skerry.cluster.v1.Cluster
-	(*Settings)(nil),       // 9: skerry.cluster.v1.Settings
-	(*Node)(nil),           // 10: skerry.cluster.v1.Node
-	(*Replica)(nil),        // 11: skerry.cluster.v1.Replica
-	(*Group)(nil),          // 12: skerry.cluster.v1.Group
-	(*Range)(nil),          // 13: skerry.cluster.v1.Range
-	(*Operation)(nil),      // 14: skerry.cluster.v1.Operation
-	(*MoveProgress)(nil),   // 15: skerry.cluster.v1.MoveProgress
-	(*RangeRef)(nil),       // 16: skerry.cluster.v1.RangeRef
-	(*RangeMap)(nil),       // 17: skerry.cluster.v1.RangeMap
-	(*MapUpdate)(nil),      // 18: skerry.cluster.v1.MapUpdate
-	(*MapDelta)(nil),       // 19: skerry.cluster.v1.MapDelta
-	(*RouteError)(nil),     // 20: skerry.cluster.v1.RouteError
+	(RebalanceMode)(0),     // 2: skerry.cluster.v1.RebalanceMode
+	(NodeState)(0),         // 3: skerry.cluster.v1.NodeState
+	(GroupState)(0),        // 4: skerry.cluster.v1.GroupState
+	(ReplicaRole)(0),       // 5: skerry.cluster.v1.ReplicaRole
+	(Operation_Kind)(0),    // 6: skerry.cluster.v1.Operation.Kind
+	(Operation_State)(0),   // 7: skerry.cluster.v1.Operation.State
+	(RouteError_Reason)(0), // 8: skerry.cluster.v1.RouteError.Reason
+	(*Cluster)(nil),        // 9: skerry.cluster.v1.Cluster
+	(*Settings)(nil),       // 10: skerry.cluster.v1.Settings
+	(*Node)(nil),           // 11: skerry.cluster.v1.Node
+	(*Replica)(nil),        // 12: skerry.cluster.v1.Replica
+	(*Group)(nil),          // 13: skerry.cluster.v1.Group
+	(*Range)(nil),          // 14: skerry.cluster.v1.Range
+	(*Operation)(nil),      // 15: skerry.cluster.v1.Operation
+	(*MoveProgress)(nil),   // 16: skerry.cluster.v1.MoveProgress
+	(*RangeRef)(nil),       // 17: skerry.cluster.v1.RangeRef
+	(*RangeMap)(nil),       // 18: skerry.cluster.v1.RangeMap
+	(*MapUpdate)(nil),      // 19: skerry.cluster.v1.MapUpdate
+	(*MapDelta)(nil),       // 20: skerry.cluster.v1.MapDelta
+	(*RouteError)(nil),     // 21: skerry.cluster.v1.RouteError
 }
 var file_cluster_v1_cluster_proto_depIdxs = []int32{
 	1,  // 0: skerry.cluster.v1.Cluster.hash_function:type_name -> skerry.cluster.v1.HashFunction
-	9,  // 1: skerry.cluster.v1.Cluster.settings:type_name -> skerry.cluster.v1.Settings
-	2,  // 2: skerry.cluster.v1.Node.state:type_name -> skerry.cluster.v1.NodeState
-	4,  // 3: skerry.cluster.v1.Replica.role:type_name -> skerry.cluster.v1.ReplicaRole
-	3,  // 4: skerry.cluster.v1.Group.state:type_name -> skerry.cluster.v1.GroupState
-	11, // 5: skerry.cluster.v1.Group.replicas:type_name -> skerry.cluster.v1.Replica
-	11, // 6: skerry.cluster.v1.Group.founders:type_name -> skerry.cluster.v1.Replica
-	0,  // 7: skerry.cluster.v1.Range.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	5,  // 8: skerry.cluster.v1.Operation.kind:type_name -> skerry.cluster.v1.Operation.Kind
-	6,  // 9: skerry.cluster.v1.Operation.state:type_name -> skerry.cluster.v1.Operation.State
-	13, // 10: skerry.cluster.v1.Operation.before:type_name -> skerry.cluster.v1.Range
-	13, // 11: skerry.cluster.v1.Operation.after:type_name -> skerry.cluster.v1.Range
-	13, // 12: skerry.cluster.v1.Operation.kept:type_name -> skerry.cluster.v1.Range
-	15, // 13: skerry.cluster.v1.Operation.progress:type_name -> skerry.cluster.v1.MoveProgress
-	0,  // 14: skerry.cluster.v1.RangeRef.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	8,  // 15: skerry.cluster.v1.RangeMap.cluster:type_name -> skerry.cluster.v1.Cluster
-	10, // 16: skerry.cluster.v1.RangeMap.nodes:type_name -> skerry.cluster.v1.Node
-	12, // 17: skerry.cluster.v1.RangeMap.groups:type_name -> skerry.cluster.v1.Group
-	13, // 18: skerry.cluster.v1.RangeMap.ranges:type_name -> skerry.cluster.v1.Range
-	17, // 19: skerry.cluster.v1.MapUpdate.snapshot:type_name -> skerry.cluster.v1.RangeMap
-	19, // 20: skerry.cluster.v1.MapUpdate.delta:type_name -> skerry.cluster.v1.MapDelta
-	8,  // 21: skerry.cluster.v1.MapDelta.cluster:type_name -> skerry.cluster.v1.Cluster
-	10, // 22: skerry.cluster.v1.MapDelta.nodes:type_name -> skerry.cluster.v1.Node
-	12, // 23: skerry.cluster.v1.MapDelta.groups:type_name -> skerry.cluster.v1.Group
-	13, // 24: skerry.cluster.v1.MapDelta.ranges:type_name -> skerry.cluster.v1.Range
-	7,  // 25: skerry.cluster.v1.RouteError.reason:type_name -> skerry.cluster.v1.RouteError.Reason
-	13, // 26: skerry.cluster.v1.RouteError.current:type_name -> skerry.cluster.v1.Range
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	10, // 1: skerry.cluster.v1.Cluster.settings:type_name -> skerry.cluster.v1.Settings
+	2,  // 2: skerry.cluster.v1.Settings.rebalance:type_name -> skerry.cluster.v1.RebalanceMode
+	3,  // 3: skerry.cluster.v1.Node.state:type_name -> skerry.cluster.v1.NodeState
+	5,  // 4: skerry.cluster.v1.Replica.role:type_name -> skerry.cluster.v1.ReplicaRole
+	4,  // 5: skerry.cluster.v1.Group.state:type_name -> skerry.cluster.v1.GroupState
+	12, // 6: skerry.cluster.v1.Group.replicas:type_name -> skerry.cluster.v1.Replica
+	12, // 7: skerry.cluster.v1.Group.founders:type_name -> skerry.cluster.v1.Replica
+	0,  // 8: skerry.cluster.v1.Range.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	6,  // 9: skerry.cluster.v1.Operation.kind:type_name -> skerry.cluster.v1.Operation.Kind
+	7,  // 10: skerry.cluster.v1.Operation.state:type_name -> skerry.cluster.v1.Operation.State
+	14, // 11: skerry.cluster.v1.Operation.before:type_name -> skerry.cluster.v1.Range
+	14, // 12: skerry.cluster.v1.Operation.after:type_name -> skerry.cluster.v1.Range
+	14, // 13: skerry.cluster.v1.Operation.kept:type_name -> skerry.cluster.v1.Range
+	16, // 14: skerry.cluster.v1.Operation.progress:type_name -> skerry.cluster.v1.MoveProgress
+	0,  // 15: skerry.cluster.v1.RangeRef.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	9,  // 16: skerry.cluster.v1.RangeMap.cluster:type_name -> skerry.cluster.v1.Cluster
+	11, // 17: skerry.cluster.v1.RangeMap.nodes:type_name -> skerry.cluster.v1.Node
+	13, // 18: skerry.cluster.v1.RangeMap.groups:type_name -> skerry.cluster.v1.Group
+	14, // 19: skerry.cluster.v1.RangeMap.ranges:type_name -> skerry.cluster.v1.Range
+	18, // 20: skerry.cluster.v1.MapUpdate.snapshot:type_name -> skerry.cluster.v1.RangeMap
+	20, // 21: skerry.cluster.v1.MapUpdate.delta:type_name -> skerry.cluster.v1.MapDelta
+	9,  // 22: skerry.cluster.v1.MapDelta.cluster:type_name -> skerry.cluster.v1.Cluster
+	11, // 23: skerry.cluster.v1.MapDelta.nodes:type_name -> skerry.cluster.v1.Node
+	13, // 24: skerry.cluster.v1.MapDelta.groups:type_name -> skerry.cluster.v1.Group
+	14, // 25: skerry.cluster.v1.MapDelta.ranges:type_name -> skerry.cluster.v1.Range
+	8,  // 26: skerry.cluster.v1.RouteError.reason:type_name -> skerry.cluster.v1.RouteError.Reason
+	14, // 27: skerry.cluster.v1.RouteError.current:type_name -> skerry.cluster.v1.Range
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_cluster_v1_cluster_proto_init() }
@@ -2011,7 +2120,7 @@ func file_cluster_v1_cluster_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_v1_cluster_proto_rawDesc), len(file_cluster_v1_cluster_proto_rawDesc)),
-			NumEnums:      8,
+			NumEnums:      9,
 			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -150,6 +150,31 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.GroupAdds != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.GroupAdds))
+		i--
+		dAtA[i] = 0x48
+	}
+	if m.RebalanceMoves != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RebalanceMoves))
+		i--
+		dAtA[i] = 0x40
+	}
+	if m.RebalanceRate != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RebalanceRate))
+		i--
+		dAtA[i] = 0x38
+	}
+	if m.RebalanceAfter != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RebalanceAfter))
+		i--
+		dAtA[i] = 0x30
+	}
+	if m.Rebalance != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Rebalance))
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.LeaderBalanceOff {
 		i--
 		if m.LeaderBalanceOff {
@@ -1185,6 +1210,21 @@ func (m *Settings) SizeVT() (n int) {
 	if m.LeaderBalanceOff {
 		n += 2
 	}
+	if m.Rebalance != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Rebalance))
+	}
+	if m.RebalanceAfter != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RebalanceAfter))
+	}
+	if m.RebalanceRate != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RebalanceRate))
+	}
+	if m.RebalanceMoves != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RebalanceMoves))
+	}
+	if m.GroupAdds != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.GroupAdds))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2020,6 +2060,101 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.LeaderBalanceOff = bool(v != 0)
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Rebalance", wireType)
+			}
+			m.Rebalance = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Rebalance |= RebalanceMode(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RebalanceAfter", wireType)
+			}
+			m.RebalanceAfter = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RebalanceAfter |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RebalanceRate", wireType)
+			}
+			m.RebalanceRate = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RebalanceRate |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RebalanceMoves", wireType)
+			}
+			m.RebalanceMoves = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RebalanceMoves |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 9:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field GroupAdds", wireType)
+			}
+			m.GroupAdds = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.GroupAdds |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -10,8 +10,11 @@ const SecondFormat = 2
 // ThirdFormat is the third version.
 const ThirdFormat = 3
 
-// FourthFormat is what new clusters of this release start with: ranges move between groups.
+// FourthFormat is the fourth version: ranges move between groups.
 const FourthFormat = 4
+
+// FifthFormat is what new clusters of this release start with: they rebalance.
+const FifthFormat = 5
 
 // MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
 // build works with. A release that stores or proposes something new raises MaxFormat
@@ -19,7 +22,7 @@ const FourthFormat = 4
 // ways, raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = FourthFormat
+	MaxFormat = FifthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -29,6 +29,9 @@ func TenantSpan(tenant string) (lo, hi uint64) {
 	return lo, lo + tenantSpanSize
 }
 
+// TenantStart returns the first point of the tenant that a point belongs to.
+func TenantStart(point uint64) uint64 { return point &^ (tenantSpanSize - 1) }
+
 // StreamPoint is the position of a data shard's segments in the STREAM keyspace.
 func StreamPoint(shard uint32) uint64 { return hashShard(shard) }
 

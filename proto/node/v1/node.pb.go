@@ -3478,7 +3478,8 @@ type ClusterStateResponse struct {
 	// people.
 	Plan []string `protobuf:"bytes,5,rep,name=plan,proto3" json:"plan,omitempty"`
 	// The answering node: the directory's leader.
-	LeaderNodeId  string `protobuf:"bytes,6,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
+	LeaderNodeId  string           `protobuf:"bytes,6,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
+	Rebalance     *RebalanceStatus `protobuf:"bytes,7,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3553,6 +3554,13 @@ func (x *ClusterStateResponse) GetLeaderNodeId() string {
 		return x.LeaderNodeId
 	}
 	return ""
+}
+
+func (x *ClusterStateResponse) GetRebalance() *RebalanceStatus {
+	if x != nil {
+		return x.Rebalance
+	}
+	return nil
 }
 
 type NodeLiveness struct {
@@ -3748,6 +3756,7 @@ type OperateRequest struct {
 	//	*OperateRequest_Move
 	//	*OperateRequest_ControlOperation
 	//	*OperateRequest_RemoveGroup
+	//	*OperateRequest_Rebalance
 	Action        isOperateRequest_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3924,6 +3933,15 @@ func (x *OperateRequest) GetRemoveGroup() *RemoveGroupAction {
 	return nil
 }
 
+func (x *OperateRequest) GetRebalance() *RebalanceAction {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_Rebalance); ok {
+			return x.Rebalance
+		}
+	}
+	return nil
+}
+
 type isOperateRequest_Action interface {
 	isOperateRequest_Action()
 }
@@ -3973,6 +3991,10 @@ type OperateRequest_RemoveGroup struct {
 	RemoveGroup *RemoveGroupAction `protobuf:"bytes,23,opt,name=remove_group,json=removeGroup,proto3,oneof"`
 }
 
+type OperateRequest_Rebalance struct {
+	Rebalance *RebalanceAction `protobuf:"bytes,24,opt,name=rebalance,proto3,oneof"`
+}
+
 func (*OperateRequest_SetNodeState) isOperateRequest_Action() {}
 
 func (*OperateRequest_CreateGroups) isOperateRequest_Action() {}
@@ -3995,10 +4017,14 @@ func (*OperateRequest_ControlOperation) isOperateRequest_Action() {}
 
 func (*OperateRequest_RemoveGroup) isOperateRequest_Action() {}
 
+func (*OperateRequest_Rebalance) isOperateRequest_Action() {}
+
 // CreateGroupsAction makes empty groups; the directory chooses their nodes.
 type CreateGroupsAction struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// Of a rebalance that follows; unset for none.
+	Fill          *v1.RebalanceGoal `protobuf:"bytes,2,opt,name=fill,proto3" json:"fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4038,6 +4064,13 @@ func (x *CreateGroupsAction) GetCount() uint32 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *CreateGroupsAction) GetFill() *v1.RebalanceGoal {
+	if x != nil {
+		return x.Fill
+	}
+	return nil
 }
 
 // SplitAction splits a range.
@@ -4732,6 +4765,7 @@ type OperateResponse struct {
 	MapVersion    uint64   `protobuf:"varint,3,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	GroupIds      []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
 	OperationId   uint64   `protobuf:"varint,5,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	RebalanceId   uint32   `protobuf:"varint,6,opt,name=rebalance_id,json=rebalanceId,proto3" json:"rebalance_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4797,6 +4831,13 @@ func (x *OperateResponse) GetGroupIds() []uint64 {
 func (x *OperateResponse) GetOperationId() uint64 {
 	if x != nil {
 		return x.OperationId
+	}
+	return 0
+}
+
+func (x *OperateResponse) GetRebalanceId() uint32 {
+	if x != nil {
+		return x.RebalanceId
 	}
 	return 0
 }
@@ -8856,7 +8897,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
 	"\x0fAddBlockRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x1d\n" +
@@ -9124,7 +9165,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\vHEALTH_GOOD\x10\x01\x12\x0f\n" +
 	"\vHEALTH_SLOW\x10\x02\x12\x12\n" +
 	"\x0eHEALTH_STALLED\x10\x03\"\x15\n" +
-	"\x13ClusterStateRequest\"\xa6\x02\n" +
+	"\x13ClusterStateRequest\"\xe5\x02\n" +
 	"\x14ClusterStateResponse\x12-\n" +
 	"\x03map\x18\x01 \x01(\v2\x1b.skerry.cluster.v1.RangeMapR\x03map\x12<\n" +
 	"\n" +
@@ -9133,7 +9174,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\v2\x1c.skerry.node.v1.NodeLivenessR\x05nodes\x123\n" +
 	"\bfindings\x18\x04 \x03(\v2\x17.skerry.node.v1.FindingR\bfindings\x12\x12\n" +
 	"\x04plan\x18\x05 \x03(\tR\x04plan\x12$\n" +
-	"\x0eleader_node_id\x18\x06 \x01(\tR\fleaderNodeId\"\xaa\x01\n" +
+	"\x0eleader_node_id\x18\x06 \x01(\tR\fleaderNodeId\x12=\n" +
+	"\trebalance\x18\a \x01(\v2\x1f.skerry.node.v1.RebalanceStatusR\trebalance\"\xaa\x01\n" +
 	"\fNodeLiveness\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05alive\x18\x02 \x01(\bR\x05alive\x12\x1d\n" +
@@ -9152,7 +9194,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSEVERITY_INFO\x10\x01\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x03\"\x8e\a\n" +
+	"\x11SEVERITY_CRITICAL\x10\x03\"\xcf\a\n" +
 	"\x0eOperateRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -9171,10 +9213,12 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\ttake_over\x18\x14 \x01(\v2\x1b.skerry.raftlog.v1.TakeOverH\x00R\btakeOver\x120\n" +
 	"\x04move\x18\x15 \x01(\v2\x1a.skerry.node.v1.MoveActionH\x00R\x04move\x12U\n" +
 	"\x11control_operation\x18\x16 \x01(\v2&.skerry.node.v1.ControlOperationActionH\x00R\x10controlOperation\x12F\n" +
-	"\fremove_group\x18\x17 \x01(\v2!.skerry.node.v1.RemoveGroupActionH\x00R\vremoveGroupB\b\n" +
-	"\x06action\"*\n" +
+	"\fremove_group\x18\x17 \x01(\v2!.skerry.node.v1.RemoveGroupActionH\x00R\vremoveGroup\x12?\n" +
+	"\trebalance\x18\x18 \x01(\v2\x1f.skerry.node.v1.RebalanceActionH\x00R\trebalanceB\b\n" +
+	"\x06action\"`\n" +
 	"\x12CreateGroupsAction\x12\x14\n" +
-	"\x05count\x18\x01 \x01(\rR\x05count\"8\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x124\n" +
+	"\x04fill\x18\x02 \x01(\v2 .skerry.cluster.v1.RebalanceGoalR\x04fill\"8\n" +
 	"\vSplitAction\x12\x19\n" +
 	"\brange_id\x18\x01 \x01(\x04R\arangeId\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x06R\x02at\"(\n" +
@@ -9221,14 +9265,15 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04rows\x18\x02 \x01(\x04R\x04rows\"J\n" +
 	"\x14TransferLeaderAction\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xa2\x01\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xc5\x01\n" +
 	"\x0fOperateResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05steps\x18\x02 \x03(\tR\x05steps\x12\x1f\n" +
 	"\vmap_version\x18\x03 \x01(\x04R\n" +
 	"mapVersion\x12\x1b\n" +
 	"\tgroup_ids\x18\x04 \x03(\x04R\bgroupIds\x12!\n" +
-	"\foperation_id\x18\x05 \x01(\x04R\voperationId\"\xb4\x02\n" +
+	"\foperation_id\x18\x05 \x01(\x04R\voperationId\x12!\n" +
+	"\frebalance_id\x18\x06 \x01(\rR\vrebalanceId\"\xb4\x02\n" +
 	"\x17ChangeMembershipRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12F\n" +
 	"\x06change\x18\x02 \x01(\x0e2..skerry.node.v1.ChangeMembershipRequest.ChangeR\x06change\x12\x1d\n" +
@@ -9551,7 +9596,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x032\xcd\x1e\n" +
+	"\x14REPLICA_STATE_FAILED\x10\x032\x87 \n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -9594,7 +9639,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\bStepMove\x12\x1f.skerry.node.v1.StepMoveRequest\x1a .skerry.node.v1.StepMoveResponse\"\x00\x12R\n" +
 	"\tCopyRange\x12 .skerry.node.v1.CopyRangeRequest\x1a!.skerry.node.v1.CopyRangeResponse\"\x00\x12U\n" +
 	"\n" +
-	"DigestMove\x12!.skerry.node.v1.DigestMoveRequest\x1a\".skerry.node.v1.DigestMoveResponse\"\x00\x12g\n" +
+	"DigestMove\x12!.skerry.node.v1.DigestMoveRequest\x1a\".skerry.node.v1.DigestMoveResponse\"\x00\x12X\n" +
+	"\vMeasureLoad\x12\".skerry.node.v1.MeasureLoadRequest\x1a#.skerry.node.v1.MeasureLoadResponse\"\x00\x12^\n" +
+	"\rPlanRebalance\x12$.skerry.node.v1.PlanRebalanceRequest\x1a%.skerry.node.v1.PlanRebalanceResponse\"\x00\x12g\n" +
 	"\x10PlacementSamples\x12'.skerry.node.v1.PlacementSamplesRequest\x1a(.skerry.node.v1.PlacementSamplesResponse\"\x00\x12j\n" +
 	"\x11DescribePlacement\x12(.skerry.node.v1.DescribePlacementRequest\x1a).skerry.node.v1.DescribePlacementResponse\"\x00B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
@@ -9752,28 +9799,35 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v1.Range)(nil),                           // 136: skerry.cluster.v1.Range
 	(*v1.Node)(nil),                            // 137: skerry.cluster.v1.Node
 	(*v1.Operation)(nil),                       // 138: skerry.cluster.v1.Operation
-	(*v13.SetNodeState)(nil),                   // 139: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 140: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 141: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 142: skerry.raftlog.v1.TakeOver
-	(*v13.MoveStep)(nil),                       // 143: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 144: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 145: skerry.cluster.v1.MoveProgress
-	(*v13.Move)(nil),                           // 146: skerry.raftlog.v1.Move
-	(*v13.MovedSpan)(nil),                      // 147: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 148: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 149: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 150: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 151: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 152: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 153: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 154: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 155: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 156: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 157: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 158: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 159: adaptive_placement.DatasetPlacement
-	(*v1.MapUpdate)(nil),                       // 160: skerry.cluster.v1.MapUpdate
+	(*RebalanceStatus)(nil),                    // 139: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 140: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 141: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 142: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 143: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 144: skerry.node.v1.RebalanceAction
+	(*v1.RebalanceGoal)(nil),                   // 145: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 146: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 147: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 148: skerry.cluster.v1.MoveProgress
+	(*v13.Move)(nil),                           // 149: skerry.raftlog.v1.Move
+	(*v13.MovedSpan)(nil),                      // 150: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 151: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 152: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 153: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 154: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 155: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 156: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 157: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 158: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 159: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 160: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 161: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 162: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 163: skerry.node.v1.MeasureLoadRequest
+	(*PlanRebalanceRequest)(nil),               // 164: skerry.node.v1.PlanRebalanceRequest
+	(*v1.MapUpdate)(nil),                       // 165: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 166: skerry.node.v1.MeasureLoadResponse
+	(*PlanRebalanceResponse)(nil),              // 167: skerry.node.v1.PlanRebalanceResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	132, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -9827,157 +9881,164 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	138, // 48: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
 	52,  // 49: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
 	53,  // 50: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	44,  // 51: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 52: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	139, // 53: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	55,  // 54: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	56,  // 55: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	57,  // 56: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	67,  // 57: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	140, // 58: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	141, // 59: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	142, // 60: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	58,  // 61: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	60,  // 62: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	59,  // 63: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	5,   // 64: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	143, // 65: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	144, // 66: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	138, // 67: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	145, // 68: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	146, // 69: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	147, // 70: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 71: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	31,  // 72: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	148, // 73: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	136, // 74: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	149, // 75: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	150, // 76: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	79,  // 77: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	79,  // 78: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	82,  // 79: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	83,  // 80: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	86,  // 81: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	151, // 82: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	93,  // 83: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	93,  // 84: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	48,  // 85: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	152, // 86: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	153, // 87: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	48,  // 88: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 89: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	132, // 90: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	154, // 91: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	155, // 92: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	100, // 93: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	132, // 94: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	151, // 95: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	156, // 96: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	132, // 97: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	157, // 98: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	158, // 99: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	132, // 100: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	109, // 101: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	110, // 102: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	111, // 103: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	111, // 104: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	120, // 105: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	120, // 106: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	125, // 107: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	128, // 108: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	159, // 109: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	129, // 110: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 111: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 112: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 113: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 114: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 115: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 116: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 117: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 118: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 119: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	77,  // 120: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	80,  // 121: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	84,  // 122: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	87,  // 123: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	89,  // 124: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	90,  // 125: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	105, // 126: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	94,  // 127: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	96,  // 128: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	101, // 129: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	103, // 130: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	98,  // 131: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	107, // 132: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	112, // 133: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	114, // 134: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	116, // 135: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	118, // 136: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	121, // 137: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	32,  // 138: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	35,  // 139: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	37,  // 140: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	39,  // 141: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	40,  // 142: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	50,  // 143: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	54,  // 144: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	69,  // 145: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	71,  // 146: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	73,  // 147: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	75,  // 148: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	61,  // 149: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	63,  // 150: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	65,  // 151: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	123, // 152: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	126, // 153: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 154: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 155: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 156: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 157: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 158: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 159: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 160: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 161: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 162: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	78,  // 163: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	81,  // 164: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	85,  // 165: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	88,  // 166: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	92,  // 167: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	91,  // 168: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	106, // 169: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	95,  // 170: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	97,  // 171: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	102, // 172: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	104, // 173: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	99,  // 174: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	108, // 175: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	113, // 176: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	115, // 177: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	117, // 178: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	119, // 179: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	122, // 180: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	33,  // 181: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	36,  // 182: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	38,  // 183: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	160, // 184: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	41,  // 185: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	51,  // 186: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	68,  // 187: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	70,  // 188: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	72,  // 189: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	74,  // 190: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	76,  // 191: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	62,  // 192: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	64,  // 193: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	66,  // 194: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	124, // 195: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	127, // 196: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	154, // [154:197] is the sub-list for method output_type
-	111, // [111:154] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	139, // 51: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	44,  // 52: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 53: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	140, // 54: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	55,  // 55: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	56,  // 56: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	57,  // 57: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	67,  // 58: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	141, // 59: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	142, // 60: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	143, // 61: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	58,  // 62: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	60,  // 63: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	59,  // 64: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	144, // 65: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	145, // 66: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 67: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	146, // 68: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	147, // 69: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	138, // 70: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	148, // 71: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	149, // 72: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	150, // 73: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 74: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	31,  // 75: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	151, // 76: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	136, // 77: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	152, // 78: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	153, // 79: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	79,  // 80: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	79,  // 81: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	82,  // 82: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	83,  // 83: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	86,  // 84: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	154, // 85: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	93,  // 86: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	93,  // 87: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	48,  // 88: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	155, // 89: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	156, // 90: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	48,  // 91: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 92: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	132, // 93: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	157, // 94: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	158, // 95: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	100, // 96: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	132, // 97: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	154, // 98: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	159, // 99: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	132, // 100: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	160, // 101: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	161, // 102: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	132, // 103: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	109, // 104: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	110, // 105: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	111, // 106: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	111, // 107: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	120, // 108: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	120, // 109: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	125, // 110: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	128, // 111: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	162, // 112: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	129, // 113: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 114: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 115: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 116: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 117: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 118: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 119: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 120: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 121: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 122: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	77,  // 123: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	80,  // 124: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	84,  // 125: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	87,  // 126: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	89,  // 127: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	90,  // 128: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	105, // 129: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	94,  // 130: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	96,  // 131: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	101, // 132: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	103, // 133: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	98,  // 134: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	107, // 135: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	112, // 136: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	114, // 137: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	116, // 138: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	118, // 139: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	121, // 140: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	32,  // 141: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	35,  // 142: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	37,  // 143: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	39,  // 144: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	40,  // 145: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	50,  // 146: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	54,  // 147: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	69,  // 148: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	71,  // 149: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	73,  // 150: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	75,  // 151: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	61,  // 152: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	63,  // 153: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	65,  // 154: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	163, // 155: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	164, // 156: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	123, // 157: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	126, // 158: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 159: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 160: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 161: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 162: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 163: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 164: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 165: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 166: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 167: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	78,  // 168: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	81,  // 169: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	85,  // 170: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	88,  // 171: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	92,  // 172: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	91,  // 173: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	106, // 174: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	95,  // 175: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	97,  // 176: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	102, // 177: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	104, // 178: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	99,  // 179: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	108, // 180: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	113, // 181: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	115, // 182: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	117, // 183: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	119, // 184: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	122, // 185: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	33,  // 186: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	36,  // 187: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	38,  // 188: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	165, // 189: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	41,  // 190: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	51,  // 191: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	68,  // 192: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	70,  // 193: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	72,  // 194: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	74,  // 195: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	76,  // 196: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	62,  // 197: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	64,  // 198: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	66,  // 199: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	166, // 200: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	167, // 201: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	124, // 202: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	127, // 203: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	159, // [159:204] is the sub-list for method output_type
+	114, // [114:159] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -9985,6 +10046,7 @@ func file_node_v1_node_proto_init() {
 	if File_node_v1_node_proto != nil {
 		return
 	}
+	file_node_v1_rebalance_proto_init()
 	file_node_v1_node_proto_msgTypes[46].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
@@ -9997,6 +10059,7 @@ func file_node_v1_node_proto_init() {
 		(*OperateRequest_Move)(nil),
 		(*OperateRequest_ControlOperation)(nil),
 		(*OperateRequest_RemoveGroup)(nil),
+		(*OperateRequest_Rebalance)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -64,6 +64,8 @@ const (
 	NodeService_StepMove_FullMethodName          = "/skerry.node.v1.NodeService/StepMove"
 	NodeService_CopyRange_FullMethodName         = "/skerry.node.v1.NodeService/CopyRange"
 	NodeService_DigestMove_FullMethodName        = "/skerry.node.v1.NodeService/DigestMove"
+	NodeService_MeasureLoad_FullMethodName       = "/skerry.node.v1.NodeService/MeasureLoad"
+	NodeService_PlanRebalance_FullMethodName     = "/skerry.node.v1.NodeService/PlanRebalance"
 	NodeService_PlacementSamples_FullMethodName  = "/skerry.node.v1.NodeService/PlacementSamples"
 	NodeService_DescribePlacement_FullMethodName = "/skerry.node.v1.NodeService/DescribePlacement"
 )
@@ -171,6 +173,11 @@ type NodeServiceClient interface {
 	CopyRange(ctx context.Context, in *CopyRangeRequest, opts ...grpc.CallOption) (*CopyRangeResponse, error)
 	// DigestMove reads what a group has of a range that moves, linearizably.
 	DigestMove(ctx context.Context, in *DigestMoveRequest, opts ...grpc.CallOption) (*DigestMoveResponse, error)
+	// MeasureLoad tells which points the node's calls were for lately, and how large ranges are.
+	MeasureLoad(ctx context.Context, in *MeasureLoadRequest, opts ...grpc.CallOption) (*MeasureLoadResponse, error)
+	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
+	// others say NOT_READY.
+	PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*PlanRebalanceResponse, error)
 	// PlacementSamples tells how much the node has added since it started, by
 	// dataset and shard, page by page.
 	PlacementSamples(ctx context.Context, in *PlacementSamplesRequest, opts ...grpc.CallOption) (*PlacementSamplesResponse, error)
@@ -606,6 +613,26 @@ func (c *nodeServiceClient) DigestMove(ctx context.Context, in *DigestMoveReques
 	return out, nil
 }
 
+func (c *nodeServiceClient) MeasureLoad(ctx context.Context, in *MeasureLoadRequest, opts ...grpc.CallOption) (*MeasureLoadResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MeasureLoadResponse)
+	err := c.cc.Invoke(ctx, NodeService_MeasureLoad_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*PlanRebalanceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PlanRebalanceResponse)
+	err := c.cc.Invoke(ctx, NodeService_PlanRebalance_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeServiceClient) PlacementSamples(ctx context.Context, in *PlacementSamplesRequest, opts ...grpc.CallOption) (*PlacementSamplesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PlacementSamplesResponse)
@@ -729,6 +756,11 @@ type NodeServiceServer interface {
 	CopyRange(context.Context, *CopyRangeRequest) (*CopyRangeResponse, error)
 	// DigestMove reads what a group has of a range that moves, linearizably.
 	DigestMove(context.Context, *DigestMoveRequest) (*DigestMoveResponse, error)
+	// MeasureLoad tells which points the node's calls were for lately, and how large ranges are.
+	MeasureLoad(context.Context, *MeasureLoadRequest) (*MeasureLoadResponse, error)
+	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
+	// others say NOT_READY.
+	PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error)
 	// PlacementSamples tells how much the node has added since it started, by
 	// dataset and shard, page by page.
 	PlacementSamples(context.Context, *PlacementSamplesRequest) (*PlacementSamplesResponse, error)
@@ -866,6 +898,12 @@ func (UnimplementedNodeServiceServer) CopyRange(context.Context, *CopyRangeReque
 }
 func (UnimplementedNodeServiceServer) DigestMove(context.Context, *DigestMoveRequest) (*DigestMoveResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DigestMove not implemented")
+}
+func (UnimplementedNodeServiceServer) MeasureLoad(context.Context, *MeasureLoadRequest) (*MeasureLoadResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MeasureLoad not implemented")
+}
+func (UnimplementedNodeServiceServer) PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PlanRebalance not implemented")
 }
 func (UnimplementedNodeServiceServer) PlacementSamples(context.Context, *PlacementSamplesRequest) (*PlacementSamplesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PlacementSamples not implemented")
@@ -1624,6 +1662,42 @@ func _NodeService_DigestMove_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_MeasureLoad_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MeasureLoadRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).MeasureLoad(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_MeasureLoad_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).MeasureLoad(ctx, req.(*MeasureLoadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_PlanRebalance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PlanRebalanceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).PlanRebalance(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_PlanRebalance_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).PlanRebalance(ctx, req.(*PlanRebalanceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _NodeService_PlacementSamples_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PlacementSamplesRequest)
 	if err := dec(in); err != nil {
@@ -1826,6 +1900,14 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DigestMove",
 			Handler:    _NodeService_DigestMove_Handler,
+		},
+		{
+			MethodName: "MeasureLoad",
+			Handler:    _NodeService_MeasureLoad_Handler,
+		},
+		{
+			MethodName: "PlanRebalance",
+			Handler:    _NodeService_PlanRebalance_Handler,
 		},
 		{
 			MethodName: "PlacementSamples",

@@ -413,7 +413,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64, 0}
 }
 
 type Result_Status int32
@@ -480,7 +480,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71, 0}
 }
 
 // Entry is the payload of one Raft entry: one or more commands that were
@@ -1407,6 +1407,8 @@ type DirectoryChange struct {
 	//	*DirectoryChange_PauseMove
 	//	*DirectoryChange_LeaveGroup
 	//	*DirectoryChange_RemoveGroup
+	//	*DirectoryChange_BeginRebalance
+	//	*DirectoryChange_SteerRebalance
 	Change        isDirectoryChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1650,6 +1652,24 @@ func (x *DirectoryChange) GetRemoveGroup() *RemoveGroup {
 	return nil
 }
 
+func (x *DirectoryChange) GetBeginRebalance() *v1.Rebalance {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_BeginRebalance); ok {
+			return x.BeginRebalance
+		}
+	}
+	return nil
+}
+
+func (x *DirectoryChange) GetSteerRebalance() *SteerRebalance {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_SteerRebalance); ok {
+			return x.SteerRebalance
+		}
+	}
+	return nil
+}
+
 type isDirectoryChange_Change interface {
 	isDirectoryChange_Change()
 }
@@ -1734,6 +1754,15 @@ type DirectoryChange_RemoveGroup struct {
 	RemoveGroup *RemoveGroup `protobuf:"bytes,29,opt,name=remove_group,json=removeGroup,proto3,oneof"`
 }
 
+type DirectoryChange_BeginRebalance struct {
+	// Format 5. It names the id after the last one, the moves or the goal, and the limits.
+	BeginRebalance *v1.Rebalance `protobuf:"bytes,30,opt,name=begin_rebalance,json=beginRebalance,proto3,oneof"`
+}
+
+type DirectoryChange_SteerRebalance struct {
+	SteerRebalance *SteerRebalance `protobuf:"bytes,31,opt,name=steer_rebalance,json=steerRebalance,proto3,oneof"`
+}
+
 func (*DirectoryChange_RegisterNode) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_SetNodeState) isDirectoryChange_Change() {}
@@ -1774,6 +1803,72 @@ func (*DirectoryChange_LeaveGroup) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_RemoveGroup) isDirectoryChange_Change() {}
 
+func (*DirectoryChange_BeginRebalance) isDirectoryChange_Change() {}
+
+func (*DirectoryChange_SteerRebalance) isDirectoryChange_Change() {}
+
+// SteerRebalance changes a rebalance that has not ended. Format 5.
+type SteerRebalance struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	State v1.Rebalance_State     `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
+	// Its plan, unless it has one.
+	Moves         []*v1.PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SteerRebalance) Reset() {
+	*x = SteerRebalance{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SteerRebalance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SteerRebalance) ProtoMessage() {}
+
+func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SteerRebalance.ProtoReflect.Descriptor instead.
+func (*SteerRebalance) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *SteerRebalance) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *SteerRebalance) GetState() v1.Rebalance_State {
+	if x != nil {
+		return x.State
+	}
+	return v1.Rebalance_State(0)
+}
+
+func (x *SteerRebalance) GetMoves() []*v1.PlannedMove {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
 // RegisterNode makes a node known, or records its new addresses, zone and build.
 // Refused: a REMOVED or LOST node, fewer boots than recorded, an address of
 // another node that is not REMOVED or LOST, a build that does not work with the format
@@ -1788,7 +1883,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1895,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1908,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RegisterNode) GetNode() *v1.Node {
@@ -1839,7 +1934,7 @@ type AdmitNode struct {
 
 func (x *AdmitNode) Reset() {
 	*x = AdmitNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +1946,7 @@ func (x *AdmitNode) String() string {
 func (*AdmitNode) ProtoMessage() {}
 
 func (x *AdmitNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +1959,7 @@ func (x *AdmitNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitNode.ProtoReflect.Descriptor instead.
 func (*AdmitNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AdmitNode) GetNode() *v1.Node {
@@ -1892,7 +1987,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1999,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +2012,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NodeStart) GetNodeId() string {
@@ -1947,7 +2042,7 @@ type SetNodeState struct {
 
 func (x *SetNodeState) Reset() {
 	*x = SetNodeState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2054,7 @@ func (x *SetNodeState) String() string {
 func (*SetNodeState) ProtoMessage() {}
 
 func (x *SetNodeState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1972,7 +2067,7 @@ func (x *SetNodeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeState.ProtoReflect.Descriptor instead.
 func (*SetNodeState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetNodeState) GetNodeId() string {
@@ -1999,7 +2094,7 @@ type CreateGroup struct {
 
 func (x *CreateGroup) Reset() {
 	*x = CreateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2011,7 +2106,7 @@ func (x *CreateGroup) String() string {
 func (*CreateGroup) ProtoMessage() {}
 
 func (x *CreateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2024,7 +2119,7 @@ func (x *CreateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroup.ProtoReflect.Descriptor instead.
 func (*CreateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CreateGroup) GetNodeIds() []string {
@@ -2044,7 +2139,7 @@ type ActivateGroup struct {
 
 func (x *ActivateGroup) Reset() {
 	*x = ActivateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2151,7 @@ func (x *ActivateGroup) String() string {
 func (*ActivateGroup) ProtoMessage() {}
 
 func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2164,7 @@ func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateGroup.ProtoReflect.Descriptor instead.
 func (*ActivateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ActivateGroup) GetGroupId() uint64 {
@@ -2091,7 +2186,7 @@ type AddReplica struct {
 
 func (x *AddReplica) Reset() {
 	*x = AddReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2198,7 @@ func (x *AddReplica) String() string {
 func (*AddReplica) ProtoMessage() {}
 
 func (x *AddReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2211,7 @@ func (x *AddReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReplica.ProtoReflect.Descriptor instead.
 func (*AddReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AddReplica) GetGroupId() uint64 {
@@ -2146,7 +2241,7 @@ type SetReplicaRole struct {
 
 func (x *SetReplicaRole) Reset() {
 	*x = SetReplicaRole{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2253,7 @@ func (x *SetReplicaRole) String() string {
 func (*SetReplicaRole) ProtoMessage() {}
 
 func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2266,7 @@ func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaRole.ProtoReflect.Descriptor instead.
 func (*SetReplicaRole) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetReplicaRole) GetGroupId() uint64 {
@@ -2207,7 +2302,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2314,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2327,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveReplica) GetGroupId() uint64 {
@@ -2263,7 +2358,7 @@ type StartSplit struct {
 
 func (x *StartSplit) Reset() {
 	*x = StartSplit{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2370,7 @@ func (x *StartSplit) String() string {
 func (*StartSplit) ProtoMessage() {}
 
 func (x *StartSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2383,7 @@ func (x *StartSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSplit.ProtoReflect.Descriptor instead.
 func (*StartSplit) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StartSplit) GetRangeId() uint64 {
@@ -2326,7 +2421,7 @@ type StartMerge struct {
 
 func (x *StartMerge) Reset() {
 	*x = StartMerge{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2338,7 +2433,7 @@ func (x *StartMerge) String() string {
 func (*StartMerge) ProtoMessage() {}
 
 func (x *StartMerge) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2351,7 +2446,7 @@ func (x *StartMerge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMerge.ProtoReflect.Descriptor instead.
 func (*StartMerge) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StartMerge) GetRangeId() uint64 {
@@ -2396,7 +2491,7 @@ type StartMove struct {
 
 func (x *StartMove) Reset() {
 	*x = StartMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2408,7 +2503,7 @@ func (x *StartMove) String() string {
 func (*StartMove) ProtoMessage() {}
 
 func (x *StartMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2421,7 +2516,7 @@ func (x *StartMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMove.ProtoReflect.Descriptor instead.
 func (*StartMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StartMove) GetRangeId() uint64 {
@@ -2458,7 +2553,7 @@ type DecideMove struct {
 
 func (x *DecideMove) Reset() {
 	*x = DecideMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2565,7 @@ func (x *DecideMove) String() string {
 func (*DecideMove) ProtoMessage() {}
 
 func (x *DecideMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2578,7 @@ func (x *DecideMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideMove.ProtoReflect.Descriptor instead.
 func (*DecideMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DecideMove) GetOperationId() uint64 {
@@ -2510,7 +2605,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2522,7 +2617,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2535,7 +2630,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *EndMove) GetOperationId() uint64 {
@@ -2556,7 +2651,7 @@ type PauseMove struct {
 
 func (x *PauseMove) Reset() {
 	*x = PauseMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2568,7 +2663,7 @@ func (x *PauseMove) String() string {
 func (*PauseMove) ProtoMessage() {}
 
 func (x *PauseMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2581,7 +2676,7 @@ func (x *PauseMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMove.ProtoReflect.Descriptor instead.
 func (*PauseMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PauseMove) GetOperationId() uint64 {
@@ -2610,7 +2705,7 @@ type LeaveGroup struct {
 
 func (x *LeaveGroup) Reset() {
 	*x = LeaveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2622,7 +2717,7 @@ func (x *LeaveGroup) String() string {
 func (*LeaveGroup) ProtoMessage() {}
 
 func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2635,7 +2730,7 @@ func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveGroup.ProtoReflect.Descriptor instead.
 func (*LeaveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaveGroup) GetGroupId() uint64 {
@@ -2662,7 +2757,7 @@ type RemoveGroup struct {
 
 func (x *RemoveGroup) Reset() {
 	*x = RemoveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2769,7 @@ func (x *RemoveGroup) String() string {
 func (*RemoveGroup) ProtoMessage() {}
 
 func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2782,7 @@ func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroup.ProtoReflect.Descriptor instead.
 func (*RemoveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RemoveGroup) GetGroupId() uint64 {
@@ -2710,7 +2805,7 @@ type FinishOperation struct {
 
 func (x *FinishOperation) Reset() {
 	*x = FinishOperation{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +2817,7 @@ func (x *FinishOperation) String() string {
 func (*FinishOperation) ProtoMessage() {}
 
 func (x *FinishOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +2830,7 @@ func (x *FinishOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishOperation.ProtoReflect.Descriptor instead.
 func (*FinishOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FinishOperation) GetOperationId() uint64 {
@@ -2765,7 +2860,7 @@ type ChangeSettings struct {
 
 func (x *ChangeSettings) Reset() {
 	*x = ChangeSettings{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2872,7 @@ func (x *ChangeSettings) String() string {
 func (*ChangeSettings) ProtoMessage() {}
 
 func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2885,7 @@ func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSettings.ProtoReflect.Descriptor instead.
 func (*ChangeSettings) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChangeSettings) GetSettings() *v1.Settings {
@@ -2820,7 +2915,7 @@ type ActivateFormat struct {
 
 func (x *ActivateFormat) Reset() {
 	*x = ActivateFormat{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +2927,7 @@ func (x *ActivateFormat) String() string {
 func (*ActivateFormat) ProtoMessage() {}
 
 func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +2940,7 @@ func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateFormat.ProtoReflect.Descriptor instead.
 func (*ActivateFormat) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ActivateFormat) GetFormat() uint32 {
@@ -2872,7 +2967,7 @@ type TakeOver struct {
 
 func (x *TakeOver) Reset() {
 	*x = TakeOver{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2884,7 +2979,7 @@ func (x *TakeOver) String() string {
 func (*TakeOver) ProtoMessage() {}
 
 func (x *TakeOver) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2897,7 +2992,7 @@ func (x *TakeOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
 func (*TakeOver) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 // DirectoryOutcome is the payload of the result of a DirectoryChange.
@@ -2916,7 +3011,7 @@ type DirectoryOutcome struct {
 
 func (x *DirectoryOutcome) Reset() {
 	*x = DirectoryOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2928,7 +3023,7 @@ func (x *DirectoryOutcome) String() string {
 func (*DirectoryOutcome) ProtoMessage() {}
 
 func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2941,7 +3036,7 @@ func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryOutcome.ProtoReflect.Descriptor instead.
 func (*DirectoryOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DirectoryOutcome) GetMapVersion() uint64 {
@@ -2994,7 +3089,7 @@ type CompactionDecision struct {
 
 func (x *CompactionDecision) Reset() {
 	*x = CompactionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3101,7 @@ func (x *CompactionDecision) String() string {
 func (*CompactionDecision) ProtoMessage() {}
 
 func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3114,7 @@ func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionDecision.ProtoReflect.Descriptor instead.
 func (*CompactionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CompactionDecision) GetLeaderEpoch() uint64 {
@@ -3090,7 +3185,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3102,7 +3197,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3115,7 +3210,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *JobRef) GetName() string {
@@ -3147,7 +3242,7 @@ type JobLease struct {
 
 func (x *JobLease) Reset() {
 	*x = JobLease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3159,7 +3254,7 @@ func (x *JobLease) String() string {
 func (*JobLease) ProtoMessage() {}
 
 func (x *JobLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3172,7 +3267,7 @@ func (x *JobLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
 func (*JobLease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *JobLease) GetJob() *JobRef {
@@ -3224,7 +3319,7 @@ type JobCompletion struct {
 
 func (x *JobCompletion) Reset() {
 	*x = JobCompletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3331,7 @@ func (x *JobCompletion) String() string {
 func (*JobCompletion) ProtoMessage() {}
 
 func (x *JobCompletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3344,7 @@ func (x *JobCompletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCompletion.ProtoReflect.Descriptor instead.
 func (*JobCompletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *JobCompletion) GetJob() *JobRef {
@@ -3305,7 +3400,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3317,7 +3412,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3330,7 +3425,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *JobFailure) GetJob() *JobRef {
@@ -3358,7 +3453,7 @@ type JobRelease struct {
 
 func (x *JobRelease) Reset() {
 	*x = JobRelease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +3465,7 @@ func (x *JobRelease) String() string {
 func (*JobRelease) ProtoMessage() {}
 
 func (x *JobRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +3478,7 @@ func (x *JobRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRelease.ProtoReflect.Descriptor instead.
 func (*JobRelease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *JobRelease) GetJob() *JobRef {
@@ -3415,7 +3510,7 @@ type BlockBatch struct {
 
 func (x *BlockBatch) Reset() {
 	*x = BlockBatch{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3427,7 +3522,7 @@ func (x *BlockBatch) String() string {
 func (*BlockBatch) ProtoMessage() {}
 
 func (x *BlockBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3440,7 +3535,7 @@ func (x *BlockBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockBatch.ProtoReflect.Descriptor instead.
 func (*BlockBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BlockBatch) GetBlocks() []string {
@@ -3486,7 +3581,7 @@ type CompactionJob struct {
 
 func (x *CompactionJob) Reset() {
 	*x = CompactionJob{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3498,7 +3593,7 @@ func (x *CompactionJob) String() string {
 func (*CompactionJob) ProtoMessage() {}
 
 func (x *CompactionJob) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3511,7 +3606,7 @@ func (x *CompactionJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionJob.ProtoReflect.Descriptor instead.
 func (*CompactionJob) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CompactionJob) GetName() string {
@@ -3581,7 +3676,7 @@ type JobState struct {
 
 func (x *JobState) Reset() {
 	*x = JobState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3688,7 @@ func (x *JobState) String() string {
 func (*JobState) ProtoMessage() {}
 
 func (x *JobState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3701,7 @@ func (x *JobState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobState.ProtoReflect.Descriptor instead.
 func (*JobState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JobState) GetJob() *CompactionJob {
@@ -3689,7 +3784,7 @@ type Tombstone struct {
 
 func (x *Tombstone) Reset() {
 	*x = Tombstone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3701,7 +3796,7 @@ func (x *Tombstone) String() string {
 func (*Tombstone) ProtoMessage() {}
 
 func (x *Tombstone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3714,7 +3809,7 @@ func (x *Tombstone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tombstone.ProtoReflect.Descriptor instead.
 func (*Tombstone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Tombstone) GetName() string {
@@ -3814,7 +3909,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +3921,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +3934,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Transfer) GetPrevious() uint64 {
@@ -3910,7 +4005,7 @@ type AcceptTransfers struct {
 
 func (x *AcceptTransfers) Reset() {
 	*x = AcceptTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3922,7 +4017,7 @@ func (x *AcceptTransfers) String() string {
 func (*AcceptTransfers) ProtoMessage() {}
 
 func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3935,7 +4030,7 @@ func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfers.ProtoReflect.Descriptor instead.
 func (*AcceptTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
@@ -3967,7 +4062,7 @@ type OutgoingTransfer struct {
 
 func (x *OutgoingTransfer) Reset() {
 	*x = OutgoingTransfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4074,7 @@ func (x *OutgoingTransfer) String() string {
 func (*OutgoingTransfer) ProtoMessage() {}
 
 func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4087,7 @@ func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutgoingTransfer.ProtoReflect.Descriptor instead.
 func (*OutgoingTransfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *OutgoingTransfer) GetStream() uint32 {
@@ -4054,7 +4149,7 @@ type AcceptOutcomes struct {
 
 func (x *AcceptOutcomes) Reset() {
 	*x = AcceptOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4161,7 @@ func (x *AcceptOutcomes) String() string {
 func (*AcceptOutcomes) ProtoMessage() {}
 
 func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4174,7 @@ func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcomes.ProtoReflect.Descriptor instead.
 func (*AcceptOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
@@ -4103,7 +4198,7 @@ type AcceptOutcome struct {
 
 func (x *AcceptOutcome) Reset() {
 	*x = AcceptOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4115,7 +4210,7 @@ func (x *AcceptOutcome) String() string {
 func (*AcceptOutcome) ProtoMessage() {}
 
 func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4128,7 +4223,7 @@ func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcome.ProtoReflect.Descriptor instead.
 func (*AcceptOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AcceptOutcome) GetIncarnation() uint64 {
@@ -4156,7 +4251,7 @@ type AckTransfers struct {
 
 func (x *AckTransfers) Reset() {
 	*x = AckTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4263,7 @@ func (x *AckTransfers) String() string {
 func (*AckTransfers) ProtoMessage() {}
 
 func (x *AckTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4276,7 @@ func (x *AckTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckTransfers.ProtoReflect.Descriptor instead.
 func (*AckTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AckTransfers) GetAcks() []*TransferAck {
@@ -4204,7 +4299,7 @@ type TransferAck struct {
 
 func (x *TransferAck) Reset() {
 	*x = TransferAck{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4216,7 +4311,7 @@ func (x *TransferAck) String() string {
 func (*TransferAck) ProtoMessage() {}
 
 func (x *TransferAck) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4229,7 +4324,7 @@ func (x *TransferAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferAck.ProtoReflect.Descriptor instead.
 func (*TransferAck) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TransferAck) GetStream() uint32 {
@@ -4273,7 +4368,7 @@ type ImportTombstones struct {
 
 func (x *ImportTombstones) Reset() {
 	*x = ImportTombstones{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4285,7 +4380,7 @@ func (x *ImportTombstones) String() string {
 func (*ImportTombstones) ProtoMessage() {}
 
 func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4393,7 @@ func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstones.ProtoReflect.Descriptor instead.
 func (*ImportTombstones) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ImportTombstones) GetTombstones() []*Tombstone {
@@ -4318,7 +4413,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4330,7 +4425,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4343,7 +4438,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -4369,7 +4464,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4381,7 +4476,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4394,7 +4489,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -4432,7 +4527,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4444,7 +4539,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4457,7 +4552,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -4493,7 +4588,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4505,7 +4600,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4518,7 +4613,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -4553,7 +4648,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4565,7 +4660,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4578,7 +4673,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -4616,7 +4711,7 @@ type RetentionMark struct {
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4628,7 +4723,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4641,7 +4736,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -4675,7 +4770,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4687,7 +4782,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4700,7 +4795,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -4744,7 +4839,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +4851,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4769,7 +4864,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -4796,7 +4891,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4808,7 +4903,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4821,7 +4916,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -4868,7 +4963,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4880,7 +4975,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4893,7 +4988,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -4928,7 +5023,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5035,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5048,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -4986,7 +5081,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4998,7 +5093,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5011,7 +5106,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5041,7 +5136,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5053,7 +5148,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5066,7 +5161,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5105,7 +5200,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5117,7 +5212,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5130,7 +5225,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5164,7 +5259,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5176,7 +5271,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5189,7 +5284,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5242,7 +5337,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5254,7 +5349,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5267,7 +5362,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -5308,7 +5403,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5320,7 +5415,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5333,7 +5428,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -5360,7 +5455,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5372,7 +5467,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5385,7 +5480,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -5427,7 +5522,7 @@ var File_raftlog_v1_command_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftlog/v1/command.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x18metastore/v1/types.proto\"\x83\x01\n" +
+	"\x18raftlog/v1/command.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x18metastore/v1/types.proto\"\x83\x01\n" +
 	"\x05Entry\x12\x1f\n" +
 	"\vproposed_at\x18\x01 \x01(\x06R\n" +
 	"proposedAt\x12!\n" +
@@ -5522,7 +5617,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05marks\x18\x02 \x01(\v2\x1c.skerry.raftlog.v1.MoveMarksR\x05marks\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x1a\n" +
 	"\bobstacle\x18\x04 \x01(\x04R\bobstacle\x12\x1a\n" +
-	"\breceived\x18\x05 \x01(\x04R\breceived\"\xe4\v\n" +
+	"\breceived\x18\x05 \x01(\x04R\breceived\"\xfb\f\n" +
 	"\x0fDirectoryChange\x120\n" +
 	"\x14expected_map_version\x18\x01 \x01(\x04R\x12expectedMapVersion\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -5555,8 +5650,14 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"pause_move\x18\x1b \x01(\v2\x1c.skerry.raftlog.v1.PauseMoveH\x00R\tpauseMove\x12@\n" +
 	"\vleave_group\x18\x1c \x01(\v2\x1d.skerry.raftlog.v1.LeaveGroupH\x00R\n" +
 	"leaveGroup\x12C\n" +
-	"\fremove_group\x18\x1d \x01(\v2\x1e.skerry.raftlog.v1.RemoveGroupH\x00R\vremoveGroupB\b\n" +
-	"\x06change\";\n" +
+	"\fremove_group\x18\x1d \x01(\v2\x1e.skerry.raftlog.v1.RemoveGroupH\x00R\vremoveGroup\x12G\n" +
+	"\x0fbegin_rebalance\x18\x1e \x01(\v2\x1c.skerry.cluster.v1.RebalanceH\x00R\x0ebeginRebalance\x12L\n" +
+	"\x0fsteer_rebalance\x18\x1f \x01(\v2!.skerry.raftlog.v1.SteerRebalanceH\x00R\x0esteerRebalanceB\b\n" +
+	"\x06change\"\x90\x01\n" +
+	"\x0eSteerRebalance\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x128\n" +
+	"\x05state\x18\x02 \x01(\x0e2\".skerry.cluster.v1.Rebalance.StateR\x05state\x124\n" +
+	"\x05moves\x18\x03 \x03(\v2\x1e.skerry.cluster.v1.PlannedMoveR\x05moves\";\n" +
 	"\fRegisterNode\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\"j\n" +
 	"\tAdmitNode\x12+\n" +
@@ -5867,7 +5968,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -5888,156 +5989,164 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*Move)(nil),                  // 16: skerry.raftlog.v1.Move
 	(*MoveOutcome)(nil),           // 17: skerry.raftlog.v1.MoveOutcome
 	(*DirectoryChange)(nil),       // 18: skerry.raftlog.v1.DirectoryChange
-	(*RegisterNode)(nil),          // 19: skerry.raftlog.v1.RegisterNode
-	(*AdmitNode)(nil),             // 20: skerry.raftlog.v1.AdmitNode
-	(*NodeStart)(nil),             // 21: skerry.raftlog.v1.NodeStart
-	(*SetNodeState)(nil),          // 22: skerry.raftlog.v1.SetNodeState
-	(*CreateGroup)(nil),           // 23: skerry.raftlog.v1.CreateGroup
-	(*ActivateGroup)(nil),         // 24: skerry.raftlog.v1.ActivateGroup
-	(*AddReplica)(nil),            // 25: skerry.raftlog.v1.AddReplica
-	(*SetReplicaRole)(nil),        // 26: skerry.raftlog.v1.SetReplicaRole
-	(*RemoveReplica)(nil),         // 27: skerry.raftlog.v1.RemoveReplica
-	(*StartSplit)(nil),            // 28: skerry.raftlog.v1.StartSplit
-	(*StartMerge)(nil),            // 29: skerry.raftlog.v1.StartMerge
-	(*StartMove)(nil),             // 30: skerry.raftlog.v1.StartMove
-	(*DecideMove)(nil),            // 31: skerry.raftlog.v1.DecideMove
-	(*EndMove)(nil),               // 32: skerry.raftlog.v1.EndMove
-	(*PauseMove)(nil),             // 33: skerry.raftlog.v1.PauseMove
-	(*LeaveGroup)(nil),            // 34: skerry.raftlog.v1.LeaveGroup
-	(*RemoveGroup)(nil),           // 35: skerry.raftlog.v1.RemoveGroup
-	(*FinishOperation)(nil),       // 36: skerry.raftlog.v1.FinishOperation
-	(*ChangeSettings)(nil),        // 37: skerry.raftlog.v1.ChangeSettings
-	(*ActivateFormat)(nil),        // 38: skerry.raftlog.v1.ActivateFormat
-	(*TakeOver)(nil),              // 39: skerry.raftlog.v1.TakeOver
-	(*DirectoryOutcome)(nil),      // 40: skerry.raftlog.v1.DirectoryOutcome
-	(*CompactionDecision)(nil),    // 41: skerry.raftlog.v1.CompactionDecision
-	(*JobRef)(nil),                // 42: skerry.raftlog.v1.JobRef
-	(*JobLease)(nil),              // 43: skerry.raftlog.v1.JobLease
-	(*JobCompletion)(nil),         // 44: skerry.raftlog.v1.JobCompletion
-	(*JobFailure)(nil),            // 45: skerry.raftlog.v1.JobFailure
-	(*JobRelease)(nil),            // 46: skerry.raftlog.v1.JobRelease
-	(*BlockBatch)(nil),            // 47: skerry.raftlog.v1.BlockBatch
-	(*CompactionJob)(nil),         // 48: skerry.raftlog.v1.CompactionJob
-	(*JobState)(nil),              // 49: skerry.raftlog.v1.JobState
-	(*Tombstone)(nil),             // 50: skerry.raftlog.v1.Tombstone
-	(*Transfer)(nil),              // 51: skerry.raftlog.v1.Transfer
-	(*AcceptTransfers)(nil),       // 52: skerry.raftlog.v1.AcceptTransfers
-	(*OutgoingTransfer)(nil),      // 53: skerry.raftlog.v1.OutgoingTransfer
-	(*AcceptOutcomes)(nil),        // 54: skerry.raftlog.v1.AcceptOutcomes
-	(*AcceptOutcome)(nil),         // 55: skerry.raftlog.v1.AcceptOutcome
-	(*AckTransfers)(nil),          // 56: skerry.raftlog.v1.AckTransfers
-	(*TransferAck)(nil),           // 57: skerry.raftlog.v1.TransferAck
-	(*ImportTombstones)(nil),      // 58: skerry.raftlog.v1.ImportTombstones
-	(*ImportOutcomes)(nil),        // 59: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 60: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 61: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 62: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 63: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 64: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 65: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 66: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 67: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 68: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 69: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 70: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 71: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 72: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 73: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 74: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 75: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 76: skerry.raftlog.v1.Result
-	(*v1.RangeRef)(nil),           // 77: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 78: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 79: skerry.cluster.v1.RangeMap
-	(*v1.Node)(nil),               // 80: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 81: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 82: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 83: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 84: metastore.v1.BlockMeta
-	(*v1.RouteError)(nil),         // 85: skerry.cluster.v1.RouteError
+	(*SteerRebalance)(nil),        // 19: skerry.raftlog.v1.SteerRebalance
+	(*RegisterNode)(nil),          // 20: skerry.raftlog.v1.RegisterNode
+	(*AdmitNode)(nil),             // 21: skerry.raftlog.v1.AdmitNode
+	(*NodeStart)(nil),             // 22: skerry.raftlog.v1.NodeStart
+	(*SetNodeState)(nil),          // 23: skerry.raftlog.v1.SetNodeState
+	(*CreateGroup)(nil),           // 24: skerry.raftlog.v1.CreateGroup
+	(*ActivateGroup)(nil),         // 25: skerry.raftlog.v1.ActivateGroup
+	(*AddReplica)(nil),            // 26: skerry.raftlog.v1.AddReplica
+	(*SetReplicaRole)(nil),        // 27: skerry.raftlog.v1.SetReplicaRole
+	(*RemoveReplica)(nil),         // 28: skerry.raftlog.v1.RemoveReplica
+	(*StartSplit)(nil),            // 29: skerry.raftlog.v1.StartSplit
+	(*StartMerge)(nil),            // 30: skerry.raftlog.v1.StartMerge
+	(*StartMove)(nil),             // 31: skerry.raftlog.v1.StartMove
+	(*DecideMove)(nil),            // 32: skerry.raftlog.v1.DecideMove
+	(*EndMove)(nil),               // 33: skerry.raftlog.v1.EndMove
+	(*PauseMove)(nil),             // 34: skerry.raftlog.v1.PauseMove
+	(*LeaveGroup)(nil),            // 35: skerry.raftlog.v1.LeaveGroup
+	(*RemoveGroup)(nil),           // 36: skerry.raftlog.v1.RemoveGroup
+	(*FinishOperation)(nil),       // 37: skerry.raftlog.v1.FinishOperation
+	(*ChangeSettings)(nil),        // 38: skerry.raftlog.v1.ChangeSettings
+	(*ActivateFormat)(nil),        // 39: skerry.raftlog.v1.ActivateFormat
+	(*TakeOver)(nil),              // 40: skerry.raftlog.v1.TakeOver
+	(*DirectoryOutcome)(nil),      // 41: skerry.raftlog.v1.DirectoryOutcome
+	(*CompactionDecision)(nil),    // 42: skerry.raftlog.v1.CompactionDecision
+	(*JobRef)(nil),                // 43: skerry.raftlog.v1.JobRef
+	(*JobLease)(nil),              // 44: skerry.raftlog.v1.JobLease
+	(*JobCompletion)(nil),         // 45: skerry.raftlog.v1.JobCompletion
+	(*JobFailure)(nil),            // 46: skerry.raftlog.v1.JobFailure
+	(*JobRelease)(nil),            // 47: skerry.raftlog.v1.JobRelease
+	(*BlockBatch)(nil),            // 48: skerry.raftlog.v1.BlockBatch
+	(*CompactionJob)(nil),         // 49: skerry.raftlog.v1.CompactionJob
+	(*JobState)(nil),              // 50: skerry.raftlog.v1.JobState
+	(*Tombstone)(nil),             // 51: skerry.raftlog.v1.Tombstone
+	(*Transfer)(nil),              // 52: skerry.raftlog.v1.Transfer
+	(*AcceptTransfers)(nil),       // 53: skerry.raftlog.v1.AcceptTransfers
+	(*OutgoingTransfer)(nil),      // 54: skerry.raftlog.v1.OutgoingTransfer
+	(*AcceptOutcomes)(nil),        // 55: skerry.raftlog.v1.AcceptOutcomes
+	(*AcceptOutcome)(nil),         // 56: skerry.raftlog.v1.AcceptOutcome
+	(*AckTransfers)(nil),          // 57: skerry.raftlog.v1.AckTransfers
+	(*TransferAck)(nil),           // 58: skerry.raftlog.v1.TransferAck
+	(*ImportTombstones)(nil),      // 59: skerry.raftlog.v1.ImportTombstones
+	(*ImportOutcomes)(nil),        // 60: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 61: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 62: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 63: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 64: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 65: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 66: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 67: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 68: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 69: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 70: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 71: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 72: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 73: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 74: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 75: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 76: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 77: skerry.raftlog.v1.Result
+	(*v1.RangeRef)(nil),           // 78: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 79: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 80: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 81: skerry.cluster.v1.Rebalance
+	(v1.Rebalance_State)(0),       // 82: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 83: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 84: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 85: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 86: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 87: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 88: metastore.v1.BlockMeta
+	(*v1.RouteError)(nil),         // 89: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,  // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,  // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	77, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	78, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	79, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	78, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	78, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	78, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	79, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	80, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	79, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	79, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,  // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	78, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	78, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	78, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	79, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	79, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	79, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13, // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14, // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15, // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,  // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	78, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	78, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	79, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	79, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15, // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16, // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15, // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	19, // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
-	22, // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	23, // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
-	24, // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
-	25, // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
-	26, // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
-	27, // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
-	28, // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
-	29, // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
-	36, // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
-	37, // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	38, // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	20, // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
-	39, // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	30, // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
-	31, // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
-	32, // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
-	33, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
-	34, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
-	35, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	80, // 40: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	80, // 41: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
-	21, // 42: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	81, // 43: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	82, // 44: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	83, // 45: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	83, // 46: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
-	43, // 47: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
-	44, // 48: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
-	45, // 49: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
-	46, // 50: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
-	43, // 51: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
-	48, // 52: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
-	42, // 53: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
-	42, // 54: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	84, // 55: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
-	47, // 56: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
-	42, // 57: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
-	42, // 58: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
-	47, // 59: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
-	48, // 60: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	53, // 61: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	84, // 62: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	55, // 63: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	57, // 64: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	50, // 65: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
-	1,  // 66: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	73, // 67: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	62, // 68: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	64, // 69: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	64, // 70: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	68, // 71: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
-	4,  // 72: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	76, // 73: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
-	5,  // 74: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	85, // 75: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	76, // [76:76] is the sub-list for method output_type
-	76, // [76:76] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	20, // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
+	23, // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	24, // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
+	25, // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
+	26, // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
+	27, // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
+	28, // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
+	29, // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
+	30, // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
+	37, // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
+	38, // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	39, // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	21, // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
+	40, // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	31, // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
+	32, // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
+	33, // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
+	34, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
+	35, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
+	36, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
+	81, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	19, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
+	82, // 42: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	83, // 43: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	84, // 44: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	84, // 45: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	22, // 46: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
+	85, // 47: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	86, // 48: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	87, // 49: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	87, // 50: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	44, // 51: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
+	45, // 52: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
+	46, // 53: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
+	47, // 54: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
+	44, // 55: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
+	49, // 56: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
+	43, // 57: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
+	43, // 58: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
+	88, // 59: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	48, // 60: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
+	43, // 61: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
+	43, // 62: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
+	48, // 63: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
+	49, // 64: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
+	54, // 65: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	88, // 66: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	56, // 67: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	58, // 68: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	51, // 69: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	1,  // 70: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	74, // 71: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	63, // 72: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	65, // 73: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	65, // 74: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	69, // 75: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	4,  // 76: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
+	77, // 77: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	5,  // 78: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
+	89, // 79: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	80, // [80:80] is the sub-list for method output_type
+	80, // [80:80] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -6066,6 +6175,8 @@ func file_raftlog_v1_command_proto_init() {
 		(*DirectoryChange_PauseMove)(nil),
 		(*DirectoryChange_LeaveGroup)(nil),
 		(*DirectoryChange_RemoveGroup)(nil),
+		(*DirectoryChange_BeginRebalance)(nil),
+		(*DirectoryChange_SteerRebalance)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -6073,7 +6184,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   71,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

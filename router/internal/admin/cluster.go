@@ -93,6 +93,16 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	return &adminv1.OperateResponse{Outcome: outcome}, nil
 }
 
+// PlanRebalance asks the directory's leader what would even out the groups.
+func (s *Service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanceRequest) (*nodev1.PlanRebalanceResponse, error) {
+	var response *nodev1.PlanRebalanceResponse
+	err := s.fanout.Directory(ctx, fanout.RebalanceCall, operateBudget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
+		answer, err := node.PlanRebalance(ctx, request)
+		return func() error { response = answer; return nil }, err
+	})
+	return response, err
+}
+
 // ClusterState describes the cluster as the directory's leader sees it. If there
 // is none the router says what it knows itself: an operator looks at a broken
 // cluster, too.

@@ -118,6 +118,9 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 		r.err = status.Errorf(codes.Unavailable, "node %s: %v", node, err)
 		return r
 	}
+	if hedged(j.name) {
+		p.received = j.metrics.received.WithLabelValues(m.Node(node).GetZone())
+	}
 	calls := j.replicas.underWay(node)
 	calls.Add(1)
 	defer calls.Add(-1)

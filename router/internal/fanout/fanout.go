@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
@@ -42,6 +43,7 @@ const (
 	ControlCall   = "ControlCompaction"
 	OperateCall   = "Operate"
 	StateCall     = "ClusterState"
+	RebalanceCall = "PlanRebalance"
 	PlacementCall = "DescribePlacement"
 	WaitingCall   = "TransferStatus"
 	ImportCall    = "ImportTombstones"
@@ -54,7 +56,7 @@ func once(call string) bool { return call == OfferCall || call == ProbeCall }
 // leading tells whether only the leader answers a call.
 func leading(call string) bool {
 	switch call {
-	case ReportCall, OfferCall, ProbeCall, OperateCall, StateCall, PlacementCall:
+	case ReportCall, OfferCall, ProbeCall, OperateCall, StateCall, RebalanceCall, PlacementCall:
 		return true
 	}
 	return false
@@ -105,6 +107,8 @@ func PointSpan(tenant string, shard uint32) Span {
 type Part struct {
 	Group uint64
 	Refs  []*clusterv1.RangeRef
+	// See Received.
+	received prometheus.Counter
 }
 
 // Ask sends one call about one part. It runs concurrently with itself, and two
@@ -132,10 +136,11 @@ type Fanout struct {
 	metrics    *fanoutMetrics
 }
 
-// New makes one whose requests call so many nodes at a time. The tracer may be nil.
-func New(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, limit int, tracer trace.TracerProvider, log *zap.Logger) *Fanout {
+// New makes one whose requests call so many nodes at a time, and read in a zone unless that is empty. The tracer may
+// be nil.
+func New(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, limit int, zone string, tracer trace.TracerProvider, log *zap.Logger) *Fanout {
 	return &Fanout{
-		Source: source, nodes: nodes, replicas: newReplicas(source, nodes, background, log), background: background,
+		Source: source, nodes: nodes, replicas: newReplicas(source, nodes, background, zone, log), background: background,
 		tracing: newTracing(tracer), hedges: newHedges(), limit: limit, log: log, metrics: newFanoutMetrics(),
 	}
 }
@@ -320,7 +325,7 @@ func (j *job) guarded(ctx context.Context, spans []Span, pauses backoff.Backoff)
 func Cover(m *clusterv1.Map, spans []Span) []Part {
 	if len(spans) == 1 { // as for all adds
 		if pieces := m.Cover(spans[0].Keyspace, spans[0].Lo, spans[0].Hi); len(pieces) == 1 {
-			return []Part{{pieces[0].GroupID, []*clusterv1.RangeRef{pieces[0].Ref}}}
+			return []Part{{Group: pieces[0].GroupID, Refs: []*clusterv1.RangeRef{pieces[0].Ref}}}
 		}
 	}
 	byGroup := map[uint64]*Part{}

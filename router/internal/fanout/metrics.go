@@ -4,7 +4,7 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // fanoutMetrics count calls to nodes.
 type fanoutMetrics struct {
-	attempts, spent, overloaded, hedges *prometheus.CounterVec
+	attempts, spent, overloaded, hedges, received *prometheus.CounterVec
 }
 
 func newFanoutMetrics() *fanoutMetrics {
@@ -21,6 +21,10 @@ func newFanoutMetrics() *fanoutMetrics {
 			Name: "skerry_router_overloaded_requests_total",
 			Help: "Questions refused because no replica, or the router itself, had room for their answers; repeats within a second are refused without asking.",
 		}, []string{"call"}),
+		received: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_router_answer_bytes_total",
+			Help: "Bytes of blocks and labels that nodes answered, by their zone. Those of other zones than the router's have crossed zones: see -zone.",
+		}, []string{"node_zone"}),
 		hedges: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_hedges_total",
 			Help: "Slow calls for which another replica was asked, too: won, it answered first; lost; or refused, there were too many.",
@@ -31,7 +35,7 @@ func newFanoutMetrics() *fanoutMetrics {
 // Collectors are those of all calls to nodes.
 func (f *Fanout) Collectors() []prometheus.Collector {
 	m := f.metrics
-	return []prometheus.Collector{m.attempts, m.spent, m.overloaded, m.hedges, f.replicas.suspects}
+	return []prometheus.Collector{m.attempts, m.spent, m.overloaded, m.hedges, m.received, f.replicas.suspects}
 }
 
 // CountOverload counts a question that was refused since nobody has room for its answer.

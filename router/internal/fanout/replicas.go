@@ -38,13 +38,15 @@ const (
 // replica serves any call: of two that are picked at random the one with fewer calls under
 // way is asked, so that a slow node gets less and no node all. Writes go to the leader, as
 // far as some node said lately who that is: replicas forward them, but those that come to
-// it directly save a hop and share more entries. Polls need it.
+// it directly save a hop and share more entries. Polls need it. Reads stay in the router's zone,
+// if it has one: see near.
 type replicas struct {
 	source     *rangemap.Source
 	nodes      nodeclient.Nodes
 	background *tasks.Group
 	log        *zap.Logger
 	suspects   prometheus.Gauge
+	zone       string
 
 	mu      sync.Mutex
 	hosts   map[string]*host // by node id
@@ -52,6 +54,9 @@ type replicas struct {
 	// Until when a replica is left alone.
 	rests map[rested]time.Time
 	turns int64
+	// Of groups, and whether a replica was behind when it was asked last.
+	fronts map[uint64]front
+	behind map[rested]bool
 }
 
 // host is what is known of a node, whatever its groups.
@@ -59,8 +64,9 @@ type host struct {
 	calls atomic.Int64 // under way
 	// It did not answer, and was not heard of since.
 	suspect bool
-	// It is being asked for leaders.
-	asked bool
+	// It is being asked for its replicas, and when it was last.
+	asked   bool
+	askedAt time.Time
 }
 
 // rested is a node's replica of a group.
@@ -75,14 +81,14 @@ type leader struct {
 	asked time.Time
 }
 
-func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, log *zap.Logger) *replicas {
+func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, zone string, log *zap.Logger) *replicas {
 	return &replicas{
-		source: source, nodes: nodes, background: background, log: log,
+		source: source, nodes: nodes, background: background, zone: zone, log: log,
 		suspects: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_suspect_nodes",
 			Help: "Nodes that are left alone because they do not answer.",
 		}),
-		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[rested]time.Time{},
+		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[rested]time.Time{}, fronts: map[uint64]front{}, behind: map[rested]bool{},
 	}
 }
 
@@ -108,6 +114,10 @@ func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call string,
 	} else if led(call) {
 		if leading := r.leader(m, group); leading != "" && !slices.Contains(a.tried, leading) {
 			return leading, true
+		}
+	} else if hedged(call) {
+		if near := r.near(m, group, a.tried); near != "" {
+			return near, true
 		}
 	}
 	return r.pick(group, a.tried)
@@ -269,13 +279,17 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 		r.leaders[id] = known
 		one, _ := r.pick(group, nil)
 		other, _ := r.pick(group, []string{one})
-		for _, node := range []string{one, other} {
-			if h := r.host(node); !h.asked {
-				h.asked = r.background.Start(func(ctx context.Context) { r.learnLeaders(ctx, m, node) })
-			}
-		}
+		r.learn(m, one)
+		r.learn(m, other)
 	}
 	return node
+}
+
+// learn has a node asked for its replicas, unless it is being asked.
+func (r *replicas) learn(m *clusterv1.Map, node string) {
+	if h := r.host(node); !h.asked {
+		h.askedAt, h.asked = time.Now(), r.background.Start(func(ctx context.Context) { r.learnLeaders(ctx, m, node) })
+	}
 }
 
 // leads is told of a leader, by itself or by another replica.
@@ -340,6 +354,7 @@ func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node stri
 	now := time.Now()
 	for _, replica := range answer.GetReplicas() {
 		id := replica.GetGroupId()
+		r.applied(node, replica, r.host(node).askedAt, now)
 		for _, member := range m.Group(id).GetReplicas() {
 			if member.GetReplicaId() == replica.GetLeaderReplicaId() && replica.GetTerm() >= r.leaders[id].term {
 				r.leaders[id] = leader{member.GetNodeId(), replica.GetTerm(), now}

@@ -13,7 +13,7 @@ func TestOnlyVotersAreAsked(t *testing.T) {
 		{ReplicaId: 2, NodeId: "learner", Role: clusterv1.ReplicaRole_REPLICA_ROLE_LEARNER},
 		{ReplicaId: 3, NodeId: "leaving", Role: clusterv1.ReplicaRole_REPLICA_ROLE_LEAVING},
 	}}
-	r := newReplicas(nil, nil, nil, nil)
+	r := newReplicas(nil, nil, nil, "", nil)
 	for _, tried := range [][]string{nil, {"voter"}} {
 		for range 100 {
 			if node, ok := r.pick(group, tried); node != "voter" || !ok {

@@ -160,6 +160,14 @@ func (d direct) CopyRange(ctx context.Context, in *nodev1.CopyRangeRequest, _ ..
 	return call(ctx, in, d.server.CopyRange)
 }
 
+func (d direct) MeasureLoad(ctx context.Context, in *nodev1.MeasureLoadRequest, _ ...grpc.CallOption) (*nodev1.MeasureLoadResponse, error) {
+	return call(ctx, in, d.server.MeasureLoad)
+}
+
+func (d direct) PlanRebalance(ctx context.Context, in *nodev1.PlanRebalanceRequest, _ ...grpc.CallOption) (*nodev1.PlanRebalanceResponse, error) {
+	return call(ctx, in, d.server.PlanRebalance)
+}
+
 func (d direct) DigestMove(ctx context.Context, in *nodev1.DigestMoveRequest, _ ...grpc.CallOption) (*nodev1.DigestMoveResponse, error) {
 	return call(ctx, in, d.server.DigestMove)
 }

@@ -45,20 +45,6 @@ const (
 	maxTransferPatience = 2 * time.Minute
 )
 
-// pace bounds steps: how long one may take, and how many may be under way, for all groups and
-// for those that one node leads.
-type pace struct {
-	timeout         time.Duration
-	atOnce, perNode int
-}
-
-var (
-	brief = &pace{stepTimeout, 64, 16}
-	// Steps that copy a range, or remove one: they keep disks busy. A copy is followed by a
-	// change of the directory and a brief step.
-	lasting = &pace{copyTimeout + 2*stepTimeout, 16, 2}
-)
-
 // Node is what the controller asks of a node: another one, or its own.
 type Node interface {
 	ChangeMembership(context.Context, *nodev1.ChangeMembershipRequest) (*nodev1.ChangeMembershipResponse, error)
@@ -67,6 +53,7 @@ type Node interface {
 	ReplaceRanges(context.Context, *nodev1.ReplaceRangesRequest) (*nodev1.ReplaceRangesResponse, error)
 	StepMove(context.Context, *nodev1.StepMoveRequest) (*nodev1.StepMoveResponse, error)
 	CopyRange(context.Context, *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error)
+	MeasureLoad(context.Context, *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error)
 }
 
 // Options are what the controller looks at, and what it acts through.
@@ -78,7 +65,8 @@ type Options struct {
 	// Steps taken, by kind and result.
 	Steps *prometheus.CounterVec
 	// Moves of ranges that ended, by outcome.
-	Moves *prometheus.CounterVec
+	Moves   *prometheus.CounterVec
+	Balance *BalanceMetrics
 	// Node returns what carries out steps on a node.
 	Node func(nodeID string) (Node, error)
 	// Findings returns what is wrong beside what the controller sees.
@@ -120,7 +108,8 @@ type Controller struct {
 	// When a failure was told last.
 	told map[string]time.Time
 	// Of moves.
-	ledger *ledger
+	ledger   *ledger
+	balancer *balancer
 
 	steps sync.WaitGroup
 }
@@ -143,22 +132,26 @@ func (t transfer) next(leader string) transfer {
 
 // New begins with the tenure of a leader of the directory.
 func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
-	return &Controller{
+	c := &Controller{
 		options: options, group: g, since: planner.Time(g.Clock.Now().UnixNano()), began: time.Now(), reference: options.Clock.Reference(), log: log,
 		wake: make(chan struct{}, 1), gathered: make(chan struct{}), views: map[string]placement.NodeView{}, transfers: map[uint64]transfer{},
 		running: map[work]underway{}, told: map[string]time.Time{}, ledger: newLedger(),
 	}
+	c.balancer = &balancer{Controller: c, due: make(chan struct{}, 1), measured: c.began}
+	return c
 }
 
 // Run works until the tenure ends.
 func (c *Controller) Run(ctx context.Context) {
 	defer c.steps.Wait()
+	c.steps.Go(func() { c.balancer.run(ctx) })
 	wait := controlInterval
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.wake:
+			loops.Wake(c.balancer.due)
 			loops.Pause(ctx, controlPause)
 		case <-time.After(wait):
 		}
@@ -295,7 +288,9 @@ func (c *Controller) picture() (placement.Picture, []*clusterv1.Operation, error
 	if directory.Map == nil {
 		return placement.Picture{}, nil, fmt.Errorf("%w: the directory is empty", fault.ErrNotReady)
 	}
-	p := placement.Picture{Map: directory.Map, Nodes: map[string]placement.NodeView{}, Now: c.now(), Since: c.since, Moving: movingGroups(directory.Operations)}
+	p := placement.Picture{Map: directory.Map, Nodes: map[string]placement.NodeView{}, Now: c.now(), Since: c.since, Rebalance: directory.Rebalance}
+	c.balancer.weigh(&p)
+	p.Moving = movingGroups(pausedWith(p, directory.Operations))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, node := range directory.Map.GetNodes() {
@@ -317,11 +312,11 @@ func (c *Controller) step(ctx context.Context) bool {
 	}
 	c.ledger.keep(operations)
 	// The oldest first: what has begun ends before more begins.
-	for _, operation := range slices.Backward(operations) {
+	for _, operation := range slices.Backward(pausedWith(picture, operations)) {
 		switch {
 		case operation.Ended():
 		case operation.GetKind() == clusterv1.Operation_KIND_MOVE:
-			c.move(ctx, picture, operation)
+			c.move(ctx, picture, operations, operation)
 		default:
 			c.launch(ctx, brief, work{operation: operation.GetOperationId()}, leaderOf(picture, operation.GetGroupId()), func(ctx context.Context) bool {
 				err := c.runOperation(ctx, operation)
@@ -365,53 +360,6 @@ func (c *Controller) step(ctx context.Context) bool {
 		}
 	}
 	return done
-}
-
-// work is what at most one step is under way for: a group, or an operation.
-type work struct {
-	group, operation uint64
-	// It need not wait for the operation's other step.
-	beside bool
-}
-
-// underway is a step under way, by the node that takes it.
-type underway struct {
-	nodeID string
-	pace   *pace
-}
-
-// launch takes a step on a node beside all others, within bounds of time and number,
-// so that a node that hangs holds up its own groups only. A step that is under way
-// already, or finds no room, is left to the next plan. The leader of the directory hands over
-// when no brief step is under way: the controller goes with it. Lasting ones go on with the next.
-func (c *Controller) launch(ctx context.Context, p *pace, w work, nodeID string, take func(context.Context) bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	all, here := 0, 0
-	for _, other := range c.running {
-		if other.pace != p {
-			continue
-		}
-		if all++; other.nodeID == nodeID {
-			here++
-		}
-	}
-	_, runs := c.running[w]
-	if runs || here >= p.perNode || all >= p.atOnce || w.group == clusterv1.DirectoryGroup && all > 0 {
-		return
-	}
-	c.running[w] = underway{nodeID, p}
-	c.steps.Go(func() {
-		attempt, cancel := context.WithTimeout(ctx, p.timeout)
-		done := take(attempt)
-		cancel()
-		c.mu.Lock()
-		delete(c.running, w)
-		c.mu.Unlock()
-		if done {
-			loops.Wake(c.wake)
-		}
-	})
 }
 
 // taken counts a step, and reports whether it succeeded. A step that fails again and
@@ -470,7 +418,7 @@ func (c *Controller) State(ctx context.Context) (*nodev1.ClusterStateResponse, e
 	c.mu.Lock()
 	notes := c.notes
 	c.mu.Unlock()
-	operations = c.ledger.tell(operations)
+	operations = c.ledger.tell(pausedWith(picture, operations))
 	response := &nodev1.ClusterStateResponse{Map: picture.Map, Operations: operations, LeaderNodeId: c.options.Cluster.ID()}
 	actions, _ := placement.Plan(picture, c.placement())
 	for _, action := range actions {
@@ -485,6 +433,7 @@ func (c *Controller) State(ctx context.Context) (*nodev1.ClusterStateResponse, e
 		}
 		response.Nodes = append(response.Nodes, liveness)
 	}
-	response.Findings = append(doctor.Diagnose(picture, operations, c.placement()), c.options.Findings()...)
+	response.Rebalance, response.Findings = c.balancer.status(picture, operations)
+	response.Findings = slices.Concat(doctor.Diagnose(picture, operations, c.placement()), c.options.Findings(), response.Findings)
 	return response, nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -45,6 +46,10 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 			return nil, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, group)
 		}
 	}
+	target := placement.JudgeRanges(o.picture, o.placement(), o.operations).Groups[want.GetGroupId()]
+	if target.Closed != "" && !o.request.GetForce() {
+		return nil, fmt.Errorf("%w: the range would be worse off in group %d: %s (-force if you know better)", fault.ErrUnwise, want.GetGroupId(), target.Closed)
+	}
 	return o.change(ctx, moveSteps(r, want.GetGroupId()), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 		StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: want.GetGroupId()}}})
 }
@@ -81,9 +86,12 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 		return nil, fmt.Errorf("%w: an operation is paused, resumed or cancelled", fault.ErrBadRequest)
 	}
 	owner, _ := sides(op)
+	held, _ := recorded(o.picture, o.operations).Pace(op)
 	switch cancels := want.GetAction() == nodev1.ControlOperationAction_ACTION_CANCEL; {
 	case op.GetKind() != clusterv1.Operation_KIND_MOVE:
 		return nil, fmt.Errorf("%w: operation %d moves no range: it ends by itself", fault.ErrUnwise, id)
+	case held && !op.GetPaused() && want.GetAction() == nodev1.ControlOperationAction_ACTION_RESUME:
+		return nil, fmt.Errorf("%w: operation %d pauses with its rebalance: run skerry rebalance resume", fault.ErrUnwise, id)
 	case op.GetState() == clusterv1.Operation_STATE_RUNNING || cancels && owner == source: // a repeat changes nothing
 	case owner == source:
 		return nil, fmt.Errorf("%w: operation %d was given up: begin another one instead", fault.ErrUnwise, id)

@@ -45,8 +45,9 @@ func movesOperated() *operating {
 		}
 	}
 	return &operating{
-		request: &nodev1.OperateRequest{DryRun: true, Actor: "ann", Reason: "too late", RequestId: []byte("new")},
-		picture: placement.Picture{Map: m, Nodes: map[string]placement.NodeView{"a": {Report: report}}},
+		Controller: &Controller{},
+		request:    &nodev1.OperateRequest{DryRun: true, Actor: "ann", Reason: "too late", RequestId: []byte("new")},
+		picture:    placement.Picture{Map: m, Nodes: map[string]placement.NodeView{"a": {Report: report}}},
 		operations: []*clusterv1.Operation{
 			move(7, clusterv1.Operation_STATE_RUNNING), move(6, clusterv1.Operation_STATE_MOVED), move(5, clusterv1.Operation_STATE_GIVEN_UP),
 			move(4, clusterv1.Operation_STATE_DONE), move(3, clusterv1.Operation_STATE_FAILED),
@@ -62,6 +63,11 @@ func TestMoveRangeIsChecked(t *testing.T) {
 		want      string
 	}{
 		{1, 3, nil, "range 1 moves from group 2 to group 3"},
+		{1, 3, func(o *operating) {
+			report := o.picture.Nodes["a"].Report
+			o.picture.Map.Nodes, report.Disk = []*clusterv1.Node{{NodeId: "a"}}, &nodev1.DiskReport{Level: nodev1.DiskReport_LEVEL_LOW}
+			report.Replicas[2].Membership = &nodev1.Membership{Voters: map[uint64]string{1: "a"}}
+		}, "refused by a check: the range would be worse off in group 3: the disk of node a is short of space"},
 		{1, 9, nil, "bad request: there is no group 9"},
 		{9, 3, nil, "bad request: there is no range 9"},
 		{1, 1, nil, "refused by a check: group 1 is the directory"},

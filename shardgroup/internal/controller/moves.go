@@ -2,7 +2,9 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,9 +26,10 @@ const (
 )
 
 // move has the next step of a move taken, unless one is under way.
-func (c *Controller) move(ctx context.Context, picture placement.Picture, operation *clusterv1.Operation) {
+func (c *Controller) move(ctx context.Context, picture placement.Picture, all []*clusterv1.Operation, operation *clusterv1.Operation) {
+	_, rate := recorded(picture, all).Pace(operation)
 	m := &mover{
-		operation: operation, ledger: c.ledger, look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.options.Node,
+		operation: operation, bytesPerSecond: rate, ledger: c.ledger, look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.options.Node,
 		change: func(ctx context.Context, change *raftlogv1.DirectoryChange) (bool, error) {
 			_, changed, err := Change(ctx, c.group, raft.NewRequestID(), change)
 			return changed, err
@@ -42,10 +45,13 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, operat
 	c.launch(ctx, due.pace, due.work, leaderOf(picture, due.group), func(ctx context.Context) bool {
 		err := due.take(ctx)
 		first := m.ledger.took(operation, err)
-		if err == nil && !m.urgent && operation.GetState() == clusterv1.Operation_STATE_RUNNING {
-			return true // a slice of the copy is no news
-		}
 		id := fmt.Sprint(operation.GetOperationId())
+		if err == nil && !m.urgent && operation.GetState() == clusterv1.Operation_STATE_RUNNING {
+			if m.waits != "" { // else a slice of the copy is no news
+				c.count("operation", id, "operation "+id, errors.New(m.waits))
+			}
+			return true
+		}
 		return c.count("operation", id, "operation "+id, err) || m.urgent || first
 	})
 }
@@ -68,6 +74,8 @@ type mover struct {
 	bytesPerSecond uint64
 	// What the mover found out: the next step must not wait.
 	urgent bool
+	// Why the copy does not go on.
+	waits string
 
 	// look returns the cluster and all operations that the directory knows, as they are now.
 	look func() (placement.Picture, []*clusterv1.Operation, error)
@@ -114,6 +122,23 @@ func sides(move *clusterv1.Operation) (owner, other uint64) {
 	return source, target
 }
 
+// recorded is what the directory says of ranges, without the health of groups.
+func recorded(p placement.Picture, operations []*clusterv1.Operation) placement.Ranges {
+	return placement.Ranges{Map: p.Map, Operations: operations, Rebalance: p.Rebalance}
+}
+
+// pausedWith returns the operations with those paused whose rebalance does not run.
+func pausedWith(p placement.Picture, operations []*clusterv1.Operation) []*clusterv1.Operation {
+	with := slices.Clone(operations)
+	for i, op := range operations {
+		if paused, _ := recorded(p, operations).Pace(op); paused {
+			with[i] = proto.CloneOf(op) // the directory's record is shared
+			with[i].Paused = true
+		}
+	}
+	return with
+}
+
 // movingGroups returns the groups between which ranges move. Those of paused moves may wait for long.
 func movingGroups(operations []*clusterv1.Operation) map[uint64]bool {
 	groups := map[uint64]bool{}
@@ -155,6 +180,7 @@ func (m *mover) copy(ctx context.Context) error {
 	}
 	if !m.operation.GetPaused() {
 		m.ledger.hear(m.operation, answer.GetProgress())
+		m.waits = answer.GetProgress().GetWaits()
 	}
 	if left := answer.GetObstacle(); left != nil {
 		m.urgent, err = m.makeWay(ctx, target, &raftlogv1.MoveOutcome{Obstacle: left.GetOperationId(), Move: left})

@@ -56,7 +56,12 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	case *nodev1.OperateRequest_SetNodeState:
 		return o.setNodeState(ctx, action.SetNodeState)
 	case *nodev1.OperateRequest_CreateGroups:
+		if action.CreateGroups.GetFill() != nil {
+			return o.createAndFill(ctx, action.CreateGroups)
+		}
 		return o.createGroups(ctx, action.CreateGroups)
+	case *nodev1.OperateRequest_Rebalance:
+		return o.rebalance(ctx, action.Rebalance)
 	case *nodev1.OperateRequest_Split:
 		return o.split(ctx, action.Split)
 	case *nodev1.OperateRequest_Merge:
@@ -70,6 +75,9 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	case *nodev1.OperateRequest_TransferLeader:
 		return o.transferLeader(ctx, action.TransferLeader)
 	case *nodev1.OperateRequest_ChangeSettings:
+		if err := action.ChangeSettings.GetSettings().CheckRebalancing(o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
+			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+		}
 		return o.change(ctx, settingsChanged(o.picture.Map.GetCluster().GetSettings(), action.ChangeSettings.GetSettings()),
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: action.ChangeSettings}})
 	case *nodev1.OperateRequest_TakeOver:
@@ -324,6 +332,11 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"directory-replicas", strconv.Itoa(before.DirectoryReplicasOrDefault()), strconv.Itoa(after.DirectoryReplicasOrDefault())},
 		{"repair-after", repair(before), repair(after)},
 		{"leader-balance", balance(before), balance(after)},
+		{"rebalance", before.GetRebalance().Word(), after.GetRebalance().Word()},
+		{"rebalance-after", before.RebalanceAfterOrDefault().String(), after.RebalanceAfterOrDefault().String()},
+		{"rebalance-rate", rateText(before.RebalanceRateOrDefault()), rateText(after.RebalanceRateOrDefault())},
+		{"rebalance-moves", fmt.Sprint(before.RebalanceMovesOrDefault()), fmt.Sprint(after.RebalanceMovesOrDefault())},
+		{"group-adds", fmt.Sprint(before.GroupAddsOrDefault()), fmt.Sprint(after.GroupAddsOrDefault())},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))

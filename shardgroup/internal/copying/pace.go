@@ -35,6 +35,9 @@ const (
 
 // piece returns how many of so many bytes are worked on next.
 func (c *Copier) piece(bytes int) int {
+	if limit := c.pace.BytesPerSecond; limit > 0 && c.free < manyRows && !c.whole {
+		bytes = int(min(uint64(bytes), limit)) // no bursts of more than a second
+	}
 	if c.pace.Rest == 0 || c.free >= manyRows {
 		return bytes
 	}

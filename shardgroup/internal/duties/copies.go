@@ -73,7 +73,11 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 	one := c.known[id]
 	if one == nil {
 		target := &other{duties: c.duties, group: operation.GetAfter()[0].GetGroupId()}
-		one = &copied{turn: make(chan struct{}, 1), copier: copying.New(tenure, operation, own{c.duties, c.group}, target, copying.Defaults())}
+		options := copying.Defaults()
+		if c.duties.options.Cluster.Map().Proto().GetCluster().FormatOrFirst() < clusterv1.FifthFormat {
+			options.FollowEach = 0 // nodes of the release before may stop if an index shard goes of which they have a part
+		}
+		one = &copied{turn: make(chan struct{}, 1), copier: copying.New(tenure, operation, own{c.duties, c.group}, target, options)}
 		one.idle = time.AfterFunc(copyPatience, func() { c.forget(id, one) })
 		c.known[id] = one
 	}

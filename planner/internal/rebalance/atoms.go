@@ -1,0 +1,155 @@
+package rebalance
+
+import (
+	"math"
+	"slices"
+	"sort"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// What is evened out.
+const (
+	byLoad  = iota // processors
+	bySize         // bytes
+	byWidth        // part of the tenants' space: where data will be, while there is none
+	measures
+)
+
+// vector has a number for each measure.
+type vector [measures]float64
+
+func (v vector) plus(o vector) vector  { return vector{v[0] + o[0], v[1] + o[1], v[2] + o[2]} }
+func (v vector) minus(o vector) vector { return vector{v[0] - o[0], v[1] - o[1], v[2] - o[2]} }
+func (v vector) most() float64         { return max(v[0], v[1], v[2]) }
+
+// over returns parts of a whole; 0 for measures that do not count.
+func (v vector) over(whole vector) (parts vector) {
+	for m := range v {
+		if whole[m] > 0 {
+			parts[m] = v[m] / whole[m]
+		}
+	}
+	return parts
+}
+
+func vectorOf(l *nodev1.Load) vector {
+	return vector{byLoad: l.Processors(), bySize: float64(l.GetBytes())}
+}
+
+// atom is a span that a plan does not divide: from its first point to that of the next one.
+type atom struct {
+	lo    uint64
+	load  *nodev1.Load
+	width float64
+	// The group that serves it, the one that has it when operations have ended, and the one that is to have it.
+	server, home, owner uint64
+	// It is in an operation.
+	pinned bool
+	// What made it leave home.
+	why string
+}
+
+func (a *atom) vector() vector { return vectorOf(a.load).plus(vector{byWidth: a.width}) }
+
+// holder returns the index of the atom that holds a point.
+func holder(atoms []*atom, point uint64) int {
+	return sort.Search(len(atoms), func(i int) bool { return atoms[i].lo > point }) - 1
+}
+
+// atoms cuts a keyspace at each range, at each sample, and into so many equal parts.
+func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []*atom {
+	ranges := c.ranges(&clusterv1.RangeRef{Keyspace: keyspace})
+	samples := slices.DeleteFunc(slices.Clone(survey.Samples), func(s *nodev1.LoadSample) bool { return s.GetKeyspace() != keyspace })
+	var cuts []uint64
+	for _, r := range ranges {
+		cuts = append(cuts, r.GetLo())
+	}
+	for _, s := range samples {
+		if cuts = append(cuts, s.GetFirst()); keyspace == tenants {
+			cuts = append(cuts, clusterv1.TenantStart(s.GetFirst()))
+		}
+	}
+	for i := 1; i < parts; i++ {
+		cuts = append(cuts, clusterv1.TenantStart((math.MaxUint64/uint64(parts)+1)*uint64(i)))
+	}
+	slices.Sort(cuts)
+	cuts = slices.Compact(cuts)
+	atoms := make([]*atom, len(cuts))
+	for i, lo := range cuts {
+		for !ranges[0].Contains(lo) {
+			ranges = ranges[1:]
+		}
+		a := &atom{lo: lo, load: &nodev1.Load{}, server: ranges[0].GetGroupId(), home: ranges[0].GetGroupId(), pinned: ranges[0].GetOperationId() != 0}
+		// What is on its way counts where it goes, or more would be sent after it.
+		if a.pinned && copies(c.operation(ranges[0])) {
+			a.home = c.operation(ranges[0]).GetAfter()[0].GetGroupId()
+		}
+		if parts > 0 {
+			a.width = float64(cuts[(i+1)%len(cuts)]-lo-1) / math.MaxUint64
+		}
+		a.owner, atoms[i] = a.home, a
+	}
+	// Points first: they tell where the reads of a span have worked.
+	for _, spans := range []bool{false, true} {
+		for _, s := range samples {
+			if spans == (s.GetLast() > s.GetFirst()) {
+				spread(s.GetLoad(), atoms[holder(atoms, s.GetFirst()):holder(atoms, max(s.GetFirst(), s.GetLast()))+1])
+			}
+		}
+	}
+	return atoms
+}
+
+// spread divides a load among atoms, by their blocks.
+func spread(load *nodev1.Load, among []*atom) {
+	blocks := func(a *atom) float64 { return float64(a.load.GetBlocks()) + a.load.GetAdds() }
+	all := 0.0
+	for _, a := range among {
+		all += blocks(a)
+	}
+	if len(among) == 1 || all == 0 {
+		among[0].load.Add(load)
+		return
+	}
+	for _, a := range among {
+		a.load.AddCalls(load, blocks(a)/all)
+	}
+}
+
+// A tenant with more than this part of a group's share is divided by its shards. Others stay whole: each part
+// costs each of their queries a call.
+const largeTenant = 0.5
+
+// wholeTenants joins the atoms of each tenant that is not large, as far as one group has them.
+func wholeTenants(atoms []*atom, share vector) (joined []*atom) {
+	for len(atoms) > 0 {
+		n, sum := 0, vector{}
+		for ; n < len(atoms) && clusterv1.TenantStart(atoms[n].lo) == clusterv1.TenantStart(atoms[0].lo); n++ {
+			sum = sum.plus(vectorOf(atoms[n].load))
+		}
+		joined = append(joined, atoms[0])
+		for _, a := range atoms[1:n] {
+			last := joined[len(joined)-1]
+			divided := sum.over(share).most() > largeTenant && vectorOf(last.load) != vector{}
+			if divided || a.server != last.server || a.home != last.home || a.pinned != last.pinned {
+				joined = append(joined, a)
+				continue
+			}
+			last.load.Add(a.load)
+			last.width += a.width
+		}
+		atoms = atoms[n:]
+	}
+	return joined
+}
+
+// sum returns the load of atoms.
+func sum(atoms []*atom) *nodev1.Load {
+	all := &nodev1.Load{}
+	for _, a := range atoms {
+		all.Add(a.load)
+	}
+	return all
+}

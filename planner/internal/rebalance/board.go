@@ -1,0 +1,244 @@
+package rebalance
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// Gains and costs are in shares: 1 is what a group should have.
+const (
+	// Too much load is so much worse than too much data.
+	loadWeight = 2
+	// Of a share that is copied, of a split, and of one within a tenant.
+	copyCost, cutCost, tenantCutCost = 0.2, 0.005, 0.02
+	// What a move must gain beyond its cost, and one that fills a new group.
+	gainLeast, fillGainLeast = 0.05, 0.001
+	// A plan is worth it if a group that is further from its share than the first comes nearer by the second.
+	tolerance, relief = 0.2, 0.1
+	// Ranges are cut at about so many places for each share; a move begins at one of so many.
+	cutsPerShare, startsMost = 64, 128
+)
+
+// A measure counts if the groups have that much together: a hundredth of a processor, 64 KiB.
+var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
+
+// board is one keyspace, while its atoms are dealt to groups.
+//
+// Invariant ExcessFalls: each deal lowers the sum of what groups have beyond their share, by gainLeast at least, and
+// shares do not depend on who has what. So dealing ends, and ends at once where it has ended before.
+type board struct {
+	*making
+	keyspace clusterv1.Keyspace
+	atoms    []*atom
+	// In order of their groups.
+	hands []*hand
+	// What a group should have; 0 for a measure that does not count.
+	share vector
+}
+
+// hand is what a group holds, in shares.
+type hand struct {
+	Group
+	id       uint64
+	had, has vector
+	// Indexes, in order.
+	atoms []int
+}
+
+// newBoard deals among some groups, which have a fixed load besides.
+func (m *making) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []uint64, fixed map[uint64]vector, ignored ...int) *board {
+	b := &board{making: m, keyspace: keyspace, atoms: atoms}
+	var whole []vector
+	byID := map[uint64]*hand{}
+	for _, id := range groups {
+		byID[id] = &hand{Group: m.Groups[id], id: id, has: fixed[id]}
+		b.hands, whole = append(b.hands, byID[id]), append(whole, fixed[id])
+	}
+	for i, a := range atoms {
+		if h := byID[a.owner]; h != nil {
+			h.has, h.atoms, whole = h.has.plus(a.vector()), append(h.atoms, i), append(whole, a.vector())
+		}
+	}
+	for measure := range measures {
+		if !slices.Contains(ignored, measure) {
+			b.share[measure] = fairShare(whole, measure, len(groups))
+		}
+	}
+	for _, h := range b.hands {
+		h.has = h.has.over(b.share)
+		h.had = h.has
+	}
+	return b
+}
+
+// fairShare is the mean, but what cannot be divided and exceeds it gets a group for itself: the others share the rest.
+// A rest that is small beside it is not worth evening out.
+func fairShare(whole []vector, measure, groups int) float64 {
+	rest := 0.0
+	for _, v := range whole {
+		rest += v[measure]
+	}
+	if rest <= countsFrom[measure] {
+		return 0
+	}
+	least := rest / float64(groups) / 4
+	whole = slices.DeleteFunc(slices.Clone(whole), func(v vector) bool { return v[measure] <= least })
+	slices.SortFunc(whole, func(a, b vector) int { return cmp.Compare(b[measure], a[measure]) })
+	for ; groups > 1 && len(whole) > 0 && whole[0][measure] > rest/float64(groups); whole, groups = whole[1:], groups-1 {
+		rest -= whole[0][measure]
+	}
+	return max(rest/float64(groups), least)
+}
+
+func excess(has vector) float64 {
+	return loadWeight*max(0, has[byLoad]-1) + max(0, has[bySize]-1) + max(0, has[byWidth]-1)
+}
+
+// deal gives neighbouring atoms of a hand, from one place in it up to another, to another hand.
+type deal struct {
+	to         *hand
+	first, end int
+	piece      vector
+	bytes      uint64
+	gain       float64
+}
+
+// even deals until nothing is gained, from the fullest hands first.
+func (b *board) even() {
+	for dealt := true; dealt; {
+		dealt = false
+		for _, from := range slices.SortedStableFunc(slices.Values(b.hands), func(x, y *hand) int { return cmp.Compare(excess(y.has), excess(x.has)) }) {
+			for excess(from.has) > b.gainLeast && b.deals < clusterv1.MaxPlannedMoves {
+				d := b.best(from)
+				if d.to == nil {
+					break
+				}
+				b.give(from, d)
+				dealt = true
+			}
+		}
+	}
+}
+
+// cut is a place in a hand at which a deal may begin or end, with what lies before it.
+type cut struct {
+	at     int
+	before vector
+	bytes  uint64
+	cost   float64
+}
+
+// stretches returns the cuts of each run of neighbouring atoms that a hand may give away.
+func (b *board) stretches(h *hand) (all [][]cut) {
+	var cuts []cut
+	var here cut
+	for at, i := range h.atoms {
+		a := b.atoms[i]
+		if a.pinned {
+			continue
+		}
+		next := cut{at + 1, here.before.plus(a.vector().over(b.share)), here.bytes + a.load.GetBytes(), 0}
+		if here.at = at; len(cuts) == 0 {
+			cuts = append(cuts, here)
+		} else if next.before.minus(cuts[len(cuts)-1].before).most() > 1.0/cutsPerShare {
+			if here.cost = cutCost; b.keyspace == tenants && a.lo != clusterv1.TenantStart(a.lo) {
+				here.cost = tenantCutCost
+			}
+			cuts = append(cuts, here)
+		}
+		if here = next; at+1 == len(h.atoms) || h.atoms[at+1] != i+1 || b.atoms[i+1].pinned {
+			all, cuts = append(all, append(cuts, here)), nil
+		}
+	}
+	return all
+}
+
+// takers returns the hands that are worth trying: the two emptiest by each measure, and by all.
+func (b *board) takers(from *hand) (takers []*hand) {
+	open := slices.DeleteFunc(slices.Clone(b.hands), func(h *hand) bool { return h == from || h.Closed != "" || b.full[h.id] != "" })
+	for _, by := range []vector{{loadWeight, 1, 1}, {byLoad: 1}, {bySize: 1}, {byWidth: 1}} {
+		fill := func(h *hand) float64 { return by[0]*h.has[0] + by[1]*h.has[1] + by[2]*h.has[2] }
+		for range min(2, len(open)) {
+			h := slices.MinFunc(open, func(x, y *hand) int { return cmp.Compare(fill(x), fill(y)) })
+			takers, open = append(takers, h), slices.DeleteFunc(open, func(other *hand) bool { return other == h })
+		}
+	}
+	return takers
+}
+
+// best returns the deal that gains the most; one without a taker if none gains enough.
+func (b *board) best(from *hand) deal {
+	best, takers := deal{gain: b.gainLeast}, b.takers(from)
+	for _, cuts := range b.stretches(from) {
+		for i := 0; i < len(cuts); i += 1 + len(cuts)/startsMost {
+			for _, end := range cuts[i+1 : min(len(cuts), i+1+4*cutsPerShare)] {
+				piece := end.before.minus(cuts[i].before)
+				// Load has a small cost, too: of two deals that gain the same the smaller one wins.
+				eased := excess(from.has) - excess(from.has.minus(piece)) - copyCost*max(piece[bySize], piece[byWidth], piece[byLoad]/4) - cuts[i].cost - end.cost
+				for _, to := range takers {
+					if eased <= best.gain {
+						break
+					}
+					if gain := eased + excess(to.has) - excess(to.has.plus(piece)); gain > best.gain+1e-9 {
+						best = deal{to, cuts[i].at, end.at, piece, end.bytes - cuts[i].bytes, gain}
+					}
+				}
+			}
+		}
+	}
+	if best.to != nil && !b.reserve(best.to.id, best.bytes) {
+		return b.best(from) // without that taker
+	}
+	return best
+}
+
+var measureNames = [measures]string{"the load", "the data", "the tenants' space"}
+
+func (b *board) give(from *hand, d deal) {
+	why := fmt.Sprintf("makes room in group %d for what is more urgent", from.id)
+	var all vector
+	for _, h := range b.hands {
+		all = all.plus(h.had)
+	}
+	part := from.had.over(all)
+	if worst, times := slices.Index(part[:], part.most()), part.most()*float64(len(b.hands)); times > 1 {
+		why = fmt.Sprintf("group %d has %.2f times its share of %s", from.id, times, measureNames[worst])
+	}
+	for _, i := range from.atoms[d.first:d.end] {
+		a := b.atoms[i]
+		a.owner, a.why = d.to.id, cmp.Or(a.why, why)
+	}
+	d.to.atoms = append(d.to.atoms, from.atoms[d.first:d.end]...)
+	slices.Sort(d.to.atoms)
+	from.atoms = slices.Delete(from.atoms, d.first, d.end)
+	from.has, d.to.has = from.has.minus(d.piece), d.to.has.plus(d.piece)
+	b.deals++
+}
+
+// judge takes the deals back if they are not worth it and nobody insists. It notes the groups for which they are
+// urgent.
+func (b *board) judge(insists bool) {
+	worth := insists
+	for measure := range measures {
+		fullest := 0.0
+		for _, h := range b.hands {
+			fullest = max(fullest, h.had[measure]*b.share[measure])
+		}
+		for _, h := range b.hands {
+			if off := math.Abs(h.had[measure] - 1); off > tolerance && off-math.Abs(h.has[measure]-1) >= relief {
+				if worth = true; fullest >= b.urgentFrom()[measure] {
+					b.plan.uneven = append(b.plan.uneven, h.id)
+				}
+			}
+		}
+	}
+	for _, a := range b.atoms {
+		if !worth {
+			a.owner = a.home
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package rebalance
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/planner"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+const (
+	// Looks at the load within the setting rebalance-after.
+	looks = 10
+	// Times rebalance-after: what has moved is left alone, as is all after a stop; a rebalance is stuck.
+	restFactor, stuckFactor = 6, 2
+	// How long a plan that is still to be made waits for all groups to be in good health: new ones are not at once.
+	newGroupsPatience = 30 * time.Second
+)
+
+// Pilot decides when plans are carried out, and carries them out. It remembers only for how long things have been
+// so: a new one waits again, and goes on with what has begun. The zero value works. It is for one goroutine.
+type Pilot struct {
+	// Of the last look, which was at that time and version of the map.
+	plan    Plan
+	looked  planner.Time
+	version uint64
+	// Since when each group is uneven, groups are too few, and the rebalance does not go on.
+	uneven         map[uint64]planner.Time
+	short, waiting planner.Time
+	scales         scales
+}
+
+func (c Cluster) unplanned() bool {
+	return c.Rebalance.GetState() == clusterv1.Rebalance_STATE_RUNNING && len(c.Rebalance.GetMoves()) == 0
+}
+
+func (c Cluster) off() bool {
+	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF
+}
+
+// Due tells whether it is time for Look.
+func (p *Pilot) Due(c Cluster) bool {
+	return c.unplanned() || !c.off() && (c.Now.Sub(p.looked) >= c.settings().RebalanceAfterOrDefault()/looks || !c.Rebalance.Open() && p.scales.stale(c))
+}
+
+// Look takes a survey.
+func (p *Pilot) Look(c Cluster, survey Survey) {
+	var goal *clusterv1.RebalanceGoal
+	if c.unplanned() {
+		goal = c.Rebalance.GetGoal()
+	}
+	was := p.uneven
+	if !p.knows(c) || c.Rebalance.Open() {
+		was = nil
+	}
+	p.plan, p.looked, p.version, p.uneven = c.Plan(survey, goal), c.Now, c.Map.GetCluster().GetMapVersion(), map[uint64]planner.Time{}
+	for _, id := range p.plan.uneven {
+		p.uneven[id] = cmp.Or(was[id], c.Now)
+	}
+	if p.short = cmp.Or(p.short, c.Now); p.plan.short == "" {
+		p.short = 0
+	}
+	p.scales.weigh(c, p.plan.GetGroups())
+}
+
+// knows tells whether the last look still counts.
+func (p *Pilot) knows(c Cluster) bool {
+	return p.looked != 0 && !c.off() && c.Now.Sub(p.looked) <= max(c.settings().RebalanceAfterOrDefault(), time.Minute)
+}
+
+// advises tells whether some group was uneven at each look, for as long as the settings ask.
+func (p *Pilot) advises(c Cluster) bool {
+	return p.knows(c) && !c.Rebalance.Open() && len(p.plan.GetMoves()) > 0 && len(p.uneven) > 0 &&
+		p.looked.Sub(slices.Min(slices.Collect(maps.Values(p.uneven)))) >= c.settings().RebalanceAfterOrDefault()
+}
+
+// holdsBack says why the cluster does not begin by itself what is advised; empty if it does.
+func (p *Pilot) holdsBack(c Cluster) string {
+	rest := restFactor * c.settings().RebalanceAfterOrDefault()
+	lately := func(at int64) bool { return c.Now.Sub(planner.Time(at)).Abs() < rest }
+	switch {
+	case c.Busy:
+		return "replicas catch up, or a group is being removed: that comes first"
+	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
+		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
+	case p.plan.spreads: // adds cannot wait
+		return ""
+	}
+	for _, op := range c.Operations {
+		if op.GetKind() == clusterv1.Operation_KIND_MOVE && op.GetError() == "" && lately(op.GetEndedAt()) &&
+			slices.ContainsFunc(p.plan.GetMoves(), func(m *clusterv1.PlannedMove) bool { return op.GetBefore()[0].Overlaps(m.Span()) }) {
+			return fmt.Sprintf("operation %d moved some of the same data less than %s ago", op.GetOperationId(), rest)
+		}
+	}
+	return ""
+}
+
+// Next returns what is to be done now; nil for nothing.
+func (p *Pilot) Next(c Cluster) *Step {
+	waiting := cmp.Or(p.waiting, c.Now)
+	p.waiting = 0
+	if step := c.abandon(); step != nil {
+		return step
+	}
+	fresh := p.version == c.Map.GetCluster().GetMapVersion()
+	switch r := c.Rebalance; {
+	case fresh && c.automatic() && p.advises(c) && p.holdsBack(c) == "":
+		return c.step(nil, "rebalance=auto: "+p.plan.Moves[0].GetWhy(), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{
+			BeginRebalance: &clusterv1.Rebalance{Id: r.GetId() + 1, Moves: p.plan.GetMoves(), Automatic: true},
+		}})
+	case r.Open() && r.GetAutomatic() && !c.automatic():
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "the setting rebalance is not auto any more")
+	case r.GetState() != clusterv1.Rebalance_STATE_RUNNING:
+		return nil
+	case c.unplanned():
+		p.waiting = waiting
+		ailing := slices.ContainsFunc(slices.Collect(maps.Values(c.Groups)), func(g Group) bool { return g.Refusal() != "" })
+		if !fresh || p.looked != c.Now || ailing && c.Now.Sub(waiting) < newGroupsPatience {
+			return nil
+		}
+		if p.waiting = 0; len(p.plan.GetMoves()) > 0 {
+			return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is made", p.plan.GetMoves()...)
+		}
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{"nothing can be moved"}, p.plan.GetNotes()...), "; "))
+	}
+	progress := c.progress()
+	if progress.waits != "" {
+		p.waiting = waiting
+	}
+	// Nobody watches it, and other groups may need the next one.
+	if p.stuck(c) && c.Rebalance.GetAutomatic() {
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, progress.waits)
+	}
+	return progress.step
+}
+
+func (p *Pilot) stuck(c Cluster) bool {
+	return p.waiting != 0 && c.Now.Sub(p.waiting) >= max(stuckFactor*c.settings().RebalanceAfterOrDefault(), newGroupsPatience)
+}
+
+// Status tells people how it stands, and what doctor is to say.
+func (p *Pilot) Status(c Cluster) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
+	status := &nodev1.RebalanceStatus{Rebalance: c.Rebalance}
+	if p.knows(c) {
+		status.Skew = p.plan.GetBefore()
+	}
+	if c.Rebalance.Open() {
+		progress := c.progress()
+		status.Stages, status.Waits = progress.stages, progress.waits
+	}
+	if c.unplanned() {
+		status.Waits = "its plan is made once all groups are ready and their load is measured"
+	}
+	if p.advises(c) {
+		if status.AdvisedMoves = uint32(len(p.plan.GetMoves())); c.automatic() {
+			status.Waits = p.holdsBack(c)
+		}
+	}
+	return status, p.findings(c, status.Waits)
+}
+
+func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
+	const info, warning = nodev1.Finding_SEVERITY_INFO, nodev1.Finding_SEVERITY_WARNING
+	find := func(severity nodev1.Finding_Severity, code, subject, cause, consequence, command string) {
+		all = append(all, &nodev1.Finding{Severity: severity, Code: code, Subject: subject, Cause: cause, Consequence: consequence, Command: command})
+	}
+	if p.knows(c) && p.short != 0 && p.looked.Sub(p.short) >= c.settings().RebalanceAfterOrDefault() {
+		find(warning, "groups-too-few", "cluster", p.plan.short, "adds and compaction may fall behind",
+			"skerry groups create -fill; or, if the groups keep up: skerry settings set group-adds=N")
+	}
+	const stays = "groups stay uneven, and no other rebalance begins"
+	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {
+	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_PAUSED:
+		find(info, "rebalance-paused", subject, "it is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
+	case c.Rebalance.Open() && p.stuck(c) && waits != "":
+		find(warning, "rebalance-stuck", subject, "it does not go on: "+waits, stays, "mend that, or run skerry rebalance stop")
+	case p.advises(c):
+		command := "skerry rebalance plan, then skerry rebalance start"
+		if c.automatic() {
+			command = "nothing: the cluster rebalances by itself; see skerry rebalance status"
+		}
+		find(info, "groups-uneven", "cluster", p.plan.Moves[0].GetWhy(), fmt.Sprintf("a rebalance would take the skew of load from %.2f to %.2f, and that of size from %.2f to %.2f",
+			p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command)
+	}
+	return all
+}

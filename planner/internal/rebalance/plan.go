@@ -1,0 +1,234 @@
+package rebalance
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Plan is what would even out the groups.
+type Plan struct {
+	*nodev1.RebalancePlan
+	// Groups for whose sake it should be carried out, whether somebody asks or not.
+	uneven []uint64
+	// Streams near their limit get more groups.
+	spreads bool
+	// Why they cannot, if there are too few groups.
+	short string
+}
+
+// making is a plan while it is made.
+type making struct {
+	Cluster
+	goal      *clusterv1.RebalanceGoal
+	gainLeast float64
+	// Groups that take part, in order, and their mean.
+	groups []uint64
+	mean   vector
+	// What nodes can still take, and for a group the node that could not take a deal.
+	room  map[string]uint64
+	full  map[uint64]string
+	deals int
+	plan  Plan
+}
+
+// urgentFrom is what the fullest group must have for an imbalance to matter: the load of a fifth of the adds that a
+// group can take, or 128 MiB.
+func (c Cluster) urgentFrom() vector {
+	return vector{(&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors(), 128 << 20, math.Inf(1)}
+}
+
+// Plan returns what would even out the groups. The goal may be nil.
+func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
+	m := &making{Cluster: c, goal: goal, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
+	if goal.GetFill() {
+		m.gainLeast = fillGainLeast
+	}
+	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
+	if float64(sum(ofTenants).GetBytes()) <= max(countsFrom[bySize], float64(sum(ofStreams).GetBytes())/100) {
+		ofTenants = c.atoms(tenants, survey, 16*len(c.Groups))
+	}
+	if m.choose(survey, held(ofStreams, ofTenants)); len(m.groups) > 0 {
+		ofTenants = wholeTenants(ofTenants, m.mean)
+		m.evenStreams(ofStreams, held(ofTenants))
+		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
+		b.even()
+		b.judge(goal.GetFill())
+	}
+	m.list(streams, ofStreams)
+	m.list(tenants, ofTenants)
+	m.explain(ofTenants)
+	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
+	return m.plan
+}
+
+// held returns what each group is to have.
+func held(atoms ...[]*atom) map[uint64]vector {
+	by := map[uint64]vector{}
+	for _, a := range slices.Concat(atoms...) {
+		by[a.owner] = by[a.owner].plus(a.vector())
+	}
+	return by
+}
+
+// choose finds the groups that take part. One that takes nothing does if it has more than others; otherwise a share
+// would be kept for it.
+func (m *making) choose(survey Survey, has map[uint64]vector) {
+	mean := func(groups []uint64) (mean vector) {
+		for _, id := range groups {
+			mean = mean.plus(has[id])
+		}
+		for measure, all := range mean {
+			if mean[measure] = 0; all > countsFrom[measure] {
+				mean[measure] = all / float64(len(groups))
+			}
+		}
+		return mean
+	}
+	all := slices.Sorted(maps.Keys(m.Groups))
+	ofAll, left := mean(all), map[string][]uint64{}
+	for _, id := range all {
+		why, takesPart := "", true
+		switch g := m.Groups[id]; {
+		case g.Unfit != "":
+			why, takesPart = "left out: "+g.Unfit, false
+		case slices.Contains(survey.Missing, id):
+			why, takesPart = "left out: nobody told the size", false
+		case g.Closed != "":
+			why, takesPart = "given nothing: "+g.Closed, has[id].over(ofAll).most() > 1
+		}
+		if takesPart {
+			m.groups = append(m.groups, id)
+		}
+		if why != "" {
+			left[why] = append(left[why], id)
+		}
+	}
+	m.mean = mean(m.groups)
+	for _, why := range slices.Sorted(maps.Keys(left)) {
+		m.note("%s: %s", nodev1.GroupNames(left[why]), why)
+	}
+}
+
+// reserve takes room for a deal on the nodes of a group, or notes that there is none.
+func (m *making) reserve(group uint64, bytes uint64) bool {
+	if node := cramped(m.room, m.Groups[group], bytes); node != "" {
+		m.full[group] = node
+		return false
+	}
+	for _, node := range m.Groups[group].Nodes {
+		if _, known := m.room[node]; known {
+			m.room[node] -= bytes
+		}
+	}
+	return true
+}
+
+// list makes one move of all neighbours that go the same way. What was dealt on and on goes straight to its last group.
+func (m *making) list(keyspace clusterv1.Keyspace, atoms []*atom) {
+	for first, end := 0, 0; first < len(atoms); first = end {
+		a := atoms[first]
+		for end < len(atoms) && atoms[end].home == a.home && atoms[end].owner == a.owner {
+			end++
+		}
+		switch load := sum(atoms[first:end]); {
+		case a.home == a.owner:
+		case len(m.plan.Moves) == clusterv1.MaxPlannedMoves:
+			for _, a := range atoms[first:end] {
+				a.owner = a.home
+			}
+		default:
+			m.plan.Moves = append(m.plan.Moves, &clusterv1.PlannedMove{
+				Keyspace: keyspace, Lo: a.lo, Hi: atoms[end%len(atoms)].lo, FromGroup: a.home, ToGroup: a.owner,
+				Blocks: load.GetBlocks(), Bytes: load.GetBytes(), Processors: load.Processors(), Why: a.why,
+			})
+		}
+	}
+}
+
+const notesMost = 20
+
+func (m *making) note(format string, args ...any) {
+	if len(m.plan.Notes) < notesMost {
+		m.plan.Notes = append(m.plan.Notes, fmt.Sprintf(format, args...))
+	}
+}
+
+// explain tells what stays uneven.
+func (m *making) explain(ofTenants []*atom) {
+	if len(m.Groups) == 1 {
+		m.note("there is one group; to spread its load: skerry groups create -fill")
+	}
+	if max(m.deals, len(m.plan.Moves)) >= clusterv1.MaxPlannedMoves {
+		m.note("a plan has %d moves at most: make another one after this", clusterv1.MaxPlannedMoves)
+	}
+	for _, id := range slices.Sorted(maps.Keys(m.full)) {
+		m.note("group %d: given no more: the disk of node %s has no room for it", id, m.full[id])
+	}
+	for _, a := range ofTenants {
+		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance {
+			m.note("one shard of a tenant, at %016x, is %.1f times a group's share and cannot be divided: have Pyroscope spread the tenant over more shards", a.lo, times)
+		}
+	}
+}
+
+// foresee fills in what the groups have without the plan, and with it.
+func (c Cluster) foresee(plan *nodev1.RebalancePlan, atoms []*atom) {
+	byID := map[uint64]*nodev1.GroupLoad{}
+	for _, id := range slices.Sorted(maps.Keys(c.Groups)) {
+		byID[id] = &nodev1.GroupLoad{GroupId: id, Before: &nodev1.Load{}, After: &nodev1.Load{}}
+		plan.Groups = append(plan.Groups, byID[id])
+	}
+	for _, a := range atoms {
+		byID[a.server].Before.Add(a.load)
+		byID[a.owner].After.Add(a.load)
+	}
+	skew := func(of func(*nodev1.GroupLoad) *nodev1.Load, measure int) float64 {
+		most, all := 0.0, 0.0
+		for _, g := range plan.Groups {
+			most, all = max(most, vectorOf(of(g))[measure]), all+vectorOf(of(g))[measure]
+		}
+		if all <= countsFrom[measure] {
+			return 1
+		}
+		return most * float64(len(plan.Groups)) / all
+	}
+	before, after := (*nodev1.GroupLoad).GetBefore, (*nodev1.GroupLoad).GetAfter
+	plan.Before = &nodev1.Skew{Load: skew(before, byLoad), Size: skew(before, bySize)}
+	plan.After = &nodev1.Skew{Load: skew(after, byLoad), Size: skew(after, bySize)}
+}
+
+// Outdated says why a plan that was made of an older map and survey must not be carried out; nil if it may.
+func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap, survey Survey) error {
+	if !slices.EqualFunc(older.GetRanges(), c.Map.GetRanges(), func(a, b *clusterv1.Range) bool {
+		return a.GetRangeId() == b.GetRangeId() && a.GetOperationId() == b.GetOperationId()
+	}) {
+		return errors.New("ranges were split, merged or moved")
+	}
+	if !slices.EqualFunc(plan.GetGroups(), slices.Sorted(maps.Keys(c.Groups)), func(g *nodev1.GroupLoad, id uint64) bool { return g.GetGroupId() == id }) {
+		return errors.New("groups were created or removed")
+	}
+	atoms := map[clusterv1.Keyspace][]*atom{streams: c.atoms(streams, survey, 0), tenants: c.atoms(tenants, survey, 0)}
+	for _, move := range plan.GetMoves() {
+		if obstacle := c.obstacle(move); obstacle != "" {
+			return errors.New(obstacle)
+		}
+		of := atoms[move.GetKeyspace()]
+		for _, a := range of[holder(of, move.GetLo()) : holder(of, move.GetHi()-1)+1] {
+			if a.lo >= move.GetLo() {
+				a.owner = move.GetToGroup()
+			}
+		}
+	}
+	today := &nodev1.RebalancePlan{}
+	c.foresee(today, slices.Concat(atoms[streams], atoms[tenants]))
+	if worse := today.After.Load; worse > today.Before.Load && worse > (1+tolerance)*plan.GetAfter().GetLoad() {
+		return fmt.Errorf("the load has changed: its skew would go from %.2f to %.2f", today.Before.Load, worse)
+	}
+	return nil
+}

@@ -1,0 +1,160 @@
+package rebalance_test
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/planner/internal/rebalance"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write what the scripts print into them")
+
+// TestScripts runs testdata/*.txt: paragraphs of commands, "----", and what they print. See script.do for the commands.
+func TestScripts(t *testing.T) {
+	names, err := filepath.Glob("testdata/*.txt")
+	if err != nil || len(names) == 0 {
+		t.Fatal("no scripts", err)
+	}
+	for _, name := range names {
+		t.Run(filepath.Base(name), func(t *testing.T) {
+			content, err := os.ReadFile(name)
+			check(t, err)
+			s := &script{}
+			for paragraph := range strings.SplitSeq(strings.TrimSpace(string(content)), "\n\n") {
+				input, _, _ := strings.Cut(paragraph, "\n----")
+				s.say("\n%s\n----", input)
+				for line := range strings.Lines(input) {
+					s.do(t, strings.Fields(line))
+				}
+			}
+			if got := s.out.String()[1:]; *rewrite {
+				check(t, os.WriteFile(name, []byte(got), 0o644))
+			} else if got != string(content) {
+				t.Errorf("run with -rewrite and look at the difference; got:\n%s", got)
+			}
+		})
+	}
+}
+
+type script struct {
+	*world
+	out strings.Builder
+	// The last plan, and the map that it was made of.
+	plan rebalance.Plan
+	of   *clusterv1.RangeMap
+}
+
+func (s *script) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }
+
+// do runs a command: a word, and words of the form key=value.
+func (s *script) do(t *testing.T, words []string) {
+	text, n := map[string]string{}, map[string]float64{}
+	for _, word := range words[1:] {
+		key, value, _ := strings.Cut(word, "=")
+		text[key] = value
+		n[key], _ = strconv.ParseFloat(cmp.Or(value, "1"), 64)
+	}
+	goal := &clusterv1.RebalanceGoal{StreamGroups: uint32(n["streams"]), Fill: words[0] == "fill"}
+	switch words[0] {
+	case "#":
+	case "cluster": // a new one, with its groups on the nodes a, b and c; there are d, e and f, too
+		s.world = newWorld(t, 1, int(n["groups"]), max(1, int(n["streams"])))
+		s.waves = n["waves"] > 0
+	case "create":
+		for range max(1, int(n["count"])) {
+			s.create(strings.Split(cmp.Or(text["on"], "d,e,f"), ",")...)
+		}
+	case "tenants":
+		s.crowd(int(n["count"]), n["load"], n["mib"]*mib)
+	case "tenant", "streams":
+		s.put(&source{name: text["name"], shards: int(n["shards"]), load: n["load"], adds: n["adds"], bytes: n["mib"] * mib})
+	case "disk":
+		disk := &nodev1.DiskReport{FreeBytes: uint64(cmp.Or(n["mib"], mib) * mib), TotalBytes: 1 << 41, Sync: int64(time.Millisecond)}
+		if n["slow"] > 0 {
+			disk.Health, disk.Sync = nodev1.DiskReport_HEALTH_SLOW, int64(time.Second)
+		}
+		if n["low"] > 0 {
+			disk.Level = nodev1.DiskReport_LEVEL_LOW
+		}
+		s.disks[text["node"]] = disk
+	case "lose", "regain":
+		s.lost[uint64(n["group"])] = words[0] == "lose"
+	case "set":
+		settings := &clusterv1.Settings{Rebalance: clusterv1.RebalanceMode(clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(text["rebalance"])])}
+		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings}}})
+	case "plan":
+		s.plan, s.of = s.cluster().Plan(s.survey(), goal), s.Map
+		s.sayPlan()
+	case "start":
+		if err := s.cluster().Outdated(s.plan.RebalancePlan, s.of, s.survey()); err != nil {
+			s.say("out of date: %v", err)
+			return
+		}
+		s.begin(&clusterv1.Rebalance{Moves: s.plan.Moves, BytesPerSecond: uint64(n["mib"] * mib), MovesAtOnce: uint32(n["moves"])})
+	case "fill":
+		s.begin(&clusterv1.Rebalance{Goal: goal})
+	case "pause", "resume", "stop":
+		state := map[string]clusterv1.Rebalance_State{"pause": clusterv1.Rebalance_STATE_PAUSED, "resume": clusterv1.Rebalance_STATE_RUNNING, "stop": clusterv1.Rebalance_STATE_STOPPED}[words[0]]
+		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: &raftlogv1.SteerRebalance{Id: s.Rebalance.Id, State: state}}})
+	case "cancel": // the youngest operation
+		s.decide(s.Operations[0].OperationId, "cancelled")
+	case "elect": // another leader of the directory
+		s.pilot = rebalance.Pilot{}
+	case "weights":
+		weights, steady := s.pilot.Weights(s.cluster())
+		s.say("%v, steady: %t", weights, steady)
+	case "run":
+		length, err := time.ParseDuration(words[1])
+		check(t, err)
+		for range max(1, int(n["times"])) {
+			for range length / tick {
+				s.tick()
+			}
+			s.sayStatus()
+		}
+	default:
+		t.Fatalf("unknown command %q", words)
+	}
+}
+
+func (s *script) sayPlan() {
+	for _, m := range s.plan.Moves {
+		s.say("%s %016x-%016x: group %d to %d, %d MiB, load %.2f: %s", strings.ToLower(m.Keyspace.String()[len("KEYSPACE_"):]), m.Lo, m.Hi, m.FromGroup, m.ToGroup, m.Bytes/mib, m.Processors, m.Why)
+	}
+	s.say("%d moves: skew of load %.2f to %.2f, of size %.2f to %.2f", len(s.plan.Moves), s.plan.Before.Load, s.plan.After.Load, s.plan.Before.Size, s.plan.After.Size)
+	for _, note := range s.plan.Notes {
+		s.say("note: %s", note)
+	}
+}
+
+func (s *script) sayStatus() {
+	c := s.cluster()
+	skew, withStreams := c.Plan(s.survey(), nil).Before, map[uint64]bool{}
+	for _, r := range s.Map.Ranges {
+		if r.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM {
+			withStreams[r.GroupId] = true
+		}
+	}
+	s.say("%s skew of load %.2f, of size %.2f; streams in %d; %d ranges; so far %d rebalances, %d moves, %d MiB",
+		time.Unix(0, int64(s.now)).UTC().Format("15:04"), skew.Load, skew.Size, len(withStreams), len(s.Map.Ranges), s.Rebalance.GetId(), s.moves, s.moved/mib)
+	status, findings := s.pilot.Status(c)
+	if r := s.Rebalance; r != nil && r.State != clusterv1.Rebalance_STATE_DONE {
+		s.say("  %s", strings.TrimSpace(strings.NewReplacer("STATE_", "", "STAGE_", "", " []", "").Replace(fmt.Sprintln(r.State, status.Stages, r.Outcome))))
+	}
+	if status.Waits != "" {
+		s.say("  waits: %s", status.Waits)
+	}
+	for _, f := range findings {
+		s.say("  %s: %s", f.Code, f.Cause)
+	}
+}

@@ -1,0 +1,241 @@
+package rebalance_test
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/internal/rebalance"
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+const (
+	midnight = planner.Time(20_000 * 24 * time.Hour)
+	tick     = 10 * time.Second
+	mib      = 1 << 20
+)
+
+// world is a simulated cluster. Its directory is a real one; load, reports and the time that moves take are made up.
+type world struct {
+	t       testing.TB
+	random  *rand.Rand
+	machine *statemachine.Machine
+	index   uint64
+	statemachine.Directory
+	now   planner.Time
+	pilot rebalance.Pilot
+
+	sources []*source
+	// Load follows the time of day, and is noisy.
+	waves bool
+	disks map[string]*nodev1.DiskReport
+	lost  map[uint64]bool
+
+	// Bytes that moves still have to copy, and what has moved.
+	left         map[uint64]float64
+	moves, moved uint64
+}
+
+// source is a tenant, or without a name the streams.
+type source struct {
+	name   string
+	shards int
+	// Processors of queries; adds a second; bytes.
+	load, adds, bytes float64
+	// By which its day is late, in radians.
+	phase float64
+}
+
+func newWorld(t testing.TB, seed uint64, groups, streamGroups int) *world {
+	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
+	check(t, err)
+	db, err := engine.DB(clusterv1.DirectoryGroup)
+	check(t, err)
+	w := &world{
+		t: t, random: rand.New(rand.NewPCG(seed, 0)), machine: statemachine.NewDirectory(db, statemachine.NewCache(mib)), now: midnight,
+		disks: map[string]*nodev1.DiskReport{}, lost: map[uint64]bool{}, left: map[uint64]float64{},
+	}
+	t.Cleanup(func() { check(t, errors.Join(w.machine.Close(), engine.Close())) })
+	var nodes []*clusterv1.Node
+	for _, id := range []string{"a", "b", "c", "d", "e", "f"} {
+		nodes = append(nodes, &clusterv1.Node{NodeId: id, RaftAddress: id + ":1", ApiAddress: id + ":2", Boots: 1, MaxFormat: clusterv1.MaxFormat})
+		w.disks[id] = &nodev1.DiskReport{FreeBytes: 1 << 40, TotalBytes: 1 << 41, Sync: int64(time.Millisecond)}
+	}
+	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "c", Groups: groups, StreamGroups: streamGroups, Node: nodes[0], Peers: nodes[1:3]})
+	check(t, err)
+	m.Nodes = nodes
+	w.apply(raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY, nil, &raftlogv1.BootstrapDirectory{Map: m})
+	return w
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// apply demands that the directory takes a command: a pilot never asks for what is refused, or what is so already.
+func (w *world) apply(kind raftlogv1.Kind, id []byte, payload interface{ MarshalVT() ([]byte, error) }) {
+	w.t.Helper()
+	encoded, err := payload.MarshalVT()
+	check(w.t, err)
+	if w.index++; id == nil {
+		id = fmt.Appendf(nil, "%016d", w.index)
+	}
+	entry, err := (&raftlogv1.Entry{ProposedAt: uint64(w.now), Commands: []*raftlogv1.Command{{Kind: kind, RequestId: id, Payload: encoded}}}).MarshalVT()
+	check(w.t, err)
+	applied, err := w.machine.Update([]sm.Entry{{Index: w.index, Cmd: entry}})
+	check(w.t, err)
+	results := &raftlogv1.Results{}
+	check(w.t, results.UnmarshalVT(applied[0].Result.Data))
+	if result := results.Results[0]; result.GetStatus() != raftlogv1.Result_STATUS_OK {
+		w.t.Fatalf("%v: %v", payload, result)
+	}
+	read, err := w.machine.Lookup(statemachine.ReadDirectory{})
+	check(w.t, err)
+	w.Directory = read.(statemachine.Directory)
+}
+
+func (w *world) change(change *raftlogv1.DirectoryChange) {
+	w.t.Helper()
+	w.apply(raftlogv1.Kind_KIND_CHANGE_DIRECTORY, nil, change)
+}
+
+func (w *world) create(nodes ...string) {
+	id := w.Map.Cluster.NextGroupId
+	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_CreateGroup{CreateGroup: &raftlogv1.CreateGroup{NodeIds: nodes}}})
+	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateGroup{ActivateGroup: &raftlogv1.ActivateGroup{GroupId: id}}})
+}
+
+func (w *world) begin(r *clusterv1.Rebalance) {
+	r.Id = w.Rebalance.GetId() + 1
+	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{BeginRebalance: r}})
+}
+
+func (w *world) decide(operation uint64, refusal string) {
+	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_DecideMove{DecideMove: &raftlogv1.DecideMove{OperationId: operation, Error: refusal}}})
+}
+
+// put adds a source, or replaces the one of its name.
+func (w *world) put(s *source) {
+	w.sources = append(slices.DeleteFunc(w.sources, func(other *source) bool { return other.name == s.name }), s)
+}
+
+// crowd adds tenants that have so much together. Few are large, and size says little about load.
+func (w *world) crowd(count int, load, bytes float64) {
+	var all source
+	for i := range count {
+		size := math.Exp(w.random.NormFloat64())
+		s := &source{name: fmt.Sprint("tenant-", i), shards: 1 + w.random.IntN(4), bytes: size, load: size * math.Exp(w.random.NormFloat64()/2), phase: w.random.NormFloat64() / 2}
+		w.sources, all.load, all.bytes = append(w.sources, s), all.load+s.load, all.bytes+s.bytes
+	}
+	for _, s := range w.sources[len(w.sources)-count:] {
+		s.load, s.bytes = s.load*load/all.load, s.bytes*bytes/all.bytes
+	}
+}
+
+func (w *world) survey() (survey rebalance.Survey) {
+	for _, s := range w.sources {
+		adds, load, shards := s.adds, s.load, float64(s.shards)
+		if w.waves { // three times as much at noon as at midnight; now and then somebody asks much more
+			day := 1 - math.Cos(2*math.Pi*w.now.Sub(midnight).Hours()/24-s.phase)/2
+			adds, load = adds*day*(1+w.random.NormFloat64()/20), load*day*math.Exp(w.random.NormFloat64()/5)
+			if w.random.IntN(2000) == 0 {
+				load += 0.5
+			}
+		}
+		for shard := range s.shards {
+			keyspace, point := clusterv1.BlockPoint(s.name, uint32(shard+1))
+			survey.Samples = append(survey.Samples, &nodev1.LoadSample{Keyspace: keyspace, First: point, Last: point, Load: &nodev1.Load{
+				Blocks: uint64(s.bytes / shards / 1024), Bytes: uint64(s.bytes / shards), Adds: adds / shards,
+			}})
+		}
+		if lo, hi := clusterv1.TenantSpan(s.name); s.name != "" {
+			survey.Samples = append(survey.Samples, &nodev1.LoadSample{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, First: lo, Last: hi - 1, Load: &nodev1.Load{QuerySeconds: load}})
+		}
+	}
+	return survey
+}
+
+// cluster judges the reports that nodes would give.
+func (w *world) cluster() rebalance.Cluster {
+	p := placement.Picture{Map: w.Map, Rebalance: w.Rebalance, Now: w.now, Nodes: map[string]placement.NodeView{}}
+	for id, disk := range w.disks {
+		p.Nodes[id] = placement.NodeView{LastHeard: w.now, Report: &nodev1.NodeReport{Disk: disk}}
+	}
+	for _, g := range w.Map.Groups {
+		members, state := &nodev1.Membership{Voters: map[uint64]string{}}, nodev1.ReplicaState_REPLICA_STATE_RUNNING
+		if w.lost[g.GroupId] {
+			state = nodev1.ReplicaState_REPLICA_STATE_FAILED
+		}
+		for _, r := range g.Replicas {
+			members.Voters[r.ReplicaId] = r.NodeId
+			report := p.Nodes[r.NodeId].Report
+			report.Replicas = append(report.Replicas, &nodev1.GroupReplica{
+				GroupId: g.GroupId, ReplicaId: r.ReplicaId, LeaderReplicaId: g.Replicas[0].ReplicaId, State: state, Membership: members,
+			})
+		}
+	}
+	return placement.JudgeRanges(p, placement.Defaults(), w.Operations)
+}
+
+// tick lets some time pass.
+func (w *world) tick() {
+	w.now = w.now.Add(tick)
+	c := w.cluster()
+	if w.pilot.Due(c) {
+		w.pilot.Look(c, w.survey())
+	}
+	for step := w.pilot.Next(c); step != nil; step = w.pilot.Next(c) {
+		if to := step.GetStartMove().GetGroupId(); c.Groups[to].Refusal() != "" {
+			w.t.Errorf("a range goes to group %d: %s", to, c.Groups[to].Refusal())
+		}
+		w.apply(raftlogv1.Kind_KIND_CHANGE_DIRECTORY, step.RequestID, step.DirectoryChange)
+		c = w.cluster()
+	}
+	for _, op := range w.Operations {
+		if !op.Ended() {
+			w.operate(c, op)
+		}
+	}
+}
+
+// operate does what groups do for an operation in a tick.
+func (w *world) operate(c rebalance.Cluster, op *clusterv1.Operation) {
+	id := op.OperationId
+	switch paused, rate := c.Pace(op); {
+	case paused || w.lost[op.GroupId] || w.lost[op.After[0].GroupId]:
+	case op.Kind != clusterv1.Operation_KIND_MOVE:
+		w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_FinishOperation{FinishOperation: &raftlogv1.FinishOperation{OperationId: id}}})
+	case op.State != clusterv1.Operation_STATE_RUNNING:
+		w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_EndMove{EndMove: &raftlogv1.EndMove{OperationId: id}}})
+	default:
+		if _, begun := w.left[id]; !begun {
+			for _, s := range w.survey().Samples {
+				if s.Keyspace == op.Before[0].Keyspace && op.Before[0].Contains(s.First) {
+					w.left[id] += float64(s.Load.Bytes)
+				}
+			}
+		}
+		copied := min(w.left[id], float64(rate)*tick.Seconds())
+		w.moved += uint64(copied)
+		if w.left[id] -= copied; w.left[id] == 0 {
+			w.moves++
+			w.decide(id, "")
+		}
+	}
+}

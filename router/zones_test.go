@@ -1,0 +1,125 @@
+package router
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/backoff"
+)
+
+// zoned is a cluster whose nodes n1 to n3 are in the zones z1 to z3. They apply an entry each millisecond.
+type zoned struct {
+	*fakeCluster
+	router *Router
+	// Of n2; under the cluster's lock.
+	lag time.Duration
+}
+
+func newZoned(t *testing.T, zone string) *zoned {
+	c := &zoned{fakeCluster: newFakeCluster(t, 1, 1, 3)}
+	for _, node := range c.truth.Proto().GetNodes() {
+		node.Zone = strings.Replace(node.GetNodeId(), "n", "z", 1)
+	}
+	c.statusOf = func(node string) []*nodev1.GroupReplica {
+		at := time.Now()
+		if node == "n2" {
+			at = at.Add(-c.lag)
+		}
+		return []*nodev1.GroupReplica{{GroupId: 2, LeaderReplicaId: 203, AppliedIndex: uint64(at.UnixMilli())}}
+	}
+	c.add(newBlock("", 0, 1))
+	c.router = c.start(t, Options{Zone: zone})
+	return c
+}
+
+// read reads 300 times in three seconds, and returns how often n2 was asked.
+func (c *zoned) read(t *testing.T) int {
+	t.Helper()
+	before := len(c.calls("GetBlocks"))
+	for range 300 {
+		if err := readOf(t, c.router, 1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Millisecond) // of the bubble's time
+	}
+	return asked(c.calls("GetBlocks")[before:])["n2"]
+}
+
+func TestReadsStayInTheirZone(t *testing.T) {
+	for zone, want := range map[string]int{"z2": 1, "": 3, "without nodes": 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c, registry := newZoned(t, zone), prometheus.NewRegistry()
+			near := c.read(t)
+			registry.MustRegister(c.router.fanout.Collectors()...)
+			families, err := registry.Gather()
+			bytes := map[string]int{}
+			for _, family := range families {
+				for _, m := range family.GetMetric() {
+					if family.GetName() == "skerry_router_answer_bytes_total" {
+						bytes[m.GetLabel()[0].GetValue()] = int(m.GetCounter().GetValue())
+					}
+				}
+			}
+			answer := &nodev1.GetBlocksResponse{Blocks: [][]byte{encode(newBlock("", 0, 1))}}
+			if err != nil || len(bytes) != want || near == 0 || bytes["z2"] != near*answer.SizeVT() {
+				t.Errorf("a router in zone %q read %d times in z2, and counts %v: %v", zone, near, bytes, err)
+			}
+		})
+	}
+}
+
+func TestReadsLeaveAReplicaThatIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newZoned(t, "z2")
+		for _, step := range []struct {
+			lag  time.Duration
+			want int
+		}{{100 * time.Millisecond, 300}, {5 * time.Second, 0}, {0, 300}} {
+			c.mu.Lock()
+			c.lag = step.lag
+			c.mu.Unlock()
+			c.read(t) // it finds out
+			if got := c.read(t); got != step.want {
+				t.Errorf("%s behind, it got %d reads, want %d", step.lag, got, step.want)
+			}
+		}
+	})
+}
+
+func TestReadsLeaveAReplicaThatIsBusyOrDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newZoned(t, "z2")
+		c.setBefore(func(e entry) error { return backoff.Wait(e.ctx, 20*time.Millisecond) })
+		c.read(t)
+		var all sync.WaitGroup
+		for range 46 {
+			all.Go(func() {
+				if err := readOf(t, c.router, 1); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		all.Wait()
+		if got := asked(c.calls("GetBlocks")[300:]); got["n2"] != 26 || got["n1"] != 10 {
+			t.Errorf("46 reads at a time went to %v, want 16 more to n2", got)
+		}
+		c.setBefore(func(e entry) error {
+			if e.node == "n2" {
+				return status.Error(codes.Unavailable, "connection refused")
+			}
+			return nil
+		})
+		if got := c.read(t); got != 1 {
+			t.Errorf("the node that is down was asked %d times", got)
+		}
+	})
+}

@@ -1,0 +1,39 @@
+package shardgroup
+
+import (
+	"context"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+)
+
+// censusPatience is how long an answer waits for ranges to be counted.
+const censusPatience = 500 * time.Millisecond
+
+// MeasureLoad tells what this node has measured, however far its replicas are.
+func (s service) MeasureLoad(ctx context.Context, request *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, censusPatience)
+	defer cancel()
+	sizes, uncounted := s.node.census.Samples(ctx, request)
+	return &nodev1.MeasureLoadResponse{Samples: append(sizes, s.node.meter.Samples(time.Now(), int(request.GetSamples()))...), Uncounted: uncounted}, nil
+}
+
+func (s service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanceRequest) (*nodev1.PlanRebalanceResponse, error) {
+	c := s.node.controller.Load()
+	if c == nil {
+		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
+	}
+	answer, err := c.PlanRebalance(ctx, request.GetGoal())
+	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
+}
+
+// counted returns the node's replica of a group to the census.
+func (n *Node) counted(group uint64) load.Replica {
+	if g := n.host.Replica(group); g != nil {
+		return g
+	}
+	return nil
+}

@@ -1,0 +1,196 @@
+package controller
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+// So many plans can be started, for so long after they were made.
+const plansKept, planLasts = 64, time.Hour
+
+// shownPlans are the last ones that operators were shown. Another leader of the directory does not know them.
+type shownPlans struct {
+	mu    sync.Mutex
+	plans []shownPlan
+}
+
+type shownPlan struct {
+	*nodev1.RebalancePlan
+	of   *clusterv1.RangeMap
+	made time.Time
+}
+
+func (s *shownPlans) keep(plan *nodev1.RebalancePlan, of *clusterv1.RangeMap) {
+	plan.Id = hex.EncodeToString(raft.NewRequestID()[:4])
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.plans = append(s.plans[max(0, len(s.plans)+1-plansKept):], shownPlan{plan, of, time.Now()})
+}
+
+func (s *shownPlans) find(id string) (shownPlan, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, plan := range s.plans {
+		if plan.GetId() == id {
+			return plan, time.Since(plan.made) < planLasts
+		}
+	}
+	return shownPlan{}, false
+}
+
+// PlanRebalance measures the load, and tells what would even it out.
+func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.RebalanceGoal) (*nodev1.PlanRebalanceResponse, error) {
+	picture, operations, err := c.picture()
+	if err != nil {
+		return nil, err
+	}
+	if err := checkGoal(goal, len(picture.Map.GetGroups())-1); err != nil {
+		return nil, err
+	}
+	survey, err := c.survey(ctx, picture)
+	if errors.Is(err, errOldNode) {
+		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+	} else if err != nil {
+		return &nodev1.PlanRebalanceResponse{Waits: err.Error()}, nil
+	}
+	plan := placement.JudgeRanges(picture, c.placement(), operations).Plan(survey, goal).RebalancePlan
+	if len(plan.GetMoves()) > 0 {
+		c.balancer.shown.keep(plan, picture.Map)
+	}
+	return &nodev1.PlanRebalanceResponse{Plan: plan}, nil
+}
+
+func checkGoal(goal *clusterv1.RebalanceGoal, groups int) error {
+	if int(goal.GetStreamGroups()) > groups {
+		return fmt.Errorf("%w: streams cannot be in %d of %d groups: ask for fewer, or run skerry groups create", fault.ErrBadRequest, goal.GetStreamGroups(), groups)
+	}
+	return nil
+}
+
+// rebalance begins one, or changes the one that has not ended.
+func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction) (*nodev1.OperateResponse, error) {
+	last := o.picture.Rebalance
+	steer := &raftlogv1.SteerRebalance{Id: last.GetId()}
+	var steps []string
+	switch want.GetAction() {
+	case nodev1.RebalanceAction_ACTION_START:
+		return o.startRebalance(ctx, want)
+	case nodev1.RebalanceAction_ACTION_PAUSE:
+		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"pauses with its moves, until it is resumed"}
+	case nodev1.RebalanceAction_ACTION_RESUME:
+		steer.State, steps = clusterv1.Rebalance_STATE_RUNNING, []string{"goes on"}
+	case nodev1.RebalanceAction_ACTION_STOP:
+		steer.State, steps = clusterv1.Rebalance_STATE_STOPPED, []string{"ends: ranges that have moved stay where they are, moves under way are given up"}
+		if o.picture.Map.GetCluster().GetSettings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_AUTO {
+			steps = append(steps, "the cluster may begin another one later; to keep it from that: skerry settings set rebalance=advise")
+		}
+	default:
+		return nil, fmt.Errorf("%w: a rebalance is started, paused, resumed or stopped", fault.ErrBadRequest)
+	}
+	if !last.Open() && last.GetState() != steer.GetState() {
+		return nil, fmt.Errorf("%w: no rebalance runs: skerry rebalance start begins one", fault.ErrUnwise)
+	}
+	steps[0] = fmt.Sprintf("rebalance %d %s", last.GetId(), steps[0])
+	response, err := o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: steer}})
+	if err == nil {
+		response.RebalanceId = last.GetId()
+	}
+	return response, err
+}
+
+// begunBefore tells whether the request is a repeat of one that began a rebalance.
+func (o *operating) begunBefore() bool {
+	return bytes.Equal(o.picture.Rebalance.GetRequestId(), o.request.GetRequestId())
+}
+
+// mayBegin refuses a rebalance beside another one, and in an older data format.
+func (o *operating) mayBegin() error {
+	if err := clusterv1.CanRebalance(o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
+		return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+	}
+	if last := o.picture.Rebalance; last.Open() && !o.begunBefore() {
+		return fmt.Errorf("%w: rebalance %d has not ended: wait for it, or run skerry rebalance stop", fault.ErrUnwise, last.GetId())
+	}
+	return nil
+}
+
+func (o *operating) startRebalance(ctx context.Context, want *nodev1.RebalanceAction) (*nodev1.OperateResponse, error) {
+	if err := o.mayBegin(); err != nil {
+		return nil, err
+	}
+	if o.begunBefore() {
+		return o.beginRebalance(ctx, &clusterv1.Rebalance{Moves: o.picture.Rebalance.GetMoves()})
+	}
+	limits := &clusterv1.Settings{RebalanceRate: want.GetBytesPerSecond(), RebalanceMoves: want.GetMovesAtOnce()}
+	if err := limits.CheckRebalancing(clusterv1.MaxFormat); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrBadRequest, err)
+	}
+	plan, known := o.balancer.shown.find(want.GetPlanId())
+	if !known {
+		return nil, fmt.Errorf("%w: plan %.20q is not known: plans are kept for an hour, and while the directory has the same leader; make another one with skerry rebalance plan",
+			fault.ErrUnwise, want.GetPlanId())
+	}
+	survey, err := o.survey(ctx, o.picture)
+	if err != nil {
+		survey = placement.Survey{} // the map may tell already
+	}
+	if err := placement.JudgeRanges(o.picture, o.placement(), o.operations).Outdated(plan.RebalancePlan, plan.of, survey); err != nil {
+		return nil, fmt.Errorf("%w: plan %s is out of date: %w; make another one with skerry rebalance plan", fault.ErrUnwise, plan.GetId(), err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
+	}
+	return o.beginRebalance(ctx, &clusterv1.Rebalance{Moves: plan.GetMoves(), BytesPerSecond: want.GetBytesPerSecond(), MovesAtOnce: want.GetMovesAtOnce()})
+}
+
+// beginRebalance records one, which the balancer carries out.
+func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) (*nodev1.OperateResponse, error) {
+	if r.Id = o.picture.Rebalance.GetId() + 1; o.begunBefore() {
+		r.Id--
+	}
+	what, settings := "makes the moves of the plan", o.picture.Map.GetCluster().GetSettings()
+	if len(r.GetMoves()) == 0 {
+		what = "moves to the new groups what evens out the load"
+	}
+	step := fmt.Sprintf("rebalance %d %s: %s at most, %d at a time", r.GetId(), what,
+		rateText(cmp.Or(r.GetBytesPerSecond(), settings.RebalanceRateOrDefault())), cmp.Or(r.GetMovesAtOnce(), settings.RebalanceMovesOrDefault()))
+	response, err := o.change(ctx, []string{step}, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{BeginRebalance: r}})
+	if err == nil {
+		response.RebalanceId = r.GetId()
+	}
+	return response, err
+}
+
+func rateText(bytesPerSecond uint64) string {
+	return fmt.Sprintf("%.4g MiB/s", float64(bytesPerSecond)/(1<<20))
+}
+
+// createAndFill creates groups, and begins a rebalance whose plan is made once they are ready.
+func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroupsAction) (*nodev1.OperateResponse, error) {
+	if err := cmp.Or(o.mayBegin(), checkGoal(want.GetFill(), len(o.picture.Map.GetGroups())-1+int(want.GetCount()))); err != nil {
+		return nil, err
+	}
+	created, err := o.createGroups(ctx, want)
+	if err != nil {
+		return nil, err
+	}
+	begun, err := o.beginRebalance(ctx, &clusterv1.Rebalance{Goal: &clusterv1.RebalanceGoal{StreamGroups: want.GetFill().GetStreamGroups(), Fill: true}})
+	if err != nil {
+		return nil, fmt.Errorf("the groups were created; skerry rebalance start fills them: %w", err)
+	}
+	begun.Steps, begun.GroupIds = append(created.GetSteps(), begun.GetSteps()...), created.GetGroupIds()
+	return begun, nil
+}

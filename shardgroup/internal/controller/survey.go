@@ -1,0 +1,121 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	// Of calls and of sizes each: for a group, and in all.
+	groupSamples, samplesMost = 128, 1 << 15
+	// Routers ask elsewhere after 2 s.
+	surveyTimeout = 1500 * time.Millisecond
+	// Nodes that are asked at a time.
+	surveyAtOnce = 64
+)
+
+var errOldNode = errors.New("it runs a release that measures no load: upgrade it")
+
+// survey asks all nodes that live for their calls, and then one replica of each group for its sizes: shard by shard of
+// the tenants that have turned out to be hot.
+func (c *Controller) survey(ctx context.Context, p placement.Picture) (survey placement.Survey, err error) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	groups, alive := len(p.Map.GetGroups())-1, c.placement().AliveWithin
+	samples := min(groupSamples*groups, samplesMost)
+	requests := map[string]*nodev1.MeasureLoadRequest{}
+	for _, node := range p.Map.GetNodes() {
+		if c.unheard(p, node) {
+			return survey, fmt.Errorf("node %s has not reported yet", node.GetNodeId())
+		}
+		if view, heard := p.Nodes[node.GetNodeId()]; heard && !node.Gone() && p.Now.Sub(view.LastHeard) <= alive {
+			requests[node.GetNodeId()] = &nodev1.MeasureLoadRequest{Samples: uint32(max(1, len(view.Report.GetReplicas())) * samples / groups)}
+		}
+	}
+	calls, err := c.measure(ctx, requests)
+	if err != nil {
+		return survey, err
+	}
+	// Leaders count: they have the ranges that the map names.
+	leaders, blocks := map[uint64]string{}, uint64(0)
+	for _, g := range placement.Judge(p, c.placement()).Groups {
+		for _, r := range g.Replicas {
+			if r.ID == g.Leader {
+				leaders[g.ID], blocks = r.Node, blocks+r.Report.GetBlocks()
+			}
+		}
+		if leaders[g.ID] == "" {
+			survey.Missing = append(survey.Missing, g.ID)
+		}
+	}
+	clear(requests)
+	hot := hotTenants(calls, groups)
+	for _, r := range p.Map.GetRanges() {
+		if node := leaders[r.GetGroupId()]; node != "" {
+			if requests[node] == nil {
+				requests[node] = &nodev1.MeasureLoadRequest{Grain: blocks / uint64(samples), HotTenants: hot}
+			}
+			requests[node].Ranges = append(requests[node].Ranges, r)
+		}
+	}
+	sizes, err := c.measure(ctx, requests)
+	survey.Samples = append(calls, sizes...)
+	return survey, err
+}
+
+// hotTenants returns the first points of those that have a quarter of a group's share of the load.
+func hotTenants(samples []*nodev1.LoadSample, groups int) (hot []uint64) {
+	by, all := map[uint64]float64{}, 0.0
+	for _, s := range samples {
+		if all += s.GetLoad().Processors(); s.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
+			by[clusterv1.TenantStart(s.GetFirst())] += s.GetLoad().Processors()
+		}
+	}
+	for tenant, load := range by {
+		if load > all/float64(4*groups) {
+			hot = append(hot, tenant)
+		}
+	}
+	return hot
+}
+
+// measure returns the answers of all nodes, or none: a part would look like an imbalance.
+func (c *Controller) measure(ctx context.Context, requests map[string]*nodev1.MeasureLoadRequest) (samples []*nodev1.LoadSample, err error) {
+	var mu sync.Mutex
+	var asking errgroup.Group
+	asking.SetLimit(surveyAtOnce)
+	for id, request := range requests {
+		asking.Go(func() error {
+			var answer *nodev1.MeasureLoadResponse
+			node, err := c.options.Node(id)
+			if err == nil {
+				answer, err = node.MeasureLoad(ctx, request)
+			}
+			switch {
+			case status.Code(err) == codes.Unimplemented:
+				return fmt.Errorf("node %s: %w", id, errOldNode)
+			case err != nil:
+				return fmt.Errorf("node %s does not tell its load: %s", id, status.Convert(err).Message())
+			case answer.GetUncounted() > 0:
+				return fmt.Errorf("node %s has counted the blocks of %d of %d ranges", id, len(request.GetRanges())-int(answer.GetUncounted()), len(request.GetRanges()))
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			samples = append(samples, answer.GetSamples()...)
+			return nil
+		})
+	}
+	err = asking.Wait()
+	return samples, err
+}

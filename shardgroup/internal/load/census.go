@@ -1,0 +1,208 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+const (
+	// Index shards that are read in one state; a rest of the same time follows.
+	shardsAtOnce = 256
+	// Points of a range that are told apart. When there are more, neighbours are joined.
+	pointsMost = 1 << 17
+	// A range is counted again when the blocks of its group differ by one in so many, or after some time; but counting
+	// takes no more than one in so many seconds.
+	driftOneIn, busyOneIn = 50, 50
+	countLasts            = time.Hour
+	// A count that nobody asks for any more is forgotten.
+	countKept = 10 * time.Minute
+)
+
+// Replica is what is counted.
+type Replica interface {
+	Inspect(func(statemachine.View) error) error
+	Describe() *nodev1.GroupReplica
+}
+
+// Census counts the size of ranges, one at a time and in the background, and keeps the counts while they hold. A
+// count reads two rows of each index shard. It is safe for concurrent use.
+type Census struct {
+	// Returns nil for a group that is not here.
+	replica func(group uint64) Replica
+	wake    chan struct{}
+
+	mu sync.Mutex
+	// By id: a range with other bounds, or in another group, has another one.
+	ranges map[uint64]*counted
+	due    []*counted
+	// No range is counted again before then.
+	rests time.Time
+}
+
+type counted struct {
+	of     *clusterv1.Range
+	points []point
+	// Of the group, when they were counted; at is zero before.
+	blocks    uint64
+	at, asked time.Time
+	// Closed after the count that is due; nil while none is.
+	done chan struct{}
+}
+
+type point struct{ at, blocks, bytes uint64 }
+
+// NewCensus returns one for the replicas of a node. Run must follow.
+func NewCensus(replica func(group uint64) Replica) *Census {
+	return &Census{replica: replica, wake: make(chan struct{}, 1), ranges: map[uint64]*counted{}}
+}
+
+// Samples returns the sizes that a request asks for, and of how many ranges they are not known. It waits for counts
+// until the context ends; they go on afterwards.
+func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest) (samples []*nodev1.LoadSample, uncounted uint32) {
+	var pending []chan struct{}
+	for _, r := range request.GetRanges() {
+		if replica := c.replica(r.GetGroupId()); replica != nil {
+			if done := c.want(r, replica.Describe().GetBlocks()); done != nil {
+				pending = append(pending, done)
+			}
+		}
+	}
+	loops.Wake(c.wake)
+	for _, done := range pending {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+	hot := slices.Sorted(slices.Values(request.GetHotTenants()))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range request.GetRanges() {
+		known := c.ranges[r.GetRangeId()]
+		if known == nil || known.at.IsZero() {
+			uncounted++
+			continue
+		}
+		coarse := coarsener{grain: float64(request.GetGrain())}
+		for _, p := range known.points {
+			weight := float64(p.blocks)
+			// Reads are divided by the blocks of points, and each query reads all streams.
+			if _, exact := slices.BinarySearch(hot, clusterv1.TenantStart(p.at)); (exact || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM) && len(coarse.samples) < exactMost {
+				weight = math.Inf(1)
+			}
+			coarse.add(r.GetKeyspace(), p.at, p.at, &nodev1.Load{Blocks: p.blocks, Bytes: p.bytes}, weight)
+		}
+		samples = append(samples, coarse.samples...)
+	}
+	return samples, uncounted
+}
+
+// Beyond so many samples of a range only the grain decides.
+const exactMost = 4096
+
+// want has a range counted unless its count holds, and returns what is closed then; nil if it holds.
+func (c *Census) want(r *clusterv1.Range, blocks uint64) chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	known := c.ranges[r.GetRangeId()]
+	if known == nil {
+		known = &counted{of: r}
+		c.ranges[r.GetRangeId()] = known
+	}
+	known.asked = time.Now()
+	old := (max(blocks, known.blocks)-min(blocks, known.blocks))*driftOneIn > blocks || time.Since(known.at) > countLasts
+	if known.done == nil && (known.at.IsZero() || old && time.Now().After(c.rests)) {
+		known.done, c.due = make(chan struct{}), append(c.due, known)
+	}
+	return known.done
+}
+
+// Run counts until the context ends.
+func (c *Census) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-c.wake:
+		case <-time.After(countKept):
+		}
+		began := time.Now()
+		for _, known := range c.takeDue() {
+			points, blocks, err := c.count(ctx, known.of)
+			c.mu.Lock()
+			if err == nil { // else whoever asks hears that it is not known, and has it counted again
+				known.points, known.blocks, known.at = points, blocks, time.Now()
+			}
+			close(known.done)
+			known.done, c.rests = nil, began.Add(busyOneIn*time.Since(began)/2) // half of it was rest
+			c.mu.Unlock()
+		}
+	}
+}
+
+func (c *Census) takeDue() (due []*counted) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, known := range c.ranges {
+		if time.Since(known.asked) > countKept {
+			delete(c.ranges, id)
+		}
+	}
+	due, c.due = c.due, nil
+	return due
+}
+
+var errNotHere = errors.New("the range is not here")
+
+func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point, blocks uint64, err error) {
+	replica := c.replica(r.GetGroupId())
+	if replica == nil {
+		return nil, 0, errNotHere
+	}
+	blocks = replica.Describe().GetBlocks()
+	for next := []byte(nil); ctx.Err() == nil; {
+		began := time.Now()
+		err := replica.Inspect(func(v statemachine.View) (err error) {
+			if !slices.ContainsFunc(v.Ranges, func(own *clusterv1.Range) bool { return own.GetRangeId() == r.GetRangeId() }) {
+				return errNotHere
+			}
+			next, err = v.Index.Sizes(r, next, shardsAtOnce, func(at, blocks, bytes uint64) { points = tally(points, point{at, blocks, bytes}) })
+			return err
+		})
+		if err != nil || next == nil {
+			return points, blocks, err
+		}
+		loops.Pause(ctx, time.Since(began))
+	}
+	return nil, 0, ctx.Err()
+}
+
+// tally adds an index shard to the points before it. If these are too many, light neighbours become one.
+func tally(points []point, p point) []point {
+	if n := len(points); n > 0 && points[n-1].at == p.at {
+		points[n-1].blocks, points[n-1].bytes = points[n-1].blocks+p.blocks, points[n-1].bytes+p.bytes
+		return points
+	}
+	if len(points) < pointsMost {
+		return append(points, p)
+	}
+	all, fewer := uint64(0), points[:1]
+	for _, p := range points {
+		all += p.blocks
+	}
+	for _, p := range points[1:] {
+		if fewer[len(fewer)-1].blocks+p.blocks <= 4*all/pointsMost {
+			p.at = fewer[len(fewer)-1].at
+		}
+		fewer = tally(fewer, p)
+	}
+	return append(fewer, p)
+}

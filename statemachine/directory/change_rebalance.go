@@ -1,0 +1,84 @@
+package directory
+
+import (
+	"bytes"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+var rebalanceKey = []byte("rebalance")
+
+// LoadRebalance returns the last rebalance; nil if there never was one.
+func LoadRebalance(tx *kv.Tx) (*clusterv1.Rebalance, error) {
+	root := tx.Bucket(bucketName)
+	if root == nil {
+		return nil, nil
+	}
+	return find[clusterv1.Rebalance](root, rebalanceKey)
+}
+
+// beginRebalance puts a rebalance in the place of one that has ended.
+func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
+	last, err := find[clusterv1.Rebalance](c.w.root, rebalanceKey)
+	switch {
+	case err != nil:
+		return step{}, err
+	case !c.repeatable():
+		return badChange(noRequestID)
+	case !wellPlanned(want.GetMoves()):
+		return badChange(badPlan)
+	case bytes.Equal(last.GetRequestId(), c.requestID):
+		return step{}, nil
+	case last.Open():
+		return refuse("rebalance %d has not ended: wait for it, or run skerry rebalance stop", last.GetId())
+	case want.GetId() != last.GetId()+1:
+		return refuse("the next rebalance is %d, not %d: look at the cluster and decide again", last.GetId()+1, want.GetId())
+	}
+	return step{apply: func() error {
+		return put(c.w.root, rebalanceKey, &clusterv1.Rebalance{
+			Id: want.GetId(), State: clusterv1.Rebalance_STATE_RUNNING, Moves: want.GetMoves(), Goal: want.GetGoal(),
+			BytesPerSecond: want.GetBytesPerSecond(), MovesAtOnce: want.GetMovesAtOnce(), Automatic: want.GetAutomatic(),
+			Reason: c.why(), StartedAt: c.now, RequestId: c.requestID,
+		})
+	}}, nil
+}
+
+// steerRebalance changes the state of a rebalance that has not ended, and gives it its plan, once.
+func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
+	r, err := find[clusterv1.Rebalance](c.w.root, rebalanceKey)
+	plans := len(p.GetMoves()) > 0 && len(r.GetMoves()) == 0
+	switch {
+	case err != nil:
+		return step{}, err
+	case p.GetState() < clusterv1.Rebalance_STATE_RUNNING || p.GetState() > clusterv1.Rebalance_STATE_STOPPED:
+		return badChange("a rebalance is running, paused, done or stopped")
+	case !wellPlanned(p.GetMoves()):
+		return badChange(badPlan)
+	case r == nil || r.GetId() != p.GetId():
+		return refuse("rebalance %d is not the last one: see skerry rebalance status", p.GetId())
+	case r.GetState() == p.GetState() && !plans:
+		return step{}, nil
+	case !r.Open():
+		return refuse("rebalance %d has ended: skerry rebalance start begins another one", r.GetId())
+	}
+	return step{apply: func() error {
+		if plans {
+			r.Moves = p.GetMoves()
+		}
+		if r.State = p.GetState(); !r.Open() {
+			r.Outcome, r.EndedAt = c.why(), c.now
+		}
+		return put(c.w.root, rebalanceKey, r)
+	}}, nil
+}
+
+const badPlan = "a plan has up to 256 moves, each of some points from one group to another"
+
+func wellPlanned(moves []*clusterv1.PlannedMove) bool {
+	return len(moves) <= clusterv1.MaxPlannedMoves && !slices.ContainsFunc(moves, func(m *clusterv1.PlannedMove) bool {
+		return !m.Span().Valid() || m.GetFromGroup() == m.GetToGroup() || !fits(m.GetWhy())
+	})
+}

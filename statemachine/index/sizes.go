@@ -1,0 +1,48 @@
+package index
+
+import (
+	"encoding/binary"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// Bytes that are estimated: of the other rows of a block, with the names of all; of a string or a series; of the rows
+// that each index shard has.
+const blockRowsBytes, termBytes, shardRowsBytes = 250, 24, 200
+
+// Sizes calls fn for up to so many index shards of a range, in the order of their points, from one on that an earlier
+// call has returned. It returns nil after the last. Bytes are estimated from the shard's first block.
+func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(point, blocks, bytes uint64)) (next []byte, err error) {
+	root := r.tx.Bucket(rootName(of.GetKeyspace()))
+	if root == nil {
+		return nil, nil
+	}
+	if from == nil {
+		from = binary.BigEndian.AppendUint64(nil, of.GetLo())
+	}
+	cursor := root.Cursor()
+	defer cursor.Release()
+	for name, _ := cursor.Seek(from); name != nil; name, _ = cursor.Next() {
+		key, err := decodeShardKey(of.GetKeyspace(), name)
+		if err != nil || !of.Contains(key.Point) {
+			return nil, err
+		}
+		if shards--; shards < 0 {
+			return slices.Clone(name), nil
+		}
+		shard, err := r.open(key)
+		if err != nil {
+			return nil, err
+		}
+		if shard == nil || shard.record.Blocks == 0 {
+			continue
+		}
+		rows := shard.bucket.LendingCursor()
+		_, entry := rows.Seek([]byte{tagBlock})
+		rows.Release()
+		record := shard.record
+		fn(key.Point, record.Blocks, record.Blocks*uint64(len(entry)+blockRowsBytes)+uint64(record.Strings+record.Series)*termBytes+shardRowsBytes)
+	}
+	return nil, nil
+}
