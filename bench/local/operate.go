@@ -118,17 +118,9 @@ func (c *Cluster) Replace(ctx context.Context) error {
 	if err := errors.Join(old.kill(), old.remove()); err != nil {
 		return err
 	}
-	fresh, err := c.addNode()
-	if err != nil {
-		return err
-	}
-	fresh.args = append(fresh.args, "-join", c.join())
-	if err := fresh.start(); err != nil {
-		return err
-	}
 	// As soon as it is a member there is a place for replicas.
-	if err := fresh.ready(ctx); err != nil {
-		return fmt.Errorf("%s: %w", fresh.name, err)
+	if err := c.joinNode(ctx); err != nil {
+		return err
 	}
 	if err := c.command(ctx, "replace", id, "-force", "-addr", c.nodes[0].public); err != nil {
 		return err

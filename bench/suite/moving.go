@@ -24,23 +24,32 @@ type beside struct {
 	still, moving []scenario.GroupDone
 }
 
+// newBeside prepares the callers. Without a rate, the first number of writers add as fast as they can. Adds to watched
+// shards end a pause; nil stands for all.
+func (b *bed) newBeside(watched func(shard uint32) bool) (*beside, error) {
+	kind := scenario.Kinds(b.g)[0]
+	both := &beside{bed: b, still: make([]scenario.GroupDone, 2), moving: make([]scenario.GroupDone, 2)}
+	for _, rate := range []float64{b.AddRate, b.AskRate} {
+		o := b.paced(besideMoves)
+		if o.Rate, o.Grace = rate, b.Timeout; rate == 0 && len(b.Size.Writers) > 0 {
+			o.Callers = b.Size.Writers[0]
+		}
+		both.groups = append(both.groups, scenario.Group{Options: o, Watched: watched})
+	}
+	both.groups[0].Progress, both.groups[1].Kind = nil, &kind // one of them tells how far it is
+	return both, b.session.Prepare(b.ctx, kind)
+}
+
 // moves has a range move to and fro, in rounds, each after a time without moves. Nothing may be lost.
 func (b *bed) moves() error {
 	moved, err := ranges.Find(b.ctx, b.conns[0], b.g.Settings().Shards)
 	if err != nil {
 		return err
 	}
-	kind := scenario.Kinds(b.g)[0]
-	if err := b.session.Prepare(b.ctx, kind); err != nil {
+	both, err := b.newBeside(moved.Holds)
+	if err != nil {
 		return err
 	}
-	both := &beside{bed: b, still: make([]scenario.GroupDone, 2), moving: make([]scenario.GroupDone, 2)}
-	for _, rate := range []float64{b.AddRate, b.AskRate} {
-		o := b.paced(besideMoves)
-		o.Rate, o.Grace = rate, b.Timeout
-		both.groups = append(both.groups, scenario.Group{Options: o, Watched: moved.Holds})
-	}
-	both.groups[0].Progress, both.groups[1].Kind = nil, &kind // one of them tells how far it is
 	blocks := b.session.Added()
 	for round := range b.Size.Rounds {
 		err = b.step(fmt.Sprintf("%s %d", Move, round+1), func() (map[string]uint64, error) { return both.round(moved) })
@@ -48,7 +57,7 @@ func (b *bed) moves() error {
 			break
 		}
 	}
-	if err := errors.Join(err, both.note(blocks, kind.Name)); err != nil {
+	if err := errors.Join(err, both.note(blocks)); err != nil {
 		return err
 	}
 	return b.session.CheckBytes(b.ctx)
@@ -60,11 +69,25 @@ func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 	if err := b.together(b.ctx, b.groups, b.still, "still_", details); err != nil {
 		return nil, err
 	}
+	var moved ranges.Moved
+	err := b.while(b.moving, "", details, func(ctx context.Context) (err error) {
+		moved, err = r.Move(ctx)
+		return err
+	})
+	details["copied_ms"], details["ended_ms"] = milliseconds(moved.Copied), milliseconds(moved.Ended)
+	if seconds := moved.Copied.Seconds(); moved.Rows > 0 && seconds > 0 {
+		details["rows"], details["copied_bytes"] = moved.Rows, moved.Bytes
+		details["rows_per_second"], details["per_second_bytes"] = uint64(float64(moved.Rows)/seconds), uint64(float64(moved.Bytes)/seconds)
+	}
+	return details, err
+}
+
+// while is together for as long as something is done.
+func (b *beside) while(all []scenario.GroupDone, prefix string, details map[string]uint64, do func(context.Context) error) error {
 	var (
-		moved  ranges.Moved
-		fault  error
-		ended  atomic.Bool
-		moving sync.WaitGroup
+		fault error
+		ended atomic.Bool
+		doing sync.WaitGroup
 	)
 	groups := append([]scenario.Group{}, b.groups...)
 	for i := range groups {
@@ -72,21 +95,16 @@ func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 	}
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
-	moving.Go(func() {
-		moved, fault = r.Move(ctx)
+	doing.Go(func() {
+		fault = do(ctx)
 		ended.Store(true)
 	})
-	err := b.together(ctx, groups, b.moving, "", details)
+	err := b.together(ctx, groups, all, prefix, details)
 	if err != nil {
 		cancel()
 	}
-	moving.Wait()
-	details["copied_ms"], details["ended_ms"] = milliseconds(moved.Copied), milliseconds(moved.Ended)
-	if seconds := moved.Copied.Seconds(); moved.Rows > 0 && seconds > 0 {
-		details["rows"], details["copied_bytes"] = moved.Rows, moved.Bytes
-		details["rows_per_second"], details["per_second_bytes"] = uint64(float64(moved.Rows)/seconds), uint64(float64(moved.Bytes)/seconds)
-	}
-	return details, cmp.Or(err, fault)
+	doing.Wait()
+	return cmp.Or(err, fault)
 }
 
 // together has both groups call, and joins what comes of it with the earlier rounds.
@@ -107,26 +125,26 @@ func (b *beside) together(ctx context.Context, groups []scenario.Group, all []sc
 	return err
 }
 
+// names are those of the groups' scenarios.
+func (b *beside) names() []string { return []string{Write, b.groups[1].Kind.Name} }
+
 // note makes runs of all rounds together.
-func (b *beside) note(blocks uint64, kind string) error {
-	var faults []error
-	for i, name := range []string{Write, kind} {
-		for _, part := range []struct {
-			run  result.Run
-			done *scenario.GroupDone
-		}{
-			{result.Run{Scenario: "still " + name}, &b.still[i]},
-			{result.Run{Scenario: "moving " + name, Beside: "moves", Baseline: "still " + name}, &b.moving[i]},
-		} {
-			if part.done.Measurement == nil {
-				continue
-			}
-			part.run.Callers, part.run.Rate, part.run.Blocks = b.groups[i].Callers, b.groups[i].Rate, blocks
-			if b.groups[i].Kind != nil {
-				part.run.Digest, part.run.ItemsPerAnswer, part.run.BytesPerAnswer = part.done.Expected.String(), part.done.PerAnswer(part.done.Measurement), part.done.BytesPerAnswer(part.done.Measurement)
-			}
-			faults = append(faults, b.bed.note(part.run, part.done.Measurement, nil))
-		}
+func (b *beside) note(blocks uint64) (err error) {
+	for i, name := range b.names() {
+		err = errors.Join(err,
+			b.noteRun(result.Run{Scenario: "still " + name, Blocks: blocks}, i, &b.still[i]),
+			b.noteRun(result.Run{Scenario: "moving " + name, Blocks: blocks, Beside: "moves", Baseline: "still " + name}, i, &b.moving[i]))
 	}
-	return errors.Join(faults...)
+	return err
+}
+
+func (b *beside) noteRun(run result.Run, group int, done *scenario.GroupDone) error {
+	if done.Measurement == nil {
+		return nil
+	}
+	run.Callers, run.Rate = b.groups[group].Callers, b.groups[group].Rate
+	if b.groups[group].Kind != nil {
+		run.Digest, run.ItemsPerAnswer, run.BytesPerAnswer = done.Expected.String(), done.PerAnswer(done.Measurement), done.BytesPerAnswer(done.Measurement)
+	}
+	return b.bed.note(run, done.Measurement, nil)
 }

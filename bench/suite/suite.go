@@ -58,6 +58,7 @@ const (
 	Failover = "failover" // the node that leads most is killed while others write
 	Replica  = "replica"  // a node is lost, and a new one takes its place
 	Move     = "move"     // a range goes to another group while others write and ask, and back
+	Grow     = "grow"     // nodes and groups are added while others write and ask
 )
 
 // Standard are the steps of the suite in order: of any target, of a server that it starts, or of a cluster.
@@ -88,6 +89,8 @@ type Options struct {
 	Slots int
 	// Adds and questions a second while ranges move, and while they do not.
 	AddRate, AskRate float64
+	// Of the step Grow.
+	Growth Growth
 	// The target's name in results.
 	Target string
 	// Blocks that it has already.
@@ -148,7 +151,7 @@ func (b *bed) runTarget(target *result.Target) (err error) {
 
 func (b *bed) all() error {
 	known := map[string]func() (map[string]uint64, error){
-		Load: b.load, Ask: b.ask, Write: b.write, Compact: b.compact, Restart: b.restart, Replica: b.replica,
+		Load: b.load, Ask: b.ask, Write: b.write, Compact: b.compact, Restart: b.restart, Replica: b.replica, Grow: b.grow,
 	}
 	if b.cluster == nil {
 		if err := b.connect(b.Addresses); err != nil {
@@ -161,7 +164,7 @@ func (b *bed) all() error {
 		var err error
 		switch {
 		case name == Load && b.session.Added() >= b.Size.Blocks: // it is there
-		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica}, name):
+		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow}, name):
 			err = errors.New("only what was started here is stopped")
 		case name == Crash:
 			err = b.crashes()

@@ -76,6 +76,9 @@ func (c *Cluster) converged(ctx context.Context) (map[uint64]uint64, error) {
 			return nil, fmt.Errorf("operation %d runs: %v", operation.GetOperationId(), operation)
 		}
 	}
+	if r := state.GetRebalance().GetRebalance(); r.Open() {
+		return nil, fmt.Errorf("rebalance %d has not ended", r.GetId())
+	}
 	up, err := nodesUp(state)
 	if err != nil {
 		return nil, err

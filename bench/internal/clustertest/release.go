@@ -21,8 +21,11 @@ const SecondFormat = "37a34fdb60adec2b6f87616cf22e354d5dd15c2a"
 // ThirdFormat is the same of data format 3.
 const ThirdFormat = "30279173d834741811903ac40f5c8281c9adf688"
 
+// FourthFormat is the same of data format 4.
+const FourthFormat = "65df3a4af14e25870b4153db83752b309d586e38"
+
 // releases are those that tests run beside today's build.
-var releases = []string{FirstRelease, SecondFormat, ThirdFormat}
+var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat}
 
 // ErrNoRelease is wrapped by errors of BuildRelease where there is nothing to build
 // from.

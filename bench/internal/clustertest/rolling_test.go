@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"net/netip"
 	"os/exec"
@@ -145,6 +146,7 @@ func TestRollingUpgrade(t *testing.T) {
 		moveRanges(t, today, address, movesEach)
 	}, address)
 	clients.judge(t)
+	operator(t, today, address)("groups create -fill -wait -wait-timeout 3m", 0, "done")
 	must(t, router.Kill())
 	wantRefused(t, c.Nodes[0], old)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -155,7 +157,17 @@ func TestRollingUpgrade(t *testing.T) {
 
 func TestUpgradeOfSecondFormat(t *testing.T) { upgraded(t, SecondFormat, clusterv1.SecondFormat) }
 
-func TestUpgradeOfThirdFormat(t *testing.T) { upgraded(t, ThirdFormat, clusterv1.ThirdFormat) }
+var allReleases = flag.Bool("releases.all", false, "upgrade from each data format: a release takes a minute or two to build")
+
+// The upgrade of the second format takes all steps that this one does.
+func TestUpgradeOfThirdFormat(t *testing.T) {
+	if !*allReleases {
+		t.Skip("takes -releases.all")
+	}
+	upgraded(t, ThirdFormat, clusterv1.ThirdFormat)
+}
+
+func TestUpgradeOfFourthFormat(t *testing.T) { upgraded(t, FourthFormat, clusterv1.FourthFormat) }
 
 // upgraded has a cluster of an earlier release upgraded while segments are compacted and their
 // blocks move to tenants. Then ranges move, too. All data must be found once.
@@ -175,16 +187,29 @@ func upgraded(t *testing.T, release string, format uint32) {
 	for _, n := range c.Nodes {
 		jobs(5)
 		again(t, c, n, today)
+		if format >= clusterv1.FourthFormat { // between nodes of both releases
+			moveRanges(t, today, c.RouterAddress, 1)
+		}
 	}
 	if got := formatOf(t, c); got != format {
 		t.Fatalf("format %d is active before the upgrade was finalized, want %d", got, format)
 	}
-	wantNoMove(t, today, c.RouterAddress)
+	if format < clusterv1.FourthFormat {
+		wantNoMove(t, today, c.RouterAddress)
+	}
+	skerry := operator(t, today, c.RouterAddress)
+	for _, command := range []string{"rebalance start", "groups create -fill", "settings set rebalance=auto"} {
+		skerry(command, 1, "skerry upgrade finalize")
+	}
 	jobs(5)
 	if output, err := finalize(t, today, c.RouterAddress); err != nil || formatOf(t, c) != clusterv1.MaxFormat {
 		t.Fatalf("format %d is active after the upgrade, want %d: %v: %s", formatOf(t, c), clusterv1.MaxFormat, err, output)
 	}
-	moveRanges(t, today, c.RouterAddress, movesEach)
+	if format < clusterv1.FourthFormat {
+		moveRanges(t, today, c.RouterAddress, movesEach)
+	} else {
+		skerry("groups create -fill -wait -wait-timeout 3m", 0, "done")
+	}
 	jobs(20)
 	clients.judge(t)
 	wantRefused(t, c.Nodes[0], old)

@@ -18,7 +18,7 @@ type section struct {
 var Sections = []section{
 	{"Serve", []string{"serve", "node", "router", "init"}},
 	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "upgrade status", "audit"}},
-	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "ranges split", "ranges merge", "ranges move", "operations pause", "operations resume", "operations cancel", "settings set", "upgrade finalize"}},
+	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations pause", "operations resume", "operations cancel", "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
 	{"Look after what goes on by itself", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
 	{"Move data and bring it back", []string{"import", "rebuild", "check objects"}},
@@ -31,6 +31,7 @@ var Sections = []section{
 var Families = map[string]string{
 	"compaction": "what waits for compaction, and why",
 	"retention":  "what retention removes",
+	"rebalance":  "even out the groups",
 	"dlq":        "dead letters",
 	"bench":      "measure",
 	"inspect":    "a stopped node's store",

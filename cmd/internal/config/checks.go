@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/flags"
 )
 
 func filled(v *string) func() error {
@@ -43,7 +45,7 @@ func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 func automaticOrBetween(v *int64, low, high int64) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
-			return fmt.Errorf("want 0, or %s to %s", formatBytes(low), formatBytes(high))
+			return fmt.Errorf("want 0, or %s to %s", flags.FormatBytes(low), flags.FormatBytes(high))
 		}
 		return nil
 	}
@@ -52,7 +54,7 @@ func automaticOrBetween(v *int64, low, high int64) func() error {
 // readable writes a bound as its setting would be written.
 func readable(bound any) string {
 	if n, ok := bound.(int64); ok {
-		return formatBytes(n)
+		return flags.FormatBytes(n)
 	}
 	return fmt.Sprint(bound)
 }

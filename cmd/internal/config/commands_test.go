@@ -48,7 +48,7 @@ func TestCommandsDiffer(t *testing.T) {
 		"-join=a:1":             {CommandNode, CommandRouter},
 		"-data-dir=x":           {CommandServe, CommandNode},
 		"-retention-period=1d":  {CommandServe, CommandNode},
-		"-zone=z":               {CommandServe, CommandNode},
+		"-zone=z":               {CommandServe, CommandNode, CommandRouter},
 		"-admin.address=:1":     {CommandServe, CommandNode, CommandRouter},
 		"-tenants.allow-delete": {CommandServe, CommandNode, CommandRouter},
 	} {

@@ -120,7 +120,12 @@ func (n *Node) cluster() settings {
 			(*text)(&n.RaftAddress), raftAddress(n)},
 		{"raft.advertise-address", "HOST:PORT", "how other nodes reach -raft.address, if under another address",
 			(*text)(&n.RaftAdvertiseAddress), optional(&n.RaftAdvertiseAddress, dialAddress)},
-		{"zone", "ZONE", "failure domain of the node, such as a data centre or a rack: replicas are spread over zones",
+	}
+}
+
+func (n *Node) zone() settings {
+	return settings{
+		{"zone", "ZONE", "failure domain of the process, such as a data centre or a rack: replicas are spread over zones, and a router reads in its own",
 			(*text)(&n.Zone), zoneName(&n.Zone)},
 	}
 }

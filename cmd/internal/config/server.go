@@ -57,11 +57,11 @@ func (s Server) HasRouter() bool { return s.GRPCAddress != "" }
 func (s *Server) settings() settings {
 	switch s.Command {
 	case CommandRouter:
-		return slices.Concat(s.publicPort(), s.joining(), s.process(), s.router())
+		return slices.Concat(s.publicPort(), s.joining(), s.zone(), s.process(), s.router())
 	case CommandNode:
-		return slices.Concat(s.storage(), s.publicPort(), s.joining(), s.cluster(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
+		return slices.Concat(s.storage(), s.publicPort(), s.joining(), s.cluster(), s.zone(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
 	}
-	return slices.Concat(s.storage(), s.publicPort(), s.cluster(), s.founding(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
+	return slices.Concat(s.storage(), s.publicPort(), s.cluster(), s.zone(), s.founding(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
 }
 
 // plaintextTokens refuses ports at which others would show tokens in the clear. Raft's

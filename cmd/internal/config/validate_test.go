@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
 )
@@ -210,16 +211,16 @@ func TestBytes(t *testing.T) {
 		"0": 0, "512": 512, "1B": 1, "64MiB": 64 << 20, "64 mib": 64 << 20, "1KB": 1000, "2kib": 2048,
 		"3GB": 3e9, "1GiB": 1 << 30, "1TB": 1e12, " 7MB ": 7e6, "8388607TiB": 8388607 << 40,
 	} {
-		got, err := parseBytes(text)
+		got, err := flags.ParseBytes(text)
 		if err != nil || got != want {
 			t.Errorf("%q: got %d, %v; want %d", text, got, err, want)
 		}
-		if again, err := parseBytes(formatBytes(want)); err != nil || again != want {
-			t.Errorf("%q: formatted as %s", text, formatBytes(want))
+		if again, err := flags.ParseBytes(flags.FormatBytes(want)); err != nil || again != want {
+			t.Errorf("%q: formatted as %s", text, flags.FormatBytes(want))
 		}
 	}
 	for _, text := range []string{"", "MiB", "-1", "-1MiB", "1.5GiB", "1XB", "8388608TiB", "9223372036854775808", "1 2"} {
-		if got, err := parseBytes(text); err == nil {
+		if got, err := flags.ParseBytes(text); err == nil {
 			t.Errorf("%q: got %d", text, got)
 		}
 	}

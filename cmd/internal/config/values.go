@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/flags"
 )
 
 type text string
@@ -107,7 +109,7 @@ func (v *duration) yamlTag() string { return "!!str" }
 type byteCount int64
 
 func (v *byteCount) Set(s string) error {
-	n, err := parseBytes(s)
+	n, err := flags.ParseBytes(s)
 	if err != nil {
 		return err
 	}
@@ -115,7 +117,7 @@ func (v *byteCount) Set(s string) error {
 	return nil
 }
 
-func (v *byteCount) String() string  { return formatBytes(int64(*v)) }
+func (v *byteCount) String() string  { return flags.FormatBytes(int64(*v)) }
 func (v *byteCount) yamlTag() string { return "!!str" }
 
 // period is a duration that may be long: it also knows years of 365 days, weeks

@@ -1,4 +1,4 @@
-package config
+package flags
 
 import (
 	"errors"
@@ -18,8 +18,8 @@ var byteUnits = []struct {
 	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"B", 1},
 }
 
-// parseBytes reads a whole number with an optional unit: 512, 64MiB, 64Mi, 1 gb.
-func parseBytes(text string) (int64, error) {
+// ParseBytes reads a whole number with an optional unit: 512, 64MiB, 64Mi, 1 gb.
+func ParseBytes(text string) (int64, error) {
 	size := int64(1)
 	digits := strings.TrimSpace(text)
 	for _, unit := range byteUnits {
@@ -38,7 +38,8 @@ func parseBytes(text string) (int64, error) {
 	return n * size, nil
 }
 
-func formatBytes(n int64) string {
+// FormatBytes writes what ParseBytes reads.
+func FormatBytes(n int64) string {
 	for _, unit := range byteUnits[:4] {
 		if n != 0 && n%unit.size == 0 {
 			return strconv.FormatInt(n/unit.size, 10) + unit.suffix

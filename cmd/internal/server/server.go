@@ -233,7 +233,7 @@ func (s *server) startRouter() error {
 func (s *server) routerOptions() router.Options {
 	info := build.Read()
 	options := router.Options{
-		Version: info.Version, Revision: info.Revision, AdvertiseAddress: s.ports.advertised(),
+		Version: info.Version, Revision: info.Revision, AdvertiseAddress: s.ports.advertised(), Zone: s.settings.Zone,
 		MaxWrites: s.settings.InflightRequestsMax, MaxReads: s.settings.InflightRequestsMax,
 		SlowQuery: s.settings.SlowQuery, Tracing: s.tracing, AllowTenantDeletion: s.settings.AllowTenantDeletion,
 		MaxConnectionAge: s.settings.ConnectionAgeMax, MaxConnectionAgeGrace: s.settings.ConnectionAgeGrace,

@@ -41,6 +41,8 @@ type Options struct {
 	// How far clocks may be ahead. Default 3 hours: longer than groups remember blocks that
 	// were replaced, since clocks must not make them forget.
 	Ahead time.Duration
+	// The cluster rebalances by itself while it is struck.
+	Rebalance bool
 }
 
 // Nemesis strikes a cluster. Its methods must not be called concurrently, but for
@@ -146,7 +148,7 @@ func (n *Nemesis) write(e event) {
 // operators did. An error is one of the tools, not of the cluster.
 func (n *Nemesis) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := n.tend(ctx); err != nil {
+		if err := errors.Join(n.tend(ctx), n.rebalancing(ctx, true)); err != nil {
 			return err
 		}
 		if err := n.strike(ctx, n.draw()); err != nil {
@@ -259,7 +261,7 @@ func (n *Nemesis) Heal(ctx context.Context) error {
 			return err
 		}
 	}
-	return n.tend(ctx)
+	return errors.Join(n.tend(ctx), n.rebalancing(ctx, false))
 }
 
 // repair makes a machine whole.

@@ -33,6 +33,7 @@ var (
 	pace    = flag.Duration("nemesis.pace", 25*time.Millisecond, "mean pause of each client between two calls")
 	readers = flag.Int("nemesis.readers", 0, "clients that read; 0 is the default")
 	loaded  = flag.Int("nemesis.blocks", 0, "blocks that are there before, so that ranges take longer to move")
+	balance = flag.Bool("nemesis.rebalance", true, "the cluster rebalances by itself, within seconds")
 	reading = flag.Duration("nemesis.read-pace", 0, "mean pause of each reader between two queries; 0 is -nemesis.pace")
 )
 
@@ -75,7 +76,7 @@ func TestNemesis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead}
+	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead, Rebalance: *balance}
 	if *only != "" {
 		options.Kinds = strings.Split(*only, ",")
 	}

@@ -17,18 +17,24 @@ import (
 // benchScale is the command's flags.
 type benchScale struct {
 	benchLocal
-	blocks  string
-	dense   bool
-	callers int
+	blocks           string
+	dense            bool
+	callers          int
+	growth           suite.Growth
+	addRate, askRate float64
 }
 
 func benchScaleCommand() cli.Command {
 	return cli.Command{
-		Name: "bench scale", Summary: "measure the same at growing sizes, and with more groups",
+		Name: "bench scale", Summary: "measure the same at growing sizes, with more groups, or while a cluster grows",
 		Detail: benchHelp + `With each number of -blocks, and each of -groups, processes are started and loaded, asked each
 kind of question, and written to; then the ratios to the first are shown. Larger sizes
 have more days, so that questions find as much in all of them: what grows is only what they need
 not find. With -dense all sizes have the same days, and answers grow.
+
+With -add-groups or -add-nodes each cluster grows instead, while callers add and ask. They are
+measured for -duration before, until ranges, replicas and leaders are spread, and for -duration
+after. -nodes may be 4 then, too. At the end all blocks that were acknowledged must be there.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchScale{benchLocal: benchLocal{name: "scale"}}
@@ -38,6 +44,10 @@ not find. With -dense all sizes have the same days, and answers grow.
 			set.IntVar(&f.callers, "callers", 64, "`N` callers that write at once; an eighth of them ask")
 			set.IntVar(&f.repeat, "repeat", 6, "`N` repetitions of each measurement")
 			set.DurationVar(&f.duration, "duration", 5*time.Second, "`DURATION` of each measurement")
+			set.IntVar(&f.growth.Groups, "add-groups", 0, "`N` groups that are created and filled under load")
+			set.IntVar(&f.growth.Nodes, "add-nodes", 0, "`N` nodes that join under load")
+			set.Float64Var(&f.addRate, "write-rate", 0, "`N` adds a second while a cluster grows, at fixed times; 0 for as many as -callers get")
+			set.Float64Var(&f.askRate, "rate", 20, "`N` questions a second while a cluster grows, of "+benchSmallKind+", at fixed times")
 			return f.measure(set, f.parts)
 		},
 	}
@@ -61,6 +71,9 @@ func (f *benchScale) parts() ([]benchPart, error) {
 	}
 	if f.repeat < 1 || f.duration <= 0 || f.callers < 1 {
 		return nil, flags.Usagef("-repeat is %d, -duration %s, -callers %d: want more than 0", f.repeat, f.duration, f.callers)
+	}
+	if err := f.checkGrowth(); err != nil {
+		return nil, err
 	}
 	sizes, err := f.sizes()
 	if err != nil {
@@ -92,10 +105,33 @@ func (f *benchScale) parts() ([]benchPart, error) {
 			if o.Local, err = f.local(groups); err != nil {
 				return nil, err
 			}
+			if f.grows() {
+				o.Steps, o.Growth, o.AddRate, o.AskRate = []string{suite.Load, suite.Grow}, f.growth, f.addRate, f.askRate
+				o.Local.Nodes -= f.growth.Early
+			}
 			// Nothing is to go while it is measured, however many days there are.
 			o.Local.Args = append(o.Local.Args, "-metastore.index.cleanup-interval", "0")
 			parts = append(parts, benchPart{settings, o})
 		}
 	}
+	f.nodes -= f.growth.Early
 	return parts, f.checkLocal()
+}
+
+func (f *benchScale) grows() bool { return f.growth.Nodes != 0 || f.growth.Groups != 0 }
+
+func (f *benchScale) checkGrowth() error {
+	switch g := f.growth; {
+	case !f.grows() && f.addRate != 0:
+		return flags.Usagef("-write-rate is for -add-groups and -add-nodes")
+	case min(g.Nodes, g.Groups) < 0 || g.Nodes > 16 || g.Groups > 256:
+		return flags.Usagef("-add-nodes is %d, -add-groups %d: want 0 to 16, and 0 to 256", g.Nodes, g.Groups)
+	case g.Nodes > 0 && f.nodes == 1:
+		return flags.Usagef("-add-nodes needs a cluster: give -nodes 3")
+	case !(f.addRate >= 0 && f.askRate > 0 && max(f.addRate, f.askRate) <= moveRateMax):
+		return flags.Usagef("-write-rate is %g, -rate %g: want up to %d calls a second, and some questions", f.addRate, f.askRate, moveRateMax)
+	case f.grows() && f.nodes == 4:
+		f.growth.Early = 1
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -66,6 +67,8 @@ type Wish struct {
 	left func(State, *nodev1.OperateResponse) (string, error)
 	// Where to look how far it is.
 	watch string
+	// The command that waits on, if it is another one.
+	again string
 	// It may take hours: who waits without a terminal reads a line now and then.
 	long bool
 	// Set if there is nothing to do: why. Nothing is asked for then.
@@ -106,6 +109,7 @@ type changeView struct {
 	MapVersion  uint64   `json:"map_version"`
 	GroupIDs    []uint64 `json:"group_ids"`
 	OperationID uint64   `json:"operation_id"`
+	RebalanceID uint32   `json:"rebalance_id,omitempty"`
 }
 
 // Run makes a wish and carries it out.
@@ -135,6 +139,7 @@ func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	view := changeView{
 		DryRun: ch.dryRun, Changed: answer.GetChanged(), Steps: append([]string{}, answer.GetSteps()...), Complete: w.left == nil && !ch.dryRun,
 		MapVersion: answer.GetMapVersion(), GroupIDs: append([]uint64{}, answer.GetGroupIds()...), OperationID: answer.GetOperationId(),
+		RebalanceID: answer.GetRebalanceId(),
 	}
 	switch {
 	case ch.dryRun:
@@ -228,7 +233,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 		progress.lines = ch.lines
 	}
 	defer progress.clear()
-	left := "not looked at yet"
+	left, again := "not looked at yet", cmp.Or(w.again, "the same command")
 	answered, told := time.Now(), false
 	for pause := firstLook; ; pause = min(pause*3/2, slowestLook) {
 		state, err := Ask(limited, ch.client, ask.Conn)
@@ -241,8 +246,8 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 		}
 		switch {
 		case silent(err) && time.Since(answered) > ch.patience:
-			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change goes on by itself: ask another router with -addr: %s, or wait on there with the same command",
-				ch.client.Addr, ch.patience, w.watch)}
+			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change goes on by itself: ask another router with -addr: %s, or wait on there with %s",
+				ch.client.Addr, ch.patience, w.watch, again)}
 		case err == nil && !state.Whole():
 			left = "the directory does not answer"
 		case err == nil && state.GetMap().GetCluster().GetMapVersion() < answer.GetMapVersion():
@@ -262,7 +267,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 			if ask.Context.Err() != nil {
 				return fmt.Errorf("%w, but it goes on: see: %s", client.ErrInterrupted, w.watch)
 			}
-			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; nothing is given up: see: %s, or wait on with the same command", ch.waitTimeout, output.OneLine(left), w.watch)}
+			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; nothing is given up: see: %s, or wait on with %s", ch.waitTimeout, output.OneLine(left), w.watch, again)}
 		case <-time.After(pause):
 		}
 	}

@@ -35,7 +35,7 @@ func Commands() []cli.Command {
 		rangesMoveCommand(),
 		leadersCommand(),
 		leadersTransferCommand(),
-	}, nodeStateCommands(), []cli.Command{
+	}, rebalanceCommands(), nodeStateCommands(), []cli.Command{
 		operationsCommand(),
 		operationsPauseCommand(),
 		operationsResumeCommand(),

@@ -155,15 +155,20 @@ func (g raftGroupView) faults(shorten func(string) string) string {
 
 func groupsCreateCommand() cli.Command {
 	return cli.Command{
-		Name: "groups create", Summary: "make empty groups, for ranges to move to",
-		Detail: "The directory chooses the nodes. To give a group data: skerry ranges move.\n\n" + ChangeHelp,
-		Setup:  setUpGroupsCreate,
+		Name: "groups create", Summary: "make groups, and with -fill move to them what evens out the load",
+		Detail: `The directory chooses the nodes. With -fill a rebalance follows: see skerry rebalance
+status. Without it the groups stay empty until skerry rebalance start or skerry ranges move.
+
+` + ChangeHelp,
+		Setup: setUpGroupsCreate,
 	}
 }
 
 func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
 	count := set.Uint("count", 1, "`N` how many")
+	fill := set.Bool("fill", false, "move to the new groups what evens out the load")
+	goal := goalFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
@@ -171,7 +176,13 @@ func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 		if *count < 1 || *count > 1000 {
 			return flags.Usagef("-count is %d: want 1 to 1000", *count)
 		}
-		return ch.Run(ctx, std, func(*Asker) (*Wish, error) {
+		if !*fill && goal.GetStreamGroups() > 0 {
+			return flags.Usagef("-streams.groups is for -fill")
+		}
+		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+			if *fill {
+				return planFill(ask, uint32(*count), goal)
+			}
 			return &Wish{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: uint32(*count)}}

@@ -123,6 +123,8 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 func remedy(o *clusterv1.Operation) string {
 	id := o.GetOperationId()
 	switch {
+	case o.GetState() == clusterv1.Operation_STATE_RUNNING && o.GetPaused() && o.Rebalance() != 0:
+		return fmt.Sprintf("skerry rebalance resume; or, if only this move was paused: skerry operations resume %d", id)
 	case o.GetState() == clusterv1.Operation_STATE_RUNNING && o.GetPaused():
 		return fmt.Sprintf("skerry operations resume %d; or, to leave the range where it is: skerry operations cancel %d", id, id)
 	case o.GetProgress().GetWaits() == "":

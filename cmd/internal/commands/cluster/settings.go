@@ -34,6 +34,7 @@ type setting struct {
 
 // ClusterSettings are those that settings set changes.
 func ClusterSettings() []setting {
+	var unset *clusterv1.Settings
 	return []setting{
 		{
 			"replication-factor", "voters of each data group, if there are as many nodes; odd", "3",
@@ -85,14 +86,86 @@ func ClusterSettings() []setting {
 			},
 			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
 		},
+		{
+			"rebalance", "about uneven groups: auto moves ranges, advise has doctor tell, off does not look", "advise",
+			func(s *clusterv1.Settings) string { return ifSet(s.GetRebalance(), s.GetRebalance().Word()) },
+			func(s *clusterv1.Settings, value string) error {
+				mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
+				if s.Rebalance = clusterv1.RebalanceMode(mode); !known {
+					return fmt.Errorf("want auto, advise or off")
+				}
+				return nil
+			},
+			func(s *clusterv1.Settings) { s.Rebalance = 0 },
+		},
+		{
+			"rebalance-after", "how long groups must be uneven for that; load is averaged over a fifth of it", unset.RebalanceAfterOrDefault().String(),
+			func(s *clusterv1.Settings) string {
+				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
+			},
+			func(s *clusterv1.Settings, value string) error {
+				after, err := time.ParseDuration(value)
+				if s.RebalanceAfter = int64(after); err != nil || after != s.RebalanceAfterOrDefault() {
+					return fmt.Errorf("want a duration from 1s to 24h")
+				}
+				return nil
+			},
+			func(s *clusterv1.Settings) { s.RebalanceAfter = 0 },
+		},
+		{
+			"rebalance-rate", "bytes that a rebalance copies in a second, at most", flags.FormatBytes(int64(unset.RebalanceRateOrDefault())),
+			func(s *clusterv1.Settings) string {
+				return ifSet(s.GetRebalanceRate(), flags.FormatBytes(int64(s.GetRebalanceRate())))
+			},
+			func(s *clusterv1.Settings, value string) error { return setRate(&s.RebalanceRate)(value) },
+			func(s *clusterv1.Settings) { s.RebalanceRate = 0 },
+		},
+		{
+			"rebalance-moves", "ranges that a rebalance moves at a time", unlessZero(unset.RebalanceMovesOrDefault()),
+			func(s *clusterv1.Settings) string { return unlessZero(s.GetRebalanceMoves()) },
+			func(s *clusterv1.Settings, value string) error {
+				return setNumber(&s.RebalanceMoves, clusterv1.MaxMovesAtOnce)(value)
+			},
+			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
+		},
+		{
+			"group-adds", "segments that one group can take in a second; near it streams get more groups", unlessZero(unset.GroupAddsOrDefault()),
+			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
+			func(s *clusterv1.Settings, value string) error { return setNumber(&s.GroupAdds, 1_000_000)(value) },
+			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
+		},
 	}
 }
 
-func unlessZero(n uint32) string {
-	if n == 0 {
+// ifSet returns the text of a value, unless that stands for the default.
+func ifSet[T comparable](value T, text string) string {
+	if value == *new(T) {
 		return ""
 	}
-	return strconv.FormatUint(uint64(n), 10)
+	return text
+}
+
+func unlessZero(n uint32) string { return ifSet(n, strconv.FormatUint(uint64(n), 10)) }
+
+// setNumber and setRate read the value of a setting, or of a flag.
+func setNumber(to *uint32, most uint64) func(string) error {
+	return func(text string) error {
+		n, err := strconv.ParseUint(text, 10, 32)
+		if *to = uint32(n); err != nil || n < 1 || n > most {
+			return fmt.Errorf("want a number from 1 to %d", most)
+		}
+		return nil
+	}
+}
+
+func setRate(to *uint64) func(string) error {
+	return func(text string) error {
+		n, err := flags.ParseBytes(strings.TrimSuffix(text, "/s"))
+		if *to = uint64(n); err != nil || n < clusterv1.MinRebalanceRate {
+			return fmt.Errorf("want bytes such as 16MiB, at least %s", flags.FormatBytes(clusterv1.MinRebalanceRate))
+		}
+		return nil
+	}
 }
 
 func oddNumber(text string) (uint32, error) {
@@ -191,6 +264,10 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 			settings := &clusterv1.Settings{}
 			proto.Merge(settings, before)
 			if err := changeSettings(settings, args); err != nil {
+				return nil, err
+			}
+			// A leader of an older release would store what it does not know.
+			if err := settings.CheckRebalancing(state.GetMap().GetCluster().FormatOrFirst()); err != nil {
 				return nil, err
 			}
 			if proto.Equal(settings, before) {

@@ -47,7 +47,11 @@ spec:
         args:
         - router
         - -grpc.address=:9095
+        - -zone=$(ZONE)
         {{- include "skerry.serverArgs" . | nindent 8 }}
+        env:
+        - name: ZONE
+          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
         {{- include "skerry.configEnv" . | nindent 8 }}
         ports:
         - {name: grpc, containerPort: 9095}

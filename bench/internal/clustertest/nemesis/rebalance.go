@@ -1,0 +1,41 @@
+package nemesis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// tide is how long groups seem to be near their limit, and then far from it.
+const tide = 30 * time.Second
+
+// rebalancing has the cluster rebalance by itself, or cease to. The load stays the same, so what a group can take
+// changes instead: streams spread, and come back. What nobody hears is said again with the next call.
+func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
+	if !n.options.Rebalance {
+		return nil
+	}
+	settings := &clusterv1.Settings{}
+	if on {
+		settings = &clusterv1.Settings{
+			Rebalance: clusterv1.RebalanceMode_REBALANCE_MODE_AUTO, RebalanceAfter: int64(time.Second), GroupAdds: []uint32{5, 1000}[time.Since(n.begun)/tide%2],
+		}
+	}
+	state, err := n.state(ctx)
+	if err == nil && state.GetMap().GetCluster().GetSettings().GetGroupAdds() != settings.GetGroupAdds() {
+		err = n.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings}}})
+		n.write(event{Fault: "settings", On: settings.String(), Result: fmt.Sprint(err)})
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.counts["rebalances"] = max(n.counts["rebalances"], int(state.GetRebalance().GetRebalance().GetId()))
+	if nothing := (*nothingError)(nil); errors.As(err, &nothing) {
+		return nil
+	}
+	return err
+}

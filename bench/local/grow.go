@@ -1,0 +1,78 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	// A new node gets leaders after half a minute.
+	seasoned = 33 * time.Second
+	// Replicas and leaders are spread once none has moved for so long.
+	calm = 5 * time.Second
+	// Looks at a cluster that grows: they must not be much of its load.
+	growthPoll, growthLimit = 250 * time.Millisecond, 6 * time.Hour
+)
+
+// Grow adds nodes, and then groups, which are filled. It returns once the cluster has spread its ranges, replicas and
+// leaders, with the moment of the last change.
+func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster is not even within %s", growthLimit))
+	defer cancel()
+	var soonest time.Time
+	for range nodes {
+		if err := c.joinNode(ctx); err != nil {
+			return even, err
+		}
+		soonest = time.Now().Add(seasoned)
+	}
+	if groups > 0 {
+		if err := c.command(ctx, "groups", "create", "-count", strconv.Itoa(groups), "-fill", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public); err != nil {
+			return even, err
+		}
+	}
+	even = time.Now()
+	for last := ""; len(c.nodes) > 1 && (time.Since(even) < calm || time.Now().Before(soonest)); {
+		state, err := c.state(ctx)
+		if now := spread(state); err != nil || now != last || len(state.GetPlan()) > 0 {
+			even, last = time.Now(), now
+		}
+		select {
+		case <-ctx.Done():
+			return even, context.Cause(ctx)
+		case <-time.After(growthPoll):
+		}
+	}
+	return even, nil
+}
+
+// spread is a text that changes with the map, and with each leader.
+func spread(state *nodev1.ClusterStateResponse) string {
+	text := fmt.Sprint(state.GetMap().GetCluster().GetMapVersion())
+	for _, live := range state.GetNodes() {
+		for _, replica := range live.GetReport().GetReplicas() {
+			text += fmt.Sprint(" ", replica.GetLeaderReplicaId())
+		}
+	}
+	return text
+}
+
+// joinNode starts one more node, and waits until it is a member.
+func (c *Cluster) joinNode(ctx context.Context) error {
+	fresh, err := c.addNode()
+	if err != nil {
+		return err
+	}
+	fresh.args = append(fresh.args, "-join", c.join())
+	if err := fresh.start(); err != nil {
+		return err
+	}
+	if err := fresh.ready(ctx); err != nil {
+		return fmt.Errorf("%s: %w", fresh.name, err)
+	}
+	return nil
+}

@@ -1,0 +1,167 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"strings"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+func rebalanceCommands() []cli.Command {
+	return []cli.Command{
+		rebalancePlanCommand(),
+		{
+			Name: "rebalance start", Summary: "move ranges until the groups are even",
+			Detail: `It makes a plan and has the cluster carry it out, while adds and queries go on. With -plan
+it takes the one that skerry rebalance plan has shown, unless that is out of date. If a
+rebalance runs already, -wait waits for that one.
+
+` + ChangeHelp,
+			Setup: setUpRebalanceStart,
+		},
+		rebalanceStatusCommand(),
+		steerCommand("pause", "hold a rebalance and its moves", nodev1.RebalanceAction_ACTION_PAUSE, nil),
+		steerCommand("resume", "let a paused rebalance go on", nodev1.RebalanceAction_ACTION_RESUME, rebalanceLeft),
+		steerCommand("stop", "end a rebalance, and give up its moves", nodev1.RebalanceAction_ACTION_STOP, stopLeft),
+	}
+}
+
+// rebalanceWish is a change after which a rebalance runs.
+func rebalanceWish(action *nodev1.RebalanceAction) *Wish {
+	return &Wish{
+		Action: func(request *nodev1.OperateRequest) {
+			request.Action = &nodev1.OperateRequest_Rebalance{Rebalance: action}
+		},
+		left: rebalanceLeft, watch: "skerry rebalance status", again: "skerry rebalance start -wait", long: true,
+	}
+}
+
+// rebalancing returns the last rebalance, of a cluster that can have one.
+func rebalancing(ask *Asker) (*clusterv1.Rebalance, error) {
+	state, err := ask.Cluster()
+	if err != nil {
+		return nil, err
+	}
+	return state.GetRebalance().GetRebalance(), clusterv1.CanRebalance(state.GetMap().GetCluster().FormatOrFirst())
+}
+
+func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
+	ch, goal, action := ChangeFlags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
+	set.Func("plan", "`ID` of a plan that skerry rebalance plan has shown", func(id string) error {
+		if action.PlanId = id; id == "" {
+			return fmt.Errorf("want the id of a plan; one without moves has none")
+		}
+		return nil
+	})
+	set.Func("rate", "`BYTES` that are copied in a second, at most (default: the setting rebalance-rate)", setRate(&action.BytesPerSecond))
+	set.Func("moves", "`N` ranges that move at a time (default: the setting rebalance-moves)", setNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) > 0 {
+			return flags.Usagef("unexpected argument %q", args[0])
+		}
+		if action.GetPlanId() != "" && goal.GetStreamGroups() > 0 {
+			return flags.Usagef("a plan is carried out as it was shown: give -streams.groups to skerry rebalance plan")
+		}
+		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+			last, err := rebalancing(ask)
+			w := rebalanceWish(action)
+			plain := action.GetPlanId() == "" && action.GetBytesPerSecond() == 0 && action.GetMovesAtOnce() == 0 && goal.GetStreamGroups() == 0
+			switch {
+			case err != nil:
+				return nil, err
+			case last.GetState() == clusterv1.Rebalance_STATE_PAUSED:
+				return nil, fmt.Errorf("rebalance %d is paused: run skerry rebalance resume, or skerry rebalance stop", last.GetId())
+			case last.Open() && plain:
+				w.begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d runs already", last.GetId())}}
+				return w, nil
+			case last.Open() || action.GetPlanId() != "": // the cluster judges
+				return w, nil
+			}
+			plan, err := askPlan(ask, std, goal)
+			if err == nil && ch.client.Format.Value == client.FormatTable {
+				err = newPlanView(plan).write(std.Out)
+			}
+			if action.PlanId = plan.GetId(); len(plan.GetMoves()) == 0 {
+				w.Nothing = noMoves
+			}
+			return w, err
+		})
+	}
+}
+
+func planFill(ask *Asker, count uint32, goal *clusterv1.RebalanceGoal) (*Wish, error) {
+	w := rebalanceWish(nil)
+	w.Action = func(request *nodev1.OperateRequest) {
+		request.Action = &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: count, Fill: goal}}
+	}
+	_, err := rebalancing(ask)
+	return w, err
+}
+
+func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) cli.Command {
+	return cli.Command{
+		Name: "rebalance " + name, Summary: summary, Detail: ChangeHelp,
+		Setup: func(set *flag.FlagSet) cli.Action {
+			ch := ChangeFlags(set)
+			return func(ctx context.Context, std cli.Streams, args []string) error {
+				if len(args) > 0 {
+					return flags.Usagef("unexpected argument %q", args[0])
+				}
+				return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+					last, err := rebalancing(ask)
+					w := rebalanceWish(&nodev1.RebalanceAction{Action: action})
+					w.left, w.again = left, ""
+					if action == nodev1.RebalanceAction_ACTION_STOP && (last == nil || last.GetState() == clusterv1.Rebalance_STATE_DONE) {
+						w.Nothing = "no rebalance runs"
+					}
+					return w, err
+				})
+			}
+		},
+	}
+}
+
+// operationsOf returns the operations of a rebalance that have not ended.
+func (s State) operationsOf(rebalance uint32) (open []*clusterv1.Operation) {
+	for _, o := range s.GetOperations() {
+		if rebalance != 0 && o.Rebalance() == rebalance && !o.Ended() {
+			open = append(open, o)
+		}
+	}
+	return open
+}
+
+// rebalanceLeft tells how far the rebalance is that the answer names.
+func rebalanceLeft(state State, answer *nodev1.OperateResponse) (string, error) {
+	status, id := state.GetRebalance(), answer.GetRebalanceId()
+	r := status.GetRebalance()
+	switch {
+	case r.GetId() != id:
+		return "", fmt.Errorf("rebalance %d has ended, and another one has begun: see: skerry rebalance status", id)
+	case r.GetState() == clusterv1.Rebalance_STATE_DONE:
+		return "", nil
+	case r.GetState() == clusterv1.Rebalance_STATE_STOPPED:
+		return "", fmt.Errorf("rebalance %d was stopped: %s", id, r.GetOutcome())
+	case r.GetState() == clusterv1.Rebalance_STATE_PAUSED:
+		return fmt.Sprintf("rebalance %d is paused", id), nil
+	}
+	parts := []string{fmt.Sprintf("%d of %d moves made", len(r.GetMoves())-status.Pending(), len(r.GetMoves()))}
+	if open := state.operationsOf(id); len(open) > 0 && targetOf(open[len(open)-1]) != 0 {
+		parts = append(parts, moveText(open[len(open)-1]))
+	}
+	return fmt.Sprintf("rebalance %d: %s", id, cmp.Or(status.GetWaits(), strings.Join(parts, "; "))), nil
+}
+
+func stopLeft(state State, answer *nodev1.OperateResponse) (string, error) {
+	for _, o := range state.operationsOf(answer.GetRebalanceId()) {
+		return fmt.Sprintf("operation %d has not ended", o.GetOperationId()), nil
+	}
+	return "", nil
+}

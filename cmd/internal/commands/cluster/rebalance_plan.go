@@ -1,0 +1,199 @@
+package cluster
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	// How long nodes may take to measure.
+	measurePatience = 5 * time.Minute
+	noMoves         = "no move would make the groups much more even"
+)
+
+func rebalancePlanCommand() cli.Command {
+	return cli.Command{
+		Name: "rebalance plan", Summary: "show what would even out the groups, and why",
+		Detail: `Nothing is changed. LOAD is about how many processors adds and queries kept busy in the
+last minute. INDEX is about what a move would copy. Skew is the most that a group has,
+divided by the mean: 1 is even.
+`,
+		Setup: func(set *flag.FlagSet) cli.Action {
+			c, goal := client.Flags(set), goalFlags(set)
+			return func(ctx context.Context, std cli.Streams, args []string) error {
+				if len(args) > 0 {
+					return flags.Usagef("unexpected argument %q", args[0])
+				}
+				conn, err := c.Dial()
+				if err != nil {
+					return err
+				}
+				defer conn.Close()
+				plan, err := askPlan(&Asker{ctx, c, conn}, std, goal)
+				if err != nil {
+					return err
+				}
+				view, last := newPlanView(plan), noMoves
+				if len(view.Moves) > 0 {
+					last = "to carry it out: skerry rebalance start -plan " + output.OneLine(view.ID)
+				}
+				return client.Show(std, c, view, func(w io.Writer) error {
+					if err := view.write(w); err != nil {
+						return err
+					}
+					_, err := fmt.Fprintln(w, last)
+					return err
+				}, nil)
+			}
+		},
+	}
+}
+
+func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
+	goal := &clusterv1.RebalanceGoal{}
+	set.Func("streams.groups", "`N` groups that are to share the streams (default: as many as they need)", setNumber(&goal.StreamGroups, 4096))
+	return goal
+}
+
+// askPlan asks until the load is measured.
+func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev1.RebalancePlan, error) {
+	progress := progressLine{std: std, told: time.Now(), lines: output.ImportLineInterval}
+	defer progress.clear()
+	for began, pause := time.Now(), firstLook; ; pause = min(2*pause, slowestLook) {
+		answer, err := client.Call(ask.Context, ask.Client, adminv1.NewAdminServiceClient(ask.Conn).PlanRebalance, &nodev1.PlanRebalanceRequest{Goal: goal})
+		if err != nil || answer.GetPlan() != nil {
+			return answer.GetPlan(), err
+		}
+		if time.Since(began) > measurePatience {
+			return nil, fmt.Errorf("the load was not measured within %s: %s; see: skerry doctor", measurePatience, answer.GetWaits())
+		}
+		progress.write("measuring: " + answer.GetWaits())
+		select {
+		case <-ask.Context.Done():
+			return nil, client.ErrInterrupted
+		case <-time.After(pause):
+		}
+	}
+}
+
+// planView is a plan in the order of fields that JSON output promises.
+type planView struct {
+	// Empty without moves.
+	ID     string            `json:"plan_id"`
+	Moves  []plannedMoveView `json:"moves"`
+	Groups []groupLoadView   `json:"groups"`
+	Before skewView          `json:"skew_before"`
+	After  skewView          `json:"skew_after"`
+	Notes  []string          `json:"notes"`
+}
+
+type plannedMoveView struct {
+	Space      string  `json:"keyspace"`
+	First      string  `json:"first"`
+	Last       string  `json:"last"`
+	From       uint64  `json:"from_group_id"`
+	To         uint64  `json:"to_group_id"`
+	Blocks     uint64  `json:"blocks"`
+	Bytes      uint64  `json:"index_bytes"`
+	Processors float64 `json:"processors"`
+	Why        string  `json:"why"`
+	// In a rebalance that has not ended.
+	Stage string `json:"stage,omitempty"`
+}
+
+type groupLoadView struct {
+	ID     uint64   `json:"group_id"`
+	Before loadView `json:"before"`
+	After  loadView `json:"after"`
+}
+
+type loadView struct {
+	Adds       float64 `json:"adds_per_second"`
+	AddedBytes float64 `json:"added_bytes_per_second"`
+	Queries    float64 `json:"queries_per_second"`
+	Processors float64 `json:"processors"`
+	Blocks     uint64  `json:"blocks"`
+	Bytes      uint64  `json:"index_bytes"`
+}
+
+type skewView struct {
+	Load float64 `json:"load"`
+	Size float64 `json:"size"`
+}
+
+func newSkewView(s *nodev1.Skew) skewView { return skewView{s.GetLoad(), s.GetSize()} }
+
+func newLoadView(l *nodev1.Load) loadView {
+	return loadView{l.GetAdds(), l.GetAddedBytes(), l.GetQueries(), l.Processors(), l.GetBlocks(), l.GetBytes()}
+}
+
+func newPlannedMoveViews(moves []*clusterv1.PlannedMove) []plannedMoveView {
+	views := []plannedMoveView{}
+	for _, m := range moves {
+		views = append(views, plannedMoveView{
+			Space: EnumName(m.GetKeyspace().String(), "KEYSPACE_"), First: fmt.Sprintf("%016x", m.GetLo()), Last: fmt.Sprintf("%016x", m.GetHi()-1),
+			From: m.GetFromGroup(), To: m.GetToGroup(), Blocks: m.GetBlocks(), Bytes: m.GetBytes(), Processors: m.GetProcessors(), Why: m.GetWhy(),
+		})
+	}
+	return views
+}
+
+func newPlanView(plan *nodev1.RebalancePlan) planView {
+	view := planView{
+		ID: plan.GetId(), Moves: newPlannedMoveViews(plan.GetMoves()), Groups: []groupLoadView{},
+		Before: newSkewView(plan.GetBefore()), After: newSkewView(plan.GetAfter()), Notes: append([]string{}, plan.GetNotes()...),
+	}
+	for _, g := range plan.GetGroups() {
+		view.Groups = append(view.Groups, groupLoadView{g.GetGroupId(), newLoadView(g.GetBefore()), newLoadView(g.GetAfter())})
+	}
+	return view
+}
+
+// movesTable lists moves, with something about each in the last column.
+func movesTable(moves []plannedMoveView, column string, of func(plannedMoveView) string) *output.Grid {
+	table := output.NewGrid("SPACE", "POINTS", "FROM", "TO", "BLOCKS", "INDEX", "LOAD", column)
+	for _, m := range moves {
+		table.Row(m.Space, m.First+"-"+m.Last, m.From, m.To, output.Thousands(m.Blocks), output.Size(m.Bytes), fmt.Sprintf("%.3f", m.Processors), output.OneLine(of(m)))
+	}
+	return table
+}
+
+func (v planView) write(w io.Writer) error {
+	table := output.NewGrid("GROUP", "ADDS/S", "QUERIES/S", "BLOCKS", "LOAD", "AFTER", "INDEX", "AFTER")
+	for _, g := range v.Groups {
+		table.Row(g.ID, fmt.Sprintf("%.0f", g.Before.Adds), fmt.Sprintf("%.0f", g.Before.Queries), output.Thousands(g.Before.Blocks),
+			fmt.Sprintf("%.3f", g.Before.Processors), fmt.Sprintf("%.3f", g.After.Processors), output.Size(g.Before.Bytes), output.Size(g.After.Bytes))
+	}
+	if err := table.Write(w); err != nil {
+		return err
+	}
+	text := fmt.Sprintf("\nskew of load %.2f, of size %.2f\n", v.Before.Load, v.Before.Size)
+	if len(v.Moves) > 0 {
+		bytes := uint64(0)
+		for _, m := range v.Moves {
+			bytes += m.Bytes
+		}
+		text = fmt.Sprintf("\n%s, %s: skew of load from %.2f to %.2f, of size from %.2f to %.2f\n",
+			output.Plural(uint64(len(v.Moves)), "move"), output.Size(bytes), v.Before.Load, v.After.Load, v.Before.Size, v.After.Size)
+		fmt.Fprintln(w)
+		if err := movesTable(v.Moves, "WHY", func(m plannedMoveView) string { return m.Why }).Write(w); err != nil {
+			return err
+		}
+	}
+	for _, note := range v.Notes {
+		text += "note: " + output.OneLine(note) + "\n"
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}
