@@ -50,7 +50,7 @@ func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad) {
 		}
 	}
 	for measure := range measures {
-		if most[measure] < c.urgentFrom()[measure] {
+		if most[measure] < c.urgentFrom()[measure]/4 { // a node has several groups
 			mean[measure] = 0
 		}
 	}
