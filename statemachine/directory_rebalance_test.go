@@ -38,10 +38,12 @@ func rebalances(t *testing.T) []*raftlogv1.Entry {
 		{13, steer(1, stopped), "CONFLICT", "not the last one"},
 		{14, steer(2, running, plan(3)...), "OK", "v"},
 		{15, steer(2, running, plan(4)...), "ALREADY", "v"},
+		{17, &raftlogv1.SteerRebalance{Id: 2, State: running, MovesAtOnce: 3}, "OK", "v"},
+		{18, &raftlogv1.SteerRebalance{Id: 2, State: running, MovesAtOnce: 3}, "ALREADY", "v"},
 		{16, steer(2, done), "OK", "v"},
 		{5, &clusterv1.Rebalance{Id: 1, Moves: plan(3)}, "CONFLICT", "the next rebalance is 3"},
 	})
-	if r := d.directory().Rebalance; r.GetId() != 2 || r.GetState() != done || r.GetMoves()[0].GetToGroup() != 3 {
+	if r := d.directory().Rebalance; r.GetId() != 2 || r.GetState() != done || r.GetMovesAtOnce() != 3 || r.GetMoves()[0].GetToGroup() != 3 {
 		t.Errorf("the directory has %v", r)
 	}
 	return d.recorded

@@ -44,6 +44,9 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 			continue
 		}
 		judged := rebalance.Group{Unfit: g.unfit(), Closed: g.closed(most), Leaving: g.state == clusterv1.GroupState_GROUP_STATE_LEAVING}
+		if leader := g.leading(); leader != nil {
+			judged.Leader = leader.nodeID
+		}
 		for _, r := range g.rows {
 			judged.Nodes = append(judged.Nodes, r.nodeID)
 		}

@@ -238,6 +238,7 @@ func (w stepper) dismiss(g *group) bool {
 	r := w.surplus(g)
 	switch {
 	case r == nil:
+	case !r.voter && r.alive() && w.Unsteady: // it may have been chosen by weights that this controller lacks so far
 	case !r.voter:
 		w.setRole(g, r, leavingRole, "it is not needed any more")
 		return true

@@ -2,6 +2,7 @@ package directory
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -46,10 +47,11 @@ func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
 	}}, nil
 }
 
-// steerRebalance changes the state of a rebalance that has not ended, and gives it its plan, once.
+// steerRebalance changes state and limits of a rebalance that has not ended, and gives it its plan, once.
 func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	r, err := find[clusterv1.Rebalance](c.w.root, rebalanceKey)
 	plans := len(p.GetMoves()) > 0 && len(r.GetMoves()) == 0
+	rate, atOnce := cmp.Or(p.GetBytesPerSecond(), r.GetBytesPerSecond()), cmp.Or(p.GetMovesAtOnce(), r.GetMovesAtOnce())
 	switch {
 	case err != nil:
 		return step{}, err
@@ -59,13 +61,13 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 		return badChange(badPlan)
 	case r == nil || r.GetId() != p.GetId():
 		return refuse("rebalance %d is not the last one: see skerry rebalance status", p.GetId())
-	case r.GetState() == p.GetState() && !plans:
+	case r.GetState() == p.GetState() && !plans && rate == r.GetBytesPerSecond() && atOnce == r.GetMovesAtOnce():
 		return step{}, nil
 	case !r.Open():
 		return refuse("rebalance %d has ended: skerry rebalance start begins another one", r.GetId())
 	}
 	return step{apply: func() error {
-		if plans {
+		if r.BytesPerSecond, r.MovesAtOnce = rate, atOnce; plans {
 			r.Moves = p.GetMoves()
 		}
 		if r.State = p.GetState(); !r.Open() {
@@ -75,10 +77,13 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	}}, nil
 }
 
+// A rule of format 5, whatever planners keep to.
+const maxPlanned = 256
+
 const badPlan = "a plan has up to 256 moves, each of some points from one group to another"
 
 func wellPlanned(moves []*clusterv1.PlannedMove) bool {
-	return len(moves) <= clusterv1.MaxPlannedMoves && !slices.ContainsFunc(moves, func(m *clusterv1.PlannedMove) bool {
+	return len(moves) <= maxPlanned && !slices.ContainsFunc(moves, func(m *clusterv1.PlannedMove) bool {
 		return !m.Span().Valid() || m.GetFromGroup() == m.GetToGroup() || !fits(m.GetWhy())
 	})
 }

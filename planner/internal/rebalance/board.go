@@ -183,15 +183,15 @@ func (b *board) best(from *hand) deal {
 					if eased <= best.gain {
 						break
 					}
-					if gain := eased + excess(to.has) - excess(to.has.plus(piece)); gain > best.gain+1e-9 {
+					if gain := eased + excess(to.has) - excess(to.has.plus(piece)); gain > best.gain+1e-9 && b.fits(to.id, end.bytes-cuts[i].bytes) {
 						best = deal{to, cuts[i].at, end.at, piece, end.bytes - cuts[i].bytes, gain}
 					}
 				}
 			}
 		}
 	}
-	if best.to != nil && !b.reserve(best.to.id, best.bytes) {
-		return b.best(from) // without that taker
+	if best.to == nil && slices.ContainsFunc(takers, func(h *hand) bool { return b.full[h.id] != "" }) {
+		return b.best(from) // with other takers
 	}
 	return best
 }
@@ -216,6 +216,7 @@ func (b *board) give(from *hand, d deal) {
 	slices.Sort(d.to.atoms)
 	from.atoms = slices.Delete(from.atoms, d.first, d.end)
 	from.has, d.to.has = from.has.minus(d.piece), d.to.has.plus(d.piece)
+	b.reserve(d.to.id, d.bytes)
 	b.deals++
 }
 

@@ -40,8 +40,9 @@ type Group struct {
 	Unfit, Closed string
 	// It is being removed.
 	Leaving bool
-	// Those with a replica.
-	Nodes []string
+	// Those with a replica, and the one that leads; empty for none.
+	Nodes  []string
+	Leader string
 }
 
 // Refusal says why the group takes no range; empty if it does.

@@ -30,10 +30,12 @@ type Pilot struct {
 	plan    Plan
 	looked  planner.Time
 	version uint64
-	// Since when each group is uneven, groups are too few, and the rebalance does not go on.
-	uneven         map[uint64]planner.Time
-	short, waiting planner.Time
-	scales         scales
+	// Since when each group is uneven, streams need more groups, groups are too few, and the rebalance does not go on.
+	uneven                    map[uint64]planner.Time
+	spreading, short, waiting planner.Time
+	// The version of the map at which the last step was asked for.
+	asked  uint64
+	scales scales
 }
 
 func (c Cluster) unplanned() bool {
@@ -41,7 +43,15 @@ func (c Cluster) unplanned() bool {
 }
 
 func (c Cluster) off() bool {
-	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF
+	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF || c.Map.GetCluster().FormatOrFirst() < clusterv1.FifthFormat
+}
+
+// since returns from when on something has been so at each look; 0 if it is not.
+func (c Cluster) since(known planner.Time, is bool) planner.Time {
+	if !is {
+		return 0
+	}
+	return cmp.Or(known, c.Now)
 }
 
 // Due tells whether it is time for Look.
@@ -63,10 +73,8 @@ func (p *Pilot) Look(c Cluster, survey Survey) {
 	for _, id := range p.plan.uneven {
 		p.uneven[id] = cmp.Or(was[id], c.Now)
 	}
-	if p.short = cmp.Or(p.short, c.Now); p.plan.short == "" {
-		p.short = 0
-	}
-	p.scales.weigh(c, p.plan.GetGroups())
+	p.short, p.spreading = c.since(p.short, p.plan.short != ""), c.since(p.spreading, p.plan.spreads)
+	p.scales.weigh(c, p.plan.GetGroups(), survey.Missing)
 }
 
 // knows tells whether the last look still counts.
@@ -87,10 +95,10 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	switch {
 	case c.Busy:
 		return "replicas catch up, or a group is being removed: that comes first"
-	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
-		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
 	case p.plan.spreads: // adds cannot wait
 		return ""
+	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
+		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
 	}
 	for _, op := range c.Operations {
 		if op.GetKind() == clusterv1.Operation_KIND_MOVE && op.GetError() == "" && lately(op.GetEndedAt()) &&
@@ -129,15 +137,30 @@ func (p *Pilot) Next(c Cluster) *Step {
 		}
 		return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{"nothing can be moved"}, p.plan.GetNotes()...), "; "))
 	}
-	progress := c.progress()
+	progress := p.progress(c)
 	if progress.waits != "" {
 		p.waiting = waiting
+	}
+	if progress.step != nil {
+		p.asked = progress.step.GetExpectedMapVersion()
+	}
+	if c.Rebalance.GetAutomatic() && fresh && !progress.streams && p.spreading != 0 && p.looked.Sub(p.spreading) >= c.settings().RebalanceAfterOrDefault() {
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "streams near their limit come first")
 	}
 	// Nobody watches it, and other groups may need the next one.
 	if p.stuck(c) && c.Rebalance.GetAutomatic() {
 		return c.steer(clusterv1.Rebalance_STATE_STOPPED, progress.waits)
 	}
 	return progress.step
+}
+
+// progress is that of the cluster, which waits if the map has not changed since a step was asked for.
+func (p *Pilot) progress(c Cluster) progress {
+	progress := c.progress()
+	if progress.step != nil && progress.step.GetExpectedMapVersion() == p.asked {
+		progress.waits = "the directory has not taken its next step; its leader's log says why"
+	}
+	return progress
 }
 
 func (p *Pilot) stuck(c Cluster) bool {
@@ -151,7 +174,7 @@ func (p *Pilot) Status(c Cluster) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 		status.Skew = p.plan.GetBefore()
 	}
 	if c.Rebalance.Open() {
-		progress := c.progress()
+		progress := p.progress(c)
 		status.Stages, status.Waits = progress.stages, progress.waits
 	}
 	if c.unplanned() {

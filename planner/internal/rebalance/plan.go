@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -53,7 +54,8 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	if float64(sum(ofTenants).GetBytes()) <= max(countsFrom[bySize], float64(sum(ofStreams).GetBytes())/100) {
 		ofTenants = c.atoms(tenants, survey, 16*len(c.Groups))
 	}
-	if m.choose(survey, held(ofStreams, ofTenants)); len(m.groups) > 0 {
+	has := held(ofStreams, ofTenants)
+	if m.choose(survey, has); len(m.groups) > 0 {
 		ofTenants = wholeTenants(ofTenants, m.mean)
 		m.evenStreams(ofStreams, held(ofTenants))
 		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
@@ -62,6 +64,9 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	}
 	m.list(streams, ofStreams)
 	m.list(tenants, ofTenants)
+	slices.SortStableFunc(m.plan.Moves, func(a, b *clusterv1.PlannedMove) int { // streams first, then from the fullest group
+		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
+	})
 	m.explain(ofTenants)
 	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
 	return m.plan
@@ -115,18 +120,22 @@ func (m *making) choose(survey Survey, has map[uint64]vector) {
 	}
 }
 
-// reserve takes room for a deal on the nodes of a group, or notes that there is none.
-func (m *making) reserve(group uint64, bytes uint64) bool {
-	if node := cramped(m.room, m.Groups[group], bytes); node != "" {
+// fits tells whether the nodes of a group have room for a deal, and notes if they have not.
+func (m *making) fits(group, bytes uint64) bool {
+	node := cramped(m.room, m.Groups[group], bytes)
+	if node != "" {
 		m.full[group] = node
-		return false
 	}
+	return node == ""
+}
+
+// reserve takes the room for a deal that fits.
+func (m *making) reserve(group, bytes uint64) {
 	for _, node := range m.Groups[group].Nodes {
 		if _, known := m.room[node]; known {
 			m.room[node] -= bytes
 		}
 	}
-	return true
 }
 
 // list makes one move of all neighbours that go the same way. What was dealt on and on goes straight to its last group.

@@ -1,8 +1,10 @@
 package rebalance
 
 import (
-	"cmp"
+	"maps"
 	"math"
+	"slices"
+	"time"
 
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -13,63 +15,102 @@ import (
 // replica answers queries, so only adds weigh on leaders.
 type Weight struct{ Replica, Leader int }
 
-// What the mean load weighs, and the mean size.
-const meanLoadWeight, meanSizeWeight = 16, 8
+// exceeds tells whether it is a quarter more than another one.
+func (w Weight) exceeds(other Weight) bool {
+	return w.Replica-other.Replica > max(2, w.Replica/4) || w.Leader-other.Leader > max(2, w.Leader/4)
+}
 
-// scales keeps weights steady: each change may move replicas.
+const (
+	// What the mean load weighs, and the mean size; less in a small cluster.
+	meanLoadWeight, meanSizeWeight = 16, 8
+	// A weight falls only after so long: replicas must not follow day and night.
+	fallsAfter = 25 * time.Hour
+)
+
+// scales keeps weights steady: each change may move replicas. It holds the peak of each group.
 type scales struct {
-	weights map[uint64]Weight
-	// What they were taken of; zero before the first time.
-	of layout
-	// Since when others are measured.
-	differing planner.Time
+	peaks map[uint64]*peak
+	// Of the ranges, and the number of nodes, at the last look; when the ranges were first seen so.
+	layout uint64
+	nodes  int
+	first  planner.Time
 }
 
-// layout changes when ranges have moved, or nodes or groups have come.
-type layout struct {
-	ranges        uint64
-	nodes, groups int
+type peak struct {
+	heft
+	// Since when each look finds the group heavier, or lighter.
+	heavier, lighter planner.Time
 }
 
-func (c Cluster) layout() layout {
-	l := layout{nodes: len(c.Map.GetNodes()), groups: len(c.Groups)}
+// heft is what weights are made of: processors of all calls and of adds, and bytes.
+type heft struct{ load, adds, size float64 }
+
+func (h heft) weight(unit vector) Weight {
+	return Weight{
+		Replica: int(math.Round(meanLoadWeight*h.load/unit[byLoad] + meanSizeWeight*h.size/unit[bySize])),
+		Leader:  int(math.Round(meanLoadWeight * h.adds / unit[byLoad])),
+	}
+}
+
+// layout is a number that changes with the ranges.
+func (c Cluster) layout() (n uint64) {
 	for _, r := range c.Map.GetRanges() {
-		l.ranges = 31*l.ranges + r.GetRangeId()
+		n = 31*n + r.GetRangeId()
 	}
-	return l
+	return n
 }
 
-func (s *scales) stale(c Cluster) bool { return s.of != c.layout() }
+// stale tells whether ranges have changed, a node has come, or a group was not weighed.
+func (s *scales) stale(c Cluster) bool {
+	for id, g := range c.Groups {
+		if g.Unfit == "" && s.peaks[id] == nil {
+			return true
+		}
+	}
+	return s.layout != c.layout() || s.nodes != len(c.Map.GetNodes())
+}
 
-// weigh takes other weights for another layout, or if they have differed by a quarter for as long as the settings ask.
-func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad) {
-	var mean, most vector
+// unit is the mean of the peaks.
+func (s *scales) unit(c Cluster) vector {
+	var all vector
+	for _, id := range slices.Sorted(maps.Keys(s.peaks)) {
+		all = all.plus(vector{s.peaks[id].load, s.peaks[id].size})
+	}
+	groups, least := float64(max(1, len(s.peaks))), c.urgentFrom()
+	return vector{max(least[byLoad], all[byLoad]/groups), max(least[bySize], all[bySize]/groups)}
+}
+
+// weigh takes a look's loads. Peaks begin anew with other ranges. All rise when a group has been heavier for a while,
+// and for a new node. One falls after a day, or if its first look has met a burst. A group whose size is missing keeps its own.
+func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) {
+	anew, rises := s.layout != c.layout(), s.nodes != len(c.Map.GetNodes())
+	if s.layout, s.nodes = c.layout(), len(c.Map.GetNodes()); anew {
+		s.first = c.Now
+	}
+	after, unit, was, hefts := c.settings().RebalanceAfterOrDefault(), s.unit(c), s.peaks, map[uint64]heft{}
+	s.peaks = map[uint64]*peak{}
 	for _, g := range groups {
-		for measure, has := range vectorOf(g.GetBefore()) {
-			mean[measure], most[measure] = mean[measure]+has/float64(len(groups)), max(most[measure], has)
+		id, now := g.GetGroupId(), heft{g.GetBefore().Processors(), g.GetBefore().WriteProcessors(), float64(g.GetBefore().GetBytes())}
+		p := was[id]
+		switch {
+		case slices.Contains(missing, id):
+		case p == nil || anew:
+			p = &peak{heft: now}
+		default:
+			p.heavier, p.lighter = c.since(p.heavier, now.weight(unit).exceeds(p.weight(unit))), c.since(p.lighter, p.weight(unit).exceeds(now.weight(unit)))
+			if p.lighter != 0 && (c.Now.Sub(p.lighter) >= fallsAfter || c.Now.Sub(s.first) < after) {
+				p.heft = now
+			}
+			hefts[id], rises = now, rises || p.heavier != 0 && c.Now.Sub(p.heavier) >= after
+		}
+		if p != nil {
+			s.peaks[id] = p
 		}
 	}
-	for measure := range measures {
-		if most[measure] < c.urgentFrom()[measure]/4 { // a node has several groups
-			mean[measure] = 0
+	for id, now := range hefts {
+		if p := s.peaks[id]; rises {
+			p.heft, p.heavier = heft{max(p.load, now.load), max(p.adds, now.adds), max(p.size, now.size)}, 0
 		}
-	}
-	far := func(a, b int) bool { return max(a, b)-min(a, b) > max(2, max(a, b)/4) }
-	weights, differs := map[uint64]Weight{}, false
-	for _, g := range groups {
-		all, adds := vectorOf(g.GetBefore()).over(mean), vector{byLoad: g.GetBefore().WriteProcessors()}.over(mean)
-		w := Weight{int(math.Round(meanLoadWeight*all[byLoad] + meanSizeWeight*all[bySize])), int(math.Round(meanLoadWeight * adds[byLoad]))}
-		if w != (Weight{}) {
-			weights[g.GetGroupId()] = w
-		}
-		was := s.weights[g.GetGroupId()]
-		differs = differs || far(w.Replica, was.Replica) || far(w.Leader, was.Leader)
-	}
-	if s.differing = cmp.Or(s.differing, c.Now); !differs {
-		s.differing = 0
-	}
-	if s.stale(c) || differs && c.Now.Sub(s.differing) >= c.settings().RebalanceAfterOrDefault() {
-		*s = scales{weights: weights, of: c.layout()}
 	}
 }
 
@@ -80,5 +121,11 @@ func (p *Pilot) Weights(c Cluster) (weights map[uint64]Weight, steady bool) {
 	if c.off() {
 		return nil, !runs
 	}
-	return p.scales.weights, !runs && !p.scales.stale(c)
+	weights, unit := map[uint64]Weight{}, p.scales.unit(c)
+	for id, peak := range p.scales.peaks {
+		if w := peak.weight(unit); w != (Weight{}) {
+			weights[id] = w
+		}
+	}
+	return weights, !runs && !p.scales.stale(c)
 }

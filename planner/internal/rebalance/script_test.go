@@ -108,6 +108,8 @@ func (s *script) do(t *testing.T, words []string) {
 		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: &raftlogv1.SteerRebalance{Id: s.Rebalance.Id, State: state}}})
 	case "cancel": // the youngest operation
 		s.decide(s.Operations[0].OperationId, "cancelled")
+	case "hold": // pauses it
+		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_PauseMove{PauseMove: &raftlogv1.PauseMove{OperationId: s.Operations[0].OperationId, Paused: true}}})
 	case "elect": // another leader of the directory
 		s.pilot = rebalance.Pilot{}
 	case "weights":

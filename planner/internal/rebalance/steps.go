@@ -50,14 +50,14 @@ func (c Cluster) steer(state clusterv1.Rebalance_State, reason string, moves ...
 	}})
 }
 
-// stage tells by the map how far a move is, and returns the range that is next; nil while none is free.
+// stage tells by the map how far a move is, and returns the range that moves, or is next; nil while none is free.
 func (c Cluster) stage(move *clusterv1.PlannedMove) (stage nodev1.RebalanceStatus_Stage, next *clusterv1.Range) {
 	stage = nodev1.RebalanceStatus_STAGE_DONE
 	target, exists := c.Groups[move.GetToGroup()]
 	for _, r := range slices.Backward(c.ranges(move.Span())) {
 		switch op := c.operation(r); {
 		case c.own(op) && op.GetKind() == clusterv1.Operation_KIND_MOVE:
-			return nodev1.RebalanceStatus_STAGE_MOVING, nil
+			return nodev1.RebalanceStatus_STAGE_MOVING, r
 		case r.GetGroupId() == move.GetToGroup():
 		case r.GetGroupId() == move.GetFromGroup() && exists && !target.Leaving:
 			if stage = nodev1.RebalanceStatus_STAGE_PLANNED; op == nil {
@@ -84,6 +84,19 @@ func (c Cluster) obstacle(move *clusterv1.PlannedMove) string {
 	return ""
 }
 
+// heldUp says why a move that has begun does not go on; empty if it does.
+func (c Cluster) heldUp(move *clusterv1.PlannedMove, op *clusterv1.Operation) string {
+	switch {
+	case c.Groups[move.GetFromGroup()].Unfit != "" || c.Groups[move.GetToGroup()].Unfit != "":
+		return c.obstacle(move)
+	case op.GetPaused():
+		return fmt.Sprintf("operation %d is paused", op.GetOperationId())
+	case op.GetProgress().GetWaits() != "":
+		return fmt.Sprintf("operation %d: %s", op.GetOperationId(), op.GetProgress().GetWaits())
+	}
+	return ""
+}
+
 // progress is how far a plan is. It follows from the directory alone, so any leader goes on with it.
 type progress struct {
 	stages []nodev1.RebalanceStatus_Stage
@@ -91,27 +104,38 @@ type progress struct {
 	step *Step
 	// Why nothing goes on; empty if something does.
 	waits string
+	// Streams have still to move.
+	streams bool
 }
+
+// A node copies so many ranges at a time. More would only take their part of the rate.
+const sentAtOnce = 2
 
 func (c Cluster) progress() (p progress) {
 	moves := c.Rebalance.GetMoves()
 	next := make([]*clusterv1.Range, len(moves))
 	p.stages = make([]nodev1.RebalanceStatus_Stage, len(moves))
-	count, taking, goesOn := map[nodev1.RebalanceStatus_Stage]int{}, map[uint64]bool{}, false
+	count, taking, sending, goesOn := map[nodev1.RebalanceStatus_Stage]int{}, map[uint64]bool{}, map[string]int{}, false
 	for i, move := range moves {
 		p.stages[i], next[i] = c.stage(move)
+		p.streams = p.streams || move.GetKeyspace() == streams && p.stages[i] < nodev1.RebalanceStatus_STAGE_DONE
 		if count[p.stages[i]]++; p.stages[i] == nodev1.RebalanceStatus_STAGE_MOVING {
 			taking[move.GetToGroup()] = true
-			if c.Groups[move.GetFromGroup()].Unfit == "" && c.Groups[move.GetToGroup()].Unfit == "" {
-				goesOn = true
-			}
-			p.waits = cmp.Or(p.waits, c.obstacle(move))
+			sending[c.Groups[move.GetFromGroup()].Leader]++
+			held := c.heldUp(move, c.operation(next[i]))
+			goesOn, p.waits = goesOn || held == "", cmp.Or(p.waits, held)
 		}
 	}
 	room := count[nodev1.RebalanceStatus_STAGE_MOVING] < int(cmp.Or(c.Rebalance.GetMovesAtOnce(), c.settings().RebalanceMovesOrDefault()))
+	for _, op := range c.Operations { // a split takes a moment, in which no later move is to take its move's place
+		if c.own(op) && op.GetKind() == clusterv1.Operation_KIND_SPLIT && !op.Ended() && c.Groups[op.GetGroupId()].Unfit == "" {
+			room, p.waits = false, cmp.Or(p.waits, "a range is being split")
+		}
+	}
 	for i, move := range moves {
 		switch {
 		case p.stages[i] != nodev1.RebalanceStatus_STAGE_PLANNED || !room || taking[move.GetToGroup()] || p.step != nil:
+		case sending[c.Groups[move.GetFromGroup()].Leader] >= sentAtOnce:
 		case c.obstacle(move) != "":
 			p.waits = cmp.Or(p.waits, c.obstacle(move))
 		case next[i] == nil:

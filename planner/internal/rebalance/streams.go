@@ -94,7 +94,8 @@ func (m *making) streamGroups(atoms []*atom, have int) (want int, why string, ur
 func (m *making) gather(atoms []*atom, from uint64, others []uint64) bool {
 	leaving := slices.DeleteFunc(slices.Clone(atoms), func(a *atom) bool { return a.owner != from })
 	for _, to := range others {
-		if m.Groups[to].Closed == "" && m.reserve(to, sum(leaving).GetBytes()) {
+		if m.Groups[to].Closed == "" && m.fits(to, sum(leaving).GetBytes()) {
+			m.reserve(to, sum(leaving).GetBytes())
 			for _, a := range leaving {
 				a.owner = to
 			}

@@ -171,6 +171,25 @@ func (w *world) survey() (survey rebalance.Survey) {
 	return survey
 }
 
+// told is the survey without the sizes of groups that are lost.
+func (w *world) told() rebalance.Survey {
+	survey := w.survey()
+	for _, r := range w.Map.Ranges {
+		if !w.lost[r.GroupId] {
+			continue
+		}
+		if !slices.Contains(survey.Missing, r.GroupId) {
+			survey.Missing = append(survey.Missing, r.GroupId)
+		}
+		for _, s := range survey.Samples {
+			if s.Keyspace == r.Keyspace && r.Contains(s.First) {
+				s.Load.Blocks, s.Load.Bytes = 0, 0
+			}
+		}
+	}
+	return survey
+}
+
 // cluster judges the reports that nodes would give.
 func (w *world) cluster() rebalance.Cluster {
 	p := placement.Picture{Map: w.Map, Rebalance: w.Rebalance, Now: w.now, Nodes: map[string]placement.NodeView{}}
@@ -198,7 +217,7 @@ func (w *world) tick() {
 	w.now = w.now.Add(tick)
 	c := w.cluster()
 	if w.pilot.Due(c) {
-		w.pilot.Look(c, w.survey())
+		w.pilot.Look(c, w.told())
 	}
 	for step := w.pilot.Next(c); step != nil; step = w.pilot.Next(c) {
 		if to := step.GetStartMove().GetGroupId(); c.Groups[to].Refusal() != "" {
@@ -218,7 +237,7 @@ func (w *world) tick() {
 func (w *world) operate(c rebalance.Cluster, op *clusterv1.Operation) {
 	id := op.OperationId
 	switch paused, rate := c.Pace(op); {
-	case paused || w.lost[op.GroupId] || w.lost[op.After[0].GroupId]:
+	case paused || op.Paused || w.lost[op.GroupId] || w.lost[op.After[0].GroupId]:
 	case op.Kind != clusterv1.Operation_KIND_MOVE:
 		w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_FinishOperation{FinishOperation: &raftlogv1.FinishOperation{OperationId: id}}})
 	case op.State != clusterv1.Operation_STATE_RUNNING:

@@ -806,7 +806,7 @@ type RebalanceAction struct {
 	Action RebalanceAction_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.node.v1.RebalanceAction_Action" json:"action,omitempty"`
 	// START: of a plan that PlanRebalance has made.
 	PlanId string `protobuf:"bytes,2,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
-	// START: 0 for what the settings say.
+	// START: 0 for what the settings say. RESUME, also of one that runs: 0 for no change.
 	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	MovesAtOnce    uint32 `protobuf:"varint,4,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
 	unknownFields  protoimpl.UnknownFields

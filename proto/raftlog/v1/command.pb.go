@@ -1813,9 +1813,12 @@ type SteerRebalance struct {
 	Id    uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	State v1.Rebalance_State     `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
 	// Its plan, unless it has one.
-	Moves         []*v1.PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Moves []*v1.PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
+	// Other limits; 0 leaves one as it is.
+	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	MovesAtOnce    uint32 `protobuf:"varint,5,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SteerRebalance) Reset() {
@@ -1867,6 +1870,20 @@ func (x *SteerRebalance) GetMoves() []*v1.PlannedMove {
 		return x.Moves
 	}
 	return nil
+}
+
+func (x *SteerRebalance) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *SteerRebalance) GetMovesAtOnce() uint32 {
+	if x != nil {
+		return x.MovesAtOnce
+	}
+	return 0
 }
 
 // RegisterNode makes a node known, or records its new addresses, zone and build.
@@ -5653,11 +5670,13 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\fremove_group\x18\x1d \x01(\v2\x1e.skerry.raftlog.v1.RemoveGroupH\x00R\vremoveGroup\x12G\n" +
 	"\x0fbegin_rebalance\x18\x1e \x01(\v2\x1c.skerry.cluster.v1.RebalanceH\x00R\x0ebeginRebalance\x12L\n" +
 	"\x0fsteer_rebalance\x18\x1f \x01(\v2!.skerry.raftlog.v1.SteerRebalanceH\x00R\x0esteerRebalanceB\b\n" +
-	"\x06change\"\x90\x01\n" +
+	"\x06change\"\xde\x01\n" +
 	"\x0eSteerRebalance\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".skerry.cluster.v1.Rebalance.StateR\x05state\x124\n" +
-	"\x05moves\x18\x03 \x03(\v2\x1e.skerry.cluster.v1.PlannedMoveR\x05moves\";\n" +
+	"\x05moves\x18\x03 \x03(\v2\x1e.skerry.cluster.v1.PlannedMoveR\x05moves\x12(\n" +
+	"\x10bytes_per_second\x18\x04 \x01(\x04R\x0ebytesPerSecond\x12\"\n" +
+	"\rmoves_at_once\x18\x05 \x01(\rR\vmovesAtOnce\";\n" +
 	"\fRegisterNode\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\"j\n" +
 	"\tAdmitNode\x12+\n" +

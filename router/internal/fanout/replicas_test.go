@@ -2,8 +2,10 @@ package fanout
 
 import (
 	"testing"
+	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // Replicas that come and go are not asked: they may be far behind, or gone.
@@ -19,6 +21,21 @@ func TestOnlyVotersAreAsked(t *testing.T) {
 			if node, ok := r.pick(group, tried); node != "voter" || !ok {
 				t.Fatalf("picked %q after %v", node, tried)
 			}
+		}
+	}
+}
+
+// Nodes are asked at times of their own.
+func TestFrozenReplicasAreBehind(t *testing.T) {
+	for later := time.Duration(0); later < progressAge; later += progressAge / 10 {
+		r := newReplicas(nil, nil, nil, "zone", nil)
+		for round := range int64(4) {
+			at := time.Unix(round+1, 0)
+			r.applied("frozen", &nodev1.GroupReplica{LeaderReplicaId: 1}, at, at)
+			r.applied("other", &nodev1.GroupReplica{LeaderReplicaId: 1, AppliedIndex: uint64(round + 1)}, at.Add(later), at.Add(later))
+		}
+		if !r.behind[rested{node: "frozen"}] || r.behind[rested{node: "other"}] {
+			t.Errorf("asked %s apart: %v", later, r.behind)
 		}
 	}
 }

@@ -22,20 +22,18 @@ const (
 type front struct {
 	// Long enough ago that all should have it.
 	due uint64
-	// What is due next, and when that was first heard.
-	next uint64
-	at   time.Time
+	// What is due next, and when that was the newest.
+	next   uint64
+	at     time.Time
+	newest uint64
 }
 
 // applied learns how far a replica was, of which a node was asked at some time. It requires the lock.
 func (r *replicas) applied(node string, replica *nodev1.GroupReplica, asked, answered time.Time) {
 	id := replica.GetGroupId()
 	f := r.fronts[id]
-	if asked.Sub(f.at) >= behindAfter {
-		f.due, f.at = f.next, answered
-	}
-	if answered.Sub(f.at) < behindAfter/2 { // of the same round of questions
-		f.next = max(f.next, replica.GetAppliedIndex())
+	if f.newest = max(f.newest, replica.GetAppliedIndex()); asked.Sub(f.at) >= behindAfter {
+		f.due, f.next, f.at = f.next, f.newest, answered
 	}
 	r.fronts[id] = f
 	r.behind[rested{id, node}] = replica.GetAppliedIndex() < f.due || replica.GetLeaderReplicaId() == 0

@@ -2,7 +2,6 @@ package controller
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -59,7 +58,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	ranges := placement.JudgeRanges(picture, b.placement(), operations)
+	ranges := placement.JudgeRanges(picture, b.placement(), b.ledger.tell(operations))
 	var survey placement.Survey
 	looks := b.pilot.Due(ranges) // nobody else changes it
 	if looks {
@@ -80,7 +79,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	b.options.Balance.show(status)
 
 	b.weighing.Lock()
-	if b.weights, b.steadyAt = weights, 0; steady || errors.Is(err, errOldNode) || time.Since(b.measured) > unmeasuredPatience {
+	if b.weights, b.steadyAt = weights, 0; steady || time.Since(b.measured) > unmeasuredPatience {
 		b.steadyAt = picture.Map.GetCluster().GetMapVersion()
 	}
 	b.weighing.Unlock()

@@ -82,6 +82,10 @@ func checkGoal(goal *clusterv1.RebalanceGoal, groups int) error {
 
 // rebalance begins one, or changes the one that has not ended.
 func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction) (*nodev1.OperateResponse, error) {
+	limits := &clusterv1.Settings{RebalanceRate: want.GetBytesPerSecond(), RebalanceMoves: want.GetMovesAtOnce()}
+	if err := limits.CheckRebalancing(clusterv1.MaxFormat); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrBadRequest, err)
+	}
 	last := o.picture.Rebalance
 	steer := &raftlogv1.SteerRebalance{Id: last.GetId()}
 	var steps []string
@@ -92,6 +96,7 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 		steer.State, steps = clusterv1.Rebalance_STATE_PAUSED, []string{"pauses with its moves, until it is resumed"}
 	case nodev1.RebalanceAction_ACTION_RESUME:
 		steer.State, steps = clusterv1.Rebalance_STATE_RUNNING, []string{"goes on"}
+		steer.BytesPerSecond, steer.MovesAtOnce = want.GetBytesPerSecond(), want.GetMovesAtOnce()
 	case nodev1.RebalanceAction_ACTION_STOP:
 		steer.State, steps = clusterv1.Rebalance_STATE_STOPPED, []string{"ends: ranges that have moved stay where they are, moves under way are given up"}
 		if o.picture.Map.GetCluster().GetSettings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_AUTO {
@@ -133,10 +138,6 @@ func (o *operating) startRebalance(ctx context.Context, want *nodev1.RebalanceAc
 	}
 	if o.begunBefore() {
 		return o.beginRebalance(ctx, &clusterv1.Rebalance{Moves: o.picture.Rebalance.GetMoves()})
-	}
-	limits := &clusterv1.Settings{RebalanceRate: want.GetBytesPerSecond(), RebalanceMoves: want.GetMovesAtOnce()}
-	if err := limits.CheckRebalancing(clusterv1.MaxFormat); err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadRequest, err)
 	}
 	plan, known := o.balancer.shown.find(want.GetPlanId())
 	if !known {

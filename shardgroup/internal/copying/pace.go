@@ -18,7 +18,11 @@ type Pace struct {
 }
 
 // SetPace sets the pace of the next Run.
-func (c *Copier) SetPace(p Pace) { c.pace = p }
+func (c *Copier) SetPace(p Pace) {
+	if c.pace = p; c.options.FollowEach == 0 {
+		c.pace.Rest = min(p.Rest, 1) // changes pile up until all is copied, and too many begin it anew
+	}
+}
 
 const (
 	// Beside clients a copy works in pieces that are so much smaller: a call may have to wait for one.
@@ -38,7 +42,7 @@ func (c *Copier) piece(bytes int) int {
 	if limit := c.pace.BytesPerSecond; limit > 0 && c.free < manyRows && !c.whole {
 		bytes = int(min(uint64(bytes), limit)) // no bursts of more than a second
 	}
-	if c.pace.Rest == 0 || c.free >= manyRows {
+	if c.pace.Rest == 0 || c.options.FollowEach == 0 || c.free >= manyRows {
 		return bytes
 	}
 	return max(1, bytes/gentleParts*min(max(1, int(c.worked/gentleWork)), gentleParts))

@@ -58,6 +58,15 @@ func TestCopiesRest(t *testing.T) {
 	}
 }
 
+// A copy that cannot send changes on its way must not take long.
+func TestCopiesThatDoNotFollowHurry(t *testing.T) {
+	p := newTimed(t)
+	p.options.FollowEach = 0
+	if p.copy(copying.Pace{Rest: 9}); p.rested > p.worked {
+		t.Errorf("%s of rest for %s of work", p.rested, p.worked)
+	}
+}
+
 func TestCopiesKeepToTheirRate(t *testing.T) {
 	p := newTimed(t)
 	bytes, calls := p.copy(copying.Pace{BytesPerSecond: 1000, Slice: time.Second})

@@ -8,7 +8,11 @@ import (
 )
 
 // Progress returns how far the copy is.
-func (c *Copier) Progress() *clusterv1.MoveProgress { return proto.CloneOf(c.progress) }
+func (c *Copier) Progress() *clusterv1.MoveProgress {
+	progress := proto.CloneOf(c.progress)
+	progress.Rest = c.pace.Rest
+	return progress
+}
 
 func (c *Copier) phase(name string) { c.progress.Phase = name }
 

@@ -145,11 +145,14 @@ func (d *Duties) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest
 		return &nodev1.CopyRangeResponse{Sealed: outcome.Sealed}, err
 	}
 	before := one.copier.Progress()
-	one.copier.SetPace(copying.Pace{Rest: request.GetRest(), BytesPerSecond: request.GetBytesPerSecond(), Slice: time.Duration(request.GetSlice())})
+	pace := copying.Pace{Rest: request.GetRest(), BytesPerSecond: request.GetBytesPerSecond(), Slice: time.Duration(request.GetSlice())}
+	if pace.Slice == 0 {
+		pace.Rest = 1 // a leader of the release before sets no pace
+	}
+	one.copier.SetPace(pace)
 	outcome, err := one.copier.Run(ctx)
 	d.options.Metrics.copies.went(before, one.copier.Progress())
 	response := &nodev1.CopyRangeResponse{Progress: one.copier.Progress(), Sealed: outcome.Sealed, Refusal: outcome.Refusal, Obstacle: outcome.Obstacle}
-	response.Progress.Rest = request.GetRest()
 	if err != nil && ctx.Err() == nil {
 		response.Progress.Waits = err.Error()
 	}

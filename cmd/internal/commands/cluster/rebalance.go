@@ -28,7 +28,7 @@ rebalance runs already, -wait waits for that one.
 		},
 		rebalanceStatusCommand(),
 		steerCommand("pause", "hold a rebalance and its moves", nodev1.RebalanceAction_ACTION_PAUSE, nil),
-		steerCommand("resume", "let a paused rebalance go on", nodev1.RebalanceAction_ACTION_RESUME, rebalanceLeft),
+		steerCommand("resume", "let a paused rebalance go on, or change the limits of one", nodev1.RebalanceAction_ACTION_RESUME, rebalanceLeft),
 		steerCommand("stop", "end a rebalance, and give up its moves", nodev1.RebalanceAction_ACTION_STOP, stopLeft),
 	}
 }
@@ -52,6 +52,11 @@ func rebalancing(ask *Asker) (*clusterv1.Rebalance, error) {
 	return state.GetRebalance().GetRebalance(), clusterv1.CanRebalance(state.GetMap().GetCluster().FormatOrFirst())
 }
 
+func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
+	set.Func("rate", "`BYTES` that are copied in a second at most, in place of the setting rebalance-rate", setRate(&action.BytesPerSecond))
+	set.Func("moves", "`N` ranges that move at a time, in place of the setting rebalance-moves", setNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
+}
+
 func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	ch, goal, action := ChangeFlags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
 	set.Func("plan", "`ID` of a plan that skerry rebalance plan has shown", func(id string) error {
@@ -60,8 +65,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 		}
 		return nil
 	})
-	set.Func("rate", "`BYTES` that are copied in a second, at most (default: the setting rebalance-rate)", setRate(&action.BytesPerSecond))
-	set.Func("moves", "`N` ranges that move at a time (default: the setting rebalance-moves)", setNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
+	limitFlags(set, action)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
@@ -109,14 +113,17 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 	return cli.Command{
 		Name: "rebalance " + name, Summary: summary, Detail: ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			ch := ChangeFlags(set)
+			ch, wanted := ChangeFlags(set), &nodev1.RebalanceAction{Action: action}
+			if action == nodev1.RebalanceAction_ACTION_RESUME {
+				limitFlags(set, wanted)
+			}
 			return func(ctx context.Context, std cli.Streams, args []string) error {
 				if len(args) > 0 {
 					return flags.Usagef("unexpected argument %q", args[0])
 				}
 				return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
 					last, err := rebalancing(ask)
-					w := rebalanceWish(&nodev1.RebalanceAction{Action: action})
+					w := rebalanceWish(wanted)
 					w.left, w.again = left, ""
 					if action == nodev1.RebalanceAction_ACTION_STOP && (last == nil || last.GetState() == clusterv1.Rebalance_STATE_DONE) {
 						w.Nothing = "no rebalance runs"
