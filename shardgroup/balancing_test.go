@@ -2,6 +2,7 @@ package shardgroup_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,5 +81,19 @@ func TestLoadFollowsRanges(t *testing.T) {
 		if has, other := groups[to-2].GetBefore(), groups[3-to].GetBefore(); has.GetAdds() == 0 || has.GetQuerySeconds() == 0 || other.Processors() > 0 || other.GetBytes() > 0 {
 			t.Errorf("all ranges are in group %d: %v", to, groups)
 		}
+	}
+}
+
+// Groups that would take no data are not made to be filled.
+func TestNoFillWithoutNodes(t *testing.T) {
+	t.Parallel()
+	f := newCrew(t)
+	f.found("a", "b", "c")
+	f.awaitVoters(3)
+	f.setState(f.node("c").ID(), clusterv1.NodeState_NODE_STATE_DRAINING)
+	groups := len(f.state().GetMap().GetGroups())
+	_, err := f.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1, Fill: &clusterv1.RebalanceGoal{}}}})
+	if err == nil || !strings.Contains(err.Error(), "1 of the 3 voters") || len(f.state().GetMap().GetGroups()) != groups {
+		t.Errorf("got %v", err)
 	}
 }

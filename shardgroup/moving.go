@@ -65,6 +65,12 @@ func (s service) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetOperation().GetGroupId())
 	}
+	// A copy guesses its size by how far it is among the points, of which a range may have few.
+	if p := response.GetProgress(); p != nil && p.GetTotalBytes() != p.GetBytes() {
+		if size := s.node.census.Bytes(request.GetOperation().GetBefore()[0]); size > p.GetBytes() {
+			p.TotalBytes = size
+		}
+	}
 	return response, nil
 }
 

@@ -196,7 +196,7 @@ func (b *board) best(from *hand) deal {
 	return best
 }
 
-var measureNames = [measures]string{"the load", "the data", "the tenants' space"}
+var measureNames = [measures]string{"the load", "the data", "the hash space"}
 
 func (b *board) give(from *hand, d deal) {
 	why := fmt.Sprintf("makes room in group %d for what is more urgent", from.id)

@@ -135,7 +135,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 		if p.waiting = 0; len(p.plan.GetMoves()) > 0 {
 			return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is made", p.plan.GetMoves()...)
 		}
-		return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{"nothing can be moved"}, p.plan.GetNotes()...), "; "))
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{"nothing can be moved now, skerry rebalance start fills the new groups later"}, p.plan.GetNotes()...), "; "))
 	}
 	progress := p.progress(c)
 	if progress.waits != "" {

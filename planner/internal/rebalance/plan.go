@@ -54,10 +54,16 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	if float64(sum(ofTenants).GetBytes()) <= max(countsFrom[bySize], float64(sum(ofStreams).GetBytes())/100) {
 		ofTenants = c.atoms(tenants, survey, 16*len(c.Groups))
 	}
+	if goal.GetStreamGroups() > 0 && vectorOf(sum(ofStreams)).over(countsFrom).most() <= 1 {
+		ofStreams = c.atoms(streams, survey, 16*int(goal.GetStreamGroups()))
+	}
 	has := held(ofStreams, ofTenants)
 	if m.choose(survey, has); len(m.groups) > 0 {
 		ofTenants = wholeTenants(ofTenants, m.mean)
 		m.evenStreams(ofStreams, held(ofTenants))
+		for _, a := range ofStreams {
+			a.width = 0 // it is not of the tenants' space
+		}
 		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
 		b.even()
 		b.judge(goal.GetFill())
@@ -69,6 +75,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	})
 	m.explain(ofTenants)
 	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
+	m.plan.Hindered = (m.plan.Hindered || len(m.full) > 0) && (max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance || goal.GetStreamGroups() > 0)
 	return m.plan
 }
 
@@ -114,7 +121,7 @@ func (m *making) choose(survey Survey, has map[uint64]vector) {
 			left[why] = append(left[why], id)
 		}
 	}
-	m.mean = mean(m.groups)
+	m.mean, m.plan.Hindered = mean(m.groups), len(left) > 0
 	for _, why := range slices.Sorted(maps.Keys(left)) {
 		m.note("%s: %s", nodev1.GroupNames(left[why]), why)
 	}
@@ -170,6 +177,9 @@ func (m *making) note(format string, args ...any) {
 
 // explain tells what stays uneven.
 func (m *making) explain(ofTenants []*atom) {
+	if slices.ContainsFunc(m.Operations, copies) {
+		m.note("ranges are moving, and count where they go: see skerry operations")
+	}
 	if len(m.Groups) == 1 {
 		m.note("there is one group; to spread its load: skerry groups create -fill")
 	}

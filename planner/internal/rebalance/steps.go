@@ -185,7 +185,11 @@ func (c Cluster) finish(done int) *Step {
 			}})
 		}
 	}
-	return c.steer(clusterv1.Rebalance_STATE_DONE, fmt.Sprintf("moves made: %d of %d", done, len(c.Rebalance.GetMoves())))
+	outcome := fmt.Sprintf("moves made: %d of %d", done, len(c.Rebalance.GetMoves()))
+	if done < len(c.Rebalance.GetMoves()) {
+		outcome += "; the ranges of the others were moved elsewhere, or their new groups removed: see skerry rebalance plan"
+	}
+	return c.steer(clusterv1.Rebalance_STATE_DONE, outcome)
 }
 
 // abandon gives up a move of a rebalance that has ended, or ends the rebalance of an operation that was given up:

@@ -49,7 +49,10 @@ func (m *making) evenStreams(atoms []*atom, ofTenants map[uint64]vector) {
 	}
 	b := m.newBoard(streams, atoms, groups, nil, ignored...)
 	b.even()
-	b.judge(len(groups) < len(holders))
+	b.judge(len(groups) < len(holders) || len(groups) > len(holders) && m.goal.GetStreamGroups() > 0)
+	if got := len(held(atoms)); got < len(groups) {
+		m.note("%s, but they can be divided among %d only: too few shards have segments", why, got)
+	}
 	if len(held(atoms)) == len(holders) {
 		if load := sum(atoms); want == len(holders) && vectorOf(load).over(m.mean)[byLoad] > (1+tolerance)*float64(want) {
 			m.note("streams stay in %d of the groups, as each more costs each query a call: they take %.0f adds a second, and one group can take %d (group-adds); to spread them all the same: -streams.groups",

@@ -527,7 +527,9 @@ type RebalancePlan struct {
 	Before *Skew        `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
 	After  *Skew        `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`
 	// What stays uneven, and why; for people.
-	Notes         []string `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
+	// Groups stay uneven, and some cannot take part.
+	Hindered      bool `protobuf:"varint,7,opt,name=hindered,proto3" json:"hindered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -602,6 +604,13 @@ func (x *RebalancePlan) GetNotes() []string {
 		return x.Notes
 	}
 	return nil
+}
+
+func (x *RebalancePlan) GetHindered() bool {
+	if x != nil {
+		return x.Hindered
+	}
+	return false
 }
 
 // GroupLoad is what a group has without a plan, and with it.
@@ -903,14 +912,15 @@ const file_node_v1_rebalance_proto_rawDesc = "" +
 	"\x04goal\x18\x01 \x01(\v2 .skerry.cluster.v1.RebalanceGoalR\x04goal\"`\n" +
 	"\x15PlanRebalanceResponse\x121\n" +
 	"\x04plan\x18\x01 \x01(\v2\x1d.skerry.node.v1.RebalancePlanR\x04plan\x12\x14\n" +
-	"\x05waits\x18\x02 \x01(\tR\x05waits\"\xf8\x01\n" +
+	"\x05waits\x18\x02 \x01(\tR\x05waits\"\x94\x02\n" +
 	"\rRebalancePlan\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\x05moves\x18\x02 \x03(\v2\x1e.skerry.cluster.v1.PlannedMoveR\x05moves\x121\n" +
 	"\x06groups\x18\x03 \x03(\v2\x19.skerry.node.v1.GroupLoadR\x06groups\x12,\n" +
 	"\x06before\x18\x04 \x01(\v2\x14.skerry.node.v1.SkewR\x06before\x12*\n" +
 	"\x05after\x18\x05 \x01(\v2\x14.skerry.node.v1.SkewR\x05after\x12\x14\n" +
-	"\x05notes\x18\x06 \x03(\tR\x05notes\"\x80\x01\n" +
+	"\x05notes\x18\x06 \x03(\tR\x05notes\x12\x1a\n" +
+	"\bhindered\x18\a \x01(\bR\bhindered\"\x80\x01\n" +
 	"\tGroupLoad\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12,\n" +
 	"\x06before\x18\x02 \x01(\v2\x14.skerry.node.v1.LoadR\x06before\x12*\n" +

@@ -127,7 +127,7 @@ func (o *operating) mayBegin() error {
 		return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 	}
 	if last := o.picture.Rebalance; last.Open() && !o.begunBefore() {
-		return fmt.Errorf("%w: rebalance %d has not ended: wait for it, or run skerry rebalance stop", fault.ErrUnwise, last.GetId())
+		return fmt.Errorf("%w: rebalance %d has not ended: wait for it, change its limits with skerry rebalance resume, or run skerry rebalance stop", fault.ErrUnwise, last.GetId())
 	}
 	return nil
 }
@@ -176,13 +176,32 @@ func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) 
 }
 
 func rateText(bytesPerSecond uint64) string {
-	return fmt.Sprintf("%.4g MiB/s", float64(bytesPerSecond)/(1<<20))
+	if bytesPerSecond < 1<<20 {
+		return fmt.Sprintf("%.1f KiB/s", float64(bytesPerSecond)/(1<<10))
+	}
+	return fmt.Sprintf("%.1f MiB/s", float64(bytesPerSecond)/(1<<20))
+}
+
+// besideRebalance adds a warning to the steps of a change that moves ranges, if a rebalance does so, too.
+func (o *operating) besideRebalance(steps []string) []string {
+	if r := o.picture.Rebalance; r.Open() {
+		return append(steps, fmt.Sprintf("rebalance %d has not ended: it skips the moves that this makes pointless", r.GetId()))
+	}
+	return steps
 }
 
 // createAndFill creates groups, and begins a rebalance whose plan is made once they are ready.
 func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroupsAction) (*nodev1.OperateResponse, error) {
 	if err := cmp.Or(o.mayBegin(), checkGoal(want.GetFill(), len(o.picture.Map.GetGroups())-1+int(want.GetCount()))); err != nil {
 		return nil, err
+	}
+	if nodes, err := placement.ChooseNodes(o.picture, o.placement()); err == nil && !o.begunBefore() {
+		for _, g := range placement.Judge(o.picture, o.placement()).Groups {
+			if voters := min(g.Voters, g.Factor); g.ID != clusterv1.DirectoryGroup && len(nodes) < voters {
+				return nil, fmt.Errorf("%w: new groups would have %d of the %d voters that group %d has, and take no data: bring nodes back or add some, see skerry nodes",
+					fault.ErrUnwise, len(nodes), voters, g.ID)
+			}
+		}
 	}
 	created, err := o.createGroups(ctx, want)
 	if err != nil {

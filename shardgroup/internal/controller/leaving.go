@@ -29,6 +29,7 @@ func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAct
 				steps = append(steps, fmt.Sprintf("range %d is to move", r.GetRangeId()))
 			}
 		}
+		steps = o.besideRebalance(steps)
 	}
 	return o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_LeaveGroup{
 		LeaveGroup: &raftlogv1.LeaveGroup{GroupId: id, Stays: want.GetKeep()}}})

@@ -50,7 +50,7 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 	if target.Closed != "" && !o.request.GetForce() {
 		return nil, fmt.Errorf("%w: the range would be worse off in group %d: %s (-force if you know better)", fault.ErrUnwise, want.GetGroupId(), target.Closed)
 	}
-	return o.change(ctx, moveSteps(r, want.GetGroupId()), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
+	return o.change(ctx, o.besideRebalance(moveSteps(r, want.GetGroupId())), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 		StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: want.GetGroupId()}}})
 }
 

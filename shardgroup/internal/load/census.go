@@ -106,6 +106,17 @@ func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest
 	return samples, uncounted
 }
 
+// Bytes returns the size of a range without waiting: 0 until it is counted.
+func (c *Census) Bytes(r *clusterv1.Range) (bytes uint64) {
+	ended, end := context.WithCancel(context.Background())
+	end()
+	samples, _ := c.Samples(ended, &nodev1.MeasureLoadRequest{Ranges: []*clusterv1.Range{r}, Grain: math.MaxUint64})
+	for _, s := range samples {
+		bytes += s.GetLoad().GetBytes()
+	}
+	return bytes
+}
+
 // Beyond so many samples of a range only the grain decides.
 const exactMost = 4096
 

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"strings"
@@ -93,7 +94,9 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 				err = newPlanView(plan).write(std.Out)
 			}
 			if action.PlanId = plan.GetId(); len(plan.GetMoves()) == 0 {
-				w.Nothing = noMoves
+				if w.Nothing = noMoves; plan.GetHindered() {
+					return nil, cmp.Or(err, errors.New(hindered))
+				}
 			}
 			return w, err
 		})

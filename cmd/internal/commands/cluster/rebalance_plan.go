@@ -19,6 +19,7 @@ import (
 const (
 	// How long nodes may take to measure.
 	measurePatience = 5 * time.Minute
+	hindered        = "nothing can move now, as groups cannot take part: see the plan's notes, and skerry doctor"
 	noMoves         = "no move would make the groups much more even"
 )
 
@@ -47,6 +48,8 @@ divided by the mean: 1 is even.
 				view, last := newPlanView(plan), noMoves
 				if len(view.Moves) > 0 {
 					last = "to carry it out: skerry rebalance start -plan " + output.OneLine(view.ID)
+				} else if plan.GetHindered() {
+					last = hindered
 				}
 				return client.Show(std, c, view, func(w io.Writer) error {
 					if err := view.write(w); err != nil {
