@@ -118,9 +118,10 @@ func (s *transferSim) newDriver(op *clusterv1.Operation, g *simGroup, leader *si
 	d.life, d.end = context.WithCancel(s.ctx)
 	options := copying.Options{
 		ChunkBytes: 200 + s.random.IntN(5000), CheckBytes: 200 + s.random.IntN(50_000), FenceRows: s.random.IntN(100), FenceTimeout: time.Hour, Attempts: 3,
-		FollowEach: time.Duration(s.random.IntN(3)) * time.Millisecond,
-		Now:        func() time.Time { return s.now.Add(s.clocks.nodes[leader.node].off) },
-		Pause:      func(context.Context, time.Duration) { d.wait() },
+		WithTimeout: context.WithTimeout,
+		FollowEach:  time.Duration(s.random.IntN(3)) * time.Millisecond,
+		Now:         func() time.Time { return s.now.Add(s.clocks.nodes[leader.node].off) },
+		Pause:       func(context.Context, time.Duration) { d.wait() },
 	}
 	target := simSide{d, s.groups[op.GetAfter()[0].GetGroupId()]}
 	d.copier = copying.New(d.life, op, simSide{d, g}, target, options)

@@ -51,15 +51,16 @@ type Options struct {
 	// Copies whose digest is wrong, before the move is given up.
 	Attempts int
 	// Time, of which tests have one of their own. Pause ends with the context.
-	Now   func() time.Time
-	Pause func(context.Context, time.Duration)
+	Now         func() time.Time
+	Pause       func(context.Context, time.Duration)
+	WithTimeout func(context.Context, time.Duration) (context.Context, context.CancelFunc)
 }
 
 // Defaults returns the options of a node.
 func Defaults() Options {
 	return Options{
 		ChunkBytes: 512 << 10, CheckBytes: 1 << 20, FollowEach: 250 * time.Millisecond, FenceRows: 200, FenceTimeout: time.Second, Attempts: 3,
-		Now: time.Now, Pause: loops.Pause,
+		Now: time.Now, Pause: loops.Pause, WithTimeout: context.WithTimeout,
 	}
 }
 
@@ -343,7 +344,7 @@ func (c *Copier) Close() { c.drop() }
 // context: the source must not stay fenced.
 func (c *Copier) finish() (Outcome, error) {
 	c.phase("switching over")
-	short, cancel := context.WithTimeout(c.life, c.options.FenceTimeout)
+	short, cancel := c.options.WithTimeout(c.life, c.options.FenceTimeout)
 	defer cancel()
 	c.fenced = true
 	err := c.fence(short)

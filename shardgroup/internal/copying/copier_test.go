@@ -88,13 +88,18 @@ func TestFenceTimesOut(t *testing.T) {
 		t.Run(late.String(), func(t *testing.T) {
 			p := newPair(t)
 			fenced, slow, deaf := false, true, 3
+			var expire context.CancelCauseFunc
+			p.options.WithTimeout = func(ctx context.Context, _ time.Duration) (context.Context, context.CancelFunc) {
+				ctx, expire = context.WithCancelCause(ctx)
+				return ctx, func() { expire(nil) }
+			}
 			p.wait = func(ctx context.Context, step *raftlogv1.MoveStep) error {
 				fenced = fenced || step.GetStep() == fence
 				switch {
 				case fenced && slow && step.GetStep() == late:
 					slow = false
-					<-ctx.Done()
-					return ctx.Err()
+					expire(context.DeadlineExceeded)
+					return context.Cause(ctx)
 				case fenced && !slow && deaf > 0 && step.GetStep() == open:
 					deaf--
 					return errDown
@@ -107,7 +112,6 @@ func TestFenceTimesOut(t *testing.T) {
 				}
 				return nil
 			})
-			p.options.FenceTimeout = 20 * time.Millisecond
 			p.changing = fence // there are rows to send behind the fence
 			c := p.copier()
 			if outcome, err := c.Run(t.Context()); !errors.Is(err, context.DeadlineExceeded) || outcome != (copying.Outcome{}) {
@@ -116,7 +120,6 @@ func TestFenceTimesOut(t *testing.T) {
 			if state := p.source.state(); state != raftlogv1.Move_STATE_OPEN || deaf != 0 {
 				t.Errorf("the source is %s", state)
 			}
-			p.options.FenceTimeout = time.Minute
 			c.Close()
 			p.run(p.copier())
 		})
