@@ -49,6 +49,9 @@ func TestSpansOfAQuery(t *testing.T) {
 	if tested := attributeOf(server, "skerry.query.blocks_tested"); tested.AsInt64() != 42 {
 		t.Errorf("the request's span says %v blocks were tested", tested.AsInt64())
 	}
+	if tenant := attributeOf(server, "skerry.tenant"); tenant.AsString() != "a" {
+		t.Errorf("the request's span names the tenant %q", tenant.AsString())
+	}
 	for i, outcome := range []string{"not_ready", ""} {
 		call := spans[i]
 		if call.Name() != "node QueryMetadata" || call.Parent().SpanID() != server.SpanContext().SpanID() || call.SpanContext().TraceID().String() != trace {

@@ -57,6 +57,7 @@ func (n *Node) direct(ctx context.Context, epoch uint64) {
 	var duties sync.WaitGroup
 	duties.Go(func() { n.control(ctx) })
 	duties.Go(func() { n.adaptive.run(ctx, epoch) })
+	duties.Go(func() { n.watchLetters(ctx) })
 	duties.Wait()
 }
 

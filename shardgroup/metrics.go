@@ -24,6 +24,7 @@ type metrics struct {
 
 	mapVersion prometheus.Gauge
 	heartbeats *prometheus.CounterVec
+	reporting  prometheus.Gauge
 	// Calls that were refused for whom they mean.
 	misdirected *prometheus.CounterVec
 	actions     *prometheus.CounterVec
@@ -33,13 +34,15 @@ type metrics struct {
 	duties   *duties.Metrics
 	adaptive *adaptive.Metrics
 	balance  *controller.BalanceMetrics
+	health   controller.Health
+	letters  letterMetrics
 }
 
 func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{
-		registerer: registerer, raft: raft.NewMetrics(),
+		registerer: registerer, raft: raft.NewMetrics(), letters: newLetterMetrics(),
 		readsInProgress: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_node_reads_in_progress", Help: "Reads of data in progress, those that wait included.",
+			Name: "skerry_node_reads_in_progress", Help: "Reads of data in progress, those that wait included. Above -limits.max-reads, queries wait.",
 		}),
 		readsRefused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_node_refused_reads_total",
@@ -47,17 +50,20 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 		}, []string{"limit"}),
 	}
 	m.mapVersion = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_node_map_version", Help: "Version of the node's copy of the map.",
+		Name: "skerry_node_map_version", Help: "Version of the node's copy of the map. Lower than on other nodes for minutes: it does not reach the directory.",
 	})
 	m.misdirected = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_node_misdirected_calls_total",
 		Help: "Calls of routers and nodes that were refused: they meant another node, whose address this was (stranger), or did not say which (nameless).",
 	}, []string{"reason"})
 	m.heartbeats = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_node_heartbeats_total", Help: "Reports to the directory's leader: taken (ok), or not (failed).",
+		Name: "skerry_node_heartbeats_total", Help: "Reports to the directory's leader: taken (ok), or not (failed). Steady failures: the node is cut off, or the directory has no leader.",
 	}, []string{"result"})
+	m.reporting = prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "skerry_node_reporting", Help: "1 if the directory's leader took the node's last report. 0 on all nodes: the directory has no leader.",
+	})
 	m.actions = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_controller_steps_total", Help: "Steps that the directory's leader took to bring the cluster to what is wanted.",
+		Name: "skerry_controller_steps_total", Help: "Steps that the directory's leader took to bring the cluster to what is wanted. Steps that keep failing: see skerry operations.",
 	}, []string{"kind", "result"})
 	m.moves = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_controller_moves_total", Help: "Moves of ranges to other groups that the directory's leader ended: moved or given_up.",
@@ -67,6 +73,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 		Help: "How many times as long as they work the node has moves of ranges rest. It rises up to 9 while they make its adds or queries slower; 0 without clients.",
 	})
 	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.moveRest, m.readsInProgress, m.readsRefused)
+	m.collectors = append(m.collectors, m.reporting, &m.health, m.letters.rejected, m.letters.left)
 	m.duties = duties.NewMetrics()
 	m.collectors = append(m.collectors, m.duties.Collectors()...)
 	m.adaptive = adaptive.NewMetrics()
@@ -75,6 +82,15 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m.collectors = append(m.collectors, m.balance.Collectors()...)
 	registerer.MustRegister(m.collectors...)
 	return m
+}
+
+func (m *metrics) reported(taken bool) {
+	result, reporting := "failed", 0.0
+	if taken {
+		result, reporting = "ok", 1
+	}
+	m.heartbeats.WithLabelValues(result).Inc()
+	m.reporting.Set(reporting)
 }
 
 func (m *metrics) unregister() {

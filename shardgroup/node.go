@@ -140,7 +140,7 @@ func (n *Node) start(id cluster.Identity) error {
 		Found: n.options.Found, Groups: n.options.Groups, ProcessID: n.processID, HeartbeatInterval: n.options.HeartbeatInterval,
 		Clock: n.clock.Clock, Compared: n.clock.tell, Report: n.report,
 		Heartbeat: service{node: n}.Heartbeat, RangeMap: service{node: n}.RangeMap, Fail: n.fail,
-		MapVersion: n.metrics.mapVersion, Heartbeats: n.metrics.heartbeats,
+		MapVersion: n.metrics.mapVersion, Reported: n.metrics.reported,
 	}, n.cluster, n.host, n.log)
 	n.callers = cluster.NewCallers(n.cluster, n.metrics.misdirected, n.log)
 	n.duties = duties.New(duties.Options{
@@ -320,7 +320,8 @@ func (n *Node) control(ctx context.Context) {
 	}
 	c := controller.New(g, controller.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, HeartbeatInterval: n.options.HeartbeatInterval, RTT: n.options.RTT,
-		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Node: n.localOrPeer, Findings: n.adaptive.findings,
+		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Health: &n.metrics.health,
+		Node: n.localOrPeer, Findings: n.adaptive.findings,
 	}, n.log.Named("controller"))
 	n.controller.Store(c)
 	defer n.controller.CompareAndSwap(c, nil)

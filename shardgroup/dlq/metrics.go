@@ -26,7 +26,7 @@ func newMetrics(r *Recovery) *metrics {
 	m := &metrics{
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pyroscope_metastore_dlq_recovery_attempts_total",
-			Help: "Dead letters that were tried, by how that ended.",
+			Help: "Dead letters that were tried, by how that ended. Any growth: segment-writers could not add blocks.",
 		}, []string{"status"}),
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_dlq_sweeps_total",
@@ -46,7 +46,7 @@ func newMetrics(r *Recovery) *metrics {
 			Name: "skerry_dlq_footers_used_total", Help: "Dead letters that were unreadable, and recovered from the copy of the metadata in the object.",
 		}),
 		deletesFailed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_dlq_failed_deletes_total", Help: "Dead letters that were recovered, but not deleted.",
+			Name: "skerry_dlq_failed_deletes_total", Help: "Dead letters that were recovered, but not deleted. Growth: the node may lack the permission to delete.",
 		}),
 	}
 	for _, o := range outcomes {
@@ -56,10 +56,10 @@ func newMetrics(r *Recovery) *metrics {
 		m.sweeps.WithLabelValues(result)
 	}
 	pending := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_dlq_pending_entries", Help: "Dead letters that the last sweep of each group that the node leads has left.",
+		Name: "skerry_dlq_pending_entries", Help: "Dead letters that the last sweep of each group that the node leads has left. Above 0 for minutes: see skerry dlq list.",
 	}, func() float64 { return float64(r.pending()) })
 	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_dlq_oldest_entry_age_seconds", Help: "Age of the oldest dead letter of the groups that the node leads; 0 without any.",
+		Name: "skerry_dlq_oldest_entry_age_seconds", Help: "Age of the oldest dead letter of the groups that the node leads; 0 without any. Queries miss these profiles: see skerry dlq list.",
 	}, func() float64 { return r.oldestAge().Seconds() })
 	m.collectors = []prometheus.Collector{m.attempts, m.sweeps, m.lists, m.duration, m.inProgress, m.footers, m.deletesFailed, pending, oldest}
 	return m

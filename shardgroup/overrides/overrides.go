@@ -65,7 +65,7 @@ func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File
 	f := &File{
 		path: path, log: log.With(zap.String("file", path)), registerer: registerer,
 		successful: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_overrides_last_reload_successful", Help: "1 if all of the overrides file was right when it was last read.",
+			Name: "skerry_overrides_last_reload_successful", Help: "1 if all of the overrides file was right when it was last read. 0: skerry doctor names the line.",
 		}),
 		successAt: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_overrides_last_reload_success_timestamp_seconds", Help: "When all of the overrides file was last right; 0 for never.",

@@ -25,7 +25,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{
 		registerer: registerer,
 		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_raft_log_sync_duration_seconds", Help: "Time to make durable what the node's groups wrote to their Raft logs, at once.",
+			Name: "skerry_raft_log_sync_duration_seconds", Help: "Time to make durable what the node's groups wrote to their Raft logs, at once. Each add waits for one: above 10 ms the disk is slow.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
@@ -35,11 +35,11 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 			Name: "skerry_raft_log_syncs_avoided_total", Help: "Saves that had nothing to make durable: commit indexes only.",
 		}),
 		stalls: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_stalls_total", Help: "Saves that had to wait until the Raft log had written out or compacted older ones.",
+			Name: "skerry_raft_log_stalls_total", Help: "Saves that had to wait until the Raft log had written out or compacted older ones. Growth: the disk is too slow for the load.",
 		}),
 	}
 	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_raft_log_disk_usage_bytes", Help: "Space that the Raft log takes on the disk.",
+		Name: "skerry_raft_log_disk_usage_bytes", Help: "Space that the Raft log takes on the disk. It is bounded, and larger while a replica is away.",
 	}, m.diskUsage)}
 	return m
 }

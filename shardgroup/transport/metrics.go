@@ -27,12 +27,12 @@ func newMetrics() *metrics {
 			Name: "skerry_raft_transport_connections", Help: "Open connections with other nodes, those in their handshake included.",
 		}, []string{"direction"}),
 		failedDials: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_failed_dials_total", Help: "Connections to other nodes that were not established.",
+			Name: "skerry_raft_transport_failed_dials_total", Help: "Connections to other nodes that were not established. Steady growth: a node is down, or its Raft address is wrong.",
 		}),
 		refused: counter("refused_connections_total",
 			"Incoming connections refused: too many (limit), TLS failed (tls), not of this cluster (cluster), another version (version), not a peer or no hello in time (hello).", "reason"),
 		badFrames: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_transport_bad_frames_total", Help: "Incoming connections closed because of a frame that was damaged, too large or unexpected.",
+			Name: "skerry_raft_transport_bad_frames_total", Help: "Incoming connections closed because of a frame that was damaged, too large or unexpected. Growth: look at the network.",
 		}),
 		repeats: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_transport_repeats_dropped_total", Help: "Large messages not sent because the same replica was sent the same a moment ago.",

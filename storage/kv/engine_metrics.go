@@ -38,13 +38,13 @@ func (e *Engine) Metrics() prometheus.Collector {
 		gauge("l0_files", "Tables in the level that is written to first.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Levels[0].TablesCount)
 		}),
-		gauge("l0_sublevels", "Tables a read may have to look into in that level.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("l0_sublevels", "Tables a read may have to look into in level 0. When they become too many, writes stall.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Levels[0].Sublevels)
 		}),
-		gauge("read_amplification", "Tables a read may have to look into in all levels.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("read_amplification", "Tables a read may have to look into in all levels. Above 20 the store is behind, and reads are slow.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.ReadAmp())
 		}),
-		gauge("compaction_debt_bytes", "Estimated bytes still to be compacted.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("compaction_debt_bytes", "Estimated bytes still to be compacted. Steady growth: the disk or the processors do not keep up.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Compact.EstimatedDebt)
 		}),
 		gauge("compactions_running", "Compactions under way.", func(m *pebble.Metrics, _ *engineEvents) float64 {
@@ -65,16 +65,16 @@ func (e *Engine) Metrics() prometheus.Collector {
 		counter("cache_hits_total", "Blocks found in the cache.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.BlockCache.Hits)
 		}),
-		counter("cache_misses_total", "Blocks read from disk.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		counter("cache_misses_total", "Blocks read from disk. Many beside the hits: raise -store.cache-bytes.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.BlockCache.Misses)
 		}),
-		gauge("snapshots", "Reading transactions open.", func(m *pebble.Metrics, _ *engineEvents) float64 {
+		gauge("snapshots", "Reading transactions open. While one is open, the space of deleted rows does not come back.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.Snapshots.Count)
 		}),
 		counter("wal_written_bytes_total", "Bytes written to the write-ahead log.", func(m *pebble.Metrics, _ *engineEvents) float64 {
 			return float64(m.WAL.BytesWritten)
 		}),
-		gauge("stalled", "1 while writing does not get on, for whatever reason.", func(_ *pebble.Metrics, e *engineEvents) float64 {
+		gauge("stalled", "1 while writing does not get on, for whatever reason. Adds wait meanwhile.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			if e.health.reason() != "" {
 				return 1
 			}
@@ -83,16 +83,28 @@ func (e *Engine) Metrics() prometheus.Collector {
 		counter("write_stalls_total", "Times writes were stopped until compaction caught up.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			return float64(e.stalls.Load())
 		}),
-		counter("write_stall_seconds_total", "Time writes were stopped.", func(_ *pebble.Metrics, e *engineEvents) float64 {
+		counter("write_stall_seconds_total", "Time writes were stopped. Adds wait meanwhile: the disk is too slow for the load.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			return time.Duration(e.stallNanos.Load()).Seconds()
 		}),
-		counter("slow_disk_total", "File operations that took very long.", func(_ *pebble.Metrics, e *engineEvents) float64 {
+		counter("slow_disk_total", "File operations that took very long. Growth: the disk is overloaded, or failing.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			return float64(e.diskSlow.Load())
 		}),
-		counter("background_failures_total", "Failures of flushes, compactions and checks.", func(_ *pebble.Metrics, e *engineEvents) float64 {
+		counter("background_failures_total", "Failures of flushes, compactions and checks. Any growth: look at the disk and the log.", func(_ *pebble.Metrics, e *engineEvents) float64 {
 			return float64(e.failures.Load())
 		}),
 	}}
+}
+
+// DiskUsage returns the bytes of all files of the store; 0 after Close, and over another store than Pebble.
+func (e *Engine) DiskUsage() uint64 {
+	if !e.gate.enter() {
+		return 0
+	}
+	defer e.gate.leave()
+	if e.pebble == nil {
+		return 0
+	}
+	return e.pebble.Metrics().DiskSpaceUsage()
 }
 
 func gauge(name, help string, take func(*pebble.Metrics, *engineEvents) float64) metric {

@@ -34,6 +34,7 @@ type metered struct {
 	read       prometheus.Counter
 	written    prometheus.Counter
 	listed     prometheus.Counter
+	objstore   objstoreMetrics
 }
 
 // Metered returns a bucket that counts and times operations. What the bucket
@@ -42,12 +43,12 @@ type metered struct {
 func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
 	labels := []string{"operation"}
 	m := &metered{
-		inner: bucket,
+		inner: bucket, objstore: newObjstoreMetrics(),
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_objects_operations_total", Help: "Operations on the object store, by operation.",
 		}, labels),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_objects_operation_failures_total", Help: "Operations on the object store that failed; objects that exist or do not are no failure.",
+			Name: "skerry_objects_operation_failures_total", Help: "Operations on the object store that failed; objects that exist or do not are no failure. Steady growth: dead letters are not recovered; the log says why.",
 		}, labels),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "skerry_objects_operation_duration_seconds", Help: "How long operations on the object store took, attempts and waits included; lists without what is done with their entries.",
@@ -61,7 +62,9 @@ func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
 		m.operations.WithLabelValues(operation)
 		m.failures.WithLabelValues(operation)
 	}
-	for _, collector := range []prometheus.Collector{m.operations, m.failures, m.durations, m.read, m.written, m.listed} {
+	for _, collector := range []prometheus.Collector{
+		m.operations, m.failures, m.durations, m.read, m.written, m.listed, m.objstore.operations, m.objstore.failures, m.objstore.durations,
+	} {
 		if err := metrics.Register(collector); err != nil {
 			return nil, err
 		}
@@ -72,7 +75,9 @@ func Metered(bucket Bucket, metrics prometheus.Registerer) (Bucket, error) {
 func (m *metered) count(operation string, took time.Duration, err error) {
 	m.operations.WithLabelValues(operation).Inc()
 	m.durations.WithLabelValues(operation).Observe(took.Seconds())
-	if err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrExists) && !errors.Is(err, context.Canceled) {
+	failed := err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrExists) && !errors.Is(err, context.Canceled)
+	m.objstore.count(operation, took, failed)
+	if failed {
 		m.failures.WithLabelValues(operation).Inc()
 	}
 }

@@ -88,7 +88,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 		})),
 		denied: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_access_denied_total",
-			Help: "Calls refused because of who called, by reason.",
+			Help: "Calls refused because of who called, by reason. Steady growth: a client has the wrong token or certificate.",
 		}, []string{"reason"}),
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_access_reloads_total",

@@ -40,7 +40,7 @@ func (s *server) boundAnswers(bytes int64) {
 			Name: "skerry_answers_waiting", Help: "Questions that wait for memory for their answers, a second at most.",
 		}, func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "skerry_answers_refused_total", Help: "Questions refused because others had the memory for answers for more than a second.",
+			Name: "skerry_answers_refused_total", Help: "Questions refused because others had the memory for answers for more than a second. Growth: raise -limits.max-answers-bytes, or ask for less at once.",
 		}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }),
 	)
 }
@@ -67,7 +67,7 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 			Name: "skerry_memory_limit_bytes", Help: "Limit of memory of the control group. Missing where there is none.",
 		}, func() float64 { return float64(limit.Bytes) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_memory_used_bytes", Help: "Memory that counts towards the limit, without pages of files that were not used lately.",
+			Name: "skerry_memory_used_bytes", Help: "Memory that counts towards the limit, without pages of files that were not used lately. At the limit the process is killed.",
 		}, func() float64 { return float64(limit.Used()) }),
 	)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -65,9 +66,27 @@ func raftMetrics() (families []*dto.MetricFamily, err error) {
 	}
 	families = make([]*dto.MetricFamily, 0, len(byName))
 	for _, family := range byName {
-		families = append(families, family)
+		families = append(families, typed(family))
 	}
 	return families, nil
+}
+
+// typed adds what the library's text leaves out.
+func typed(family *dto.MetricFamily) *dto.MetricFamily {
+	counts := strings.HasSuffix(family.GetName(), "_total")
+	family.Help, family.Type = new("Of the Raft library, for reports of bugs: shardid is the group. Series of removed replicas stay until a restart."), dto.MetricType_GAUGE.Enum()
+	if counts {
+		family.Type = dto.MetricType_COUNTER.Enum()
+	}
+	for _, m := range family.GetMetric() {
+		value := m.GetUntyped().GetValue()
+		if m.Untyped = nil; counts {
+			m.Counter = &dto.Counter{Value: &value}
+		} else {
+			m.Gauge = &dto.Gauge{Value: &value}
+		}
+	}
+	return family
 }
 
 // gatherer joins our own metrics with the library's.

@@ -46,6 +46,7 @@ func (s *server) startNode(ctx context.Context) error {
 		return err
 	}
 	s.node = node
+	s.describeNode()
 	if s.security.certs != nil {
 		s.security.certs.UseClock(node.Time)
 	}

@@ -67,13 +67,14 @@ func (s *server) identity() []zap.Field {
 }
 
 // setHealth sets what gRPC's health service says on the ports for operators and
-// nodes.
+// nodes, and the metric.
 func (s *server) setHealth(ready bool) {
-	state := healthv1.HealthCheckResponse_NOT_SERVING
+	state, value := healthv1.HealthCheckResponse_NOT_SERVING, 0.0
 	if ready {
-		state = healthv1.HealthCheckResponse_SERVING
+		state, value = healthv1.HealthCheckResponse_SERVING, 1
 	}
 	s.health.SetServingStatus("", state)
+	s.readiness.Set(value)
 }
 
 // listing writes a list for people, cut short.

@@ -45,9 +45,10 @@ const (
 
 // server is a running process. Fields are set in the order of the start.
 type server struct {
-	settings config.Server
-	log      *zap.Logger
-	metrics  *prometheus.Registry
+	settings  config.Server
+	log       *zap.Logger
+	metrics   *prometheus.Registry
+	readiness prometheus.Gauge
 
 	// How many files each part may open, and what listeners tell of theirs.
 	files       connections.Shares
@@ -130,6 +131,7 @@ func newServer(settings config.Server, log *zap.Logger) *server {
 	s := &server{settings: settings, log: log, metrics: prometheus.NewRegistry(), health: health.NewServer()}
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewBuildInfoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	s.describeProcess()
 	s.streams, s.endStreams = context.WithCancel(context.Background())
 	s.setPhase("starting")
 	s.setHealth(false)
@@ -151,6 +153,7 @@ func (s *server) start(ctx context.Context, failed chan<- error) error {
 	if s.security, err = openSecurity(s.settings, s.log, s.metrics); err != nil {
 		return err
 	}
+	s.describeCertificates()
 	if err := s.serveHTTP(failed); err != nil {
 		return err
 	}

@@ -11,11 +11,11 @@ func newFanoutMetrics() *fanoutMetrics {
 	return &fanoutMetrics{
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_attempts_total",
-			Help: "Calls to nodes, by how they ended.",
+			Help: "Calls to nodes, by how they ended. Other outcomes than ok make requests slower, but need not fail them.",
 		}, []string{"call", "outcome"}),
 		spent: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_gave_up_total",
-			Help: "Requests that failed because their retry budget was spent.",
+			Help: "Requests that failed because their retry budget was spent. Growth: a group has no leader, or cannot be reached.",
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_overloaded_requests_total",

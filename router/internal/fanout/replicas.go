@@ -86,7 +86,7 @@ func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *ta
 		source: source, nodes: nodes, background: background, zone: zone, log: log,
 		suspects: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_suspect_nodes",
-			Help: "Nodes that are left alone because they do not answer.",
+			Help: "Nodes that are left alone because they do not answer. Above 0 while all nodes live: look at the router's network.",
 		}),
 		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[rested]time.Time{}, fronts: map[uint64]front{}, behind: map[rested]bool{},
 	}

@@ -83,7 +83,7 @@ func newMapMetrics() *mapMetrics {
 		}),
 		version: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_version",
-			Help: "Version of the range map in use.",
+			Help: "Version of the range map in use. Lower than on other processes for minutes: this one does not reach the directory.",
 		}),
 		watched: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_router_map_watched",

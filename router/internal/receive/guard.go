@@ -43,20 +43,22 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 	}, []string{"method", "route", "status_code", "ws"})
 	panics := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_server_panics_total",
-		Help: "Panics of request handlers that were turned into errors.",
+		Help: "Panics of request handlers that were turned into errors. Each is a bug: the log has its stack.",
 	}, []string{"route"})
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_server_refused_requests_total",
-		Help: "Requests refused because too many were waiting.",
+		Help: "Requests refused because too many were waiting. Growth: the cluster is overloaded, or a group does not answer.",
 	}, []string{"kind"})
+	calls := newCallMetrics()
 	g := &guard{
 		log: log, panicText: "panic in a request",
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_server_inflight_requests",
-			Help: "Requests being served, those that wait for a place included.",
+			Help: "Requests being served, those that wait for a place included. Near -limits.max-inflight-requests, calls wait for each other.",
 		}, []string{"route"}),
 		ended: func(route string, err error, seconds float64) {
 			durations.WithLabelValues("gRPC", route, statusLabel(err), "false").Observe(seconds)
+			calls.observe(route, err, seconds)
 		},
 		panics: func(route string) prometheus.Counter { return panics.WithLabelValues(route) },
 		limits: &limits{
@@ -64,7 +66,7 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 			reads:  newLimiter(bounds.Reads, bounds.QueuedReads, refused.WithLabelValues("read")),
 		},
 	}
-	g.Collectors = []prometheus.Collector{durations, g.inFlight, panics, refused}
+	g.Collectors = []prometheus.Collector{durations, g.inFlight, panics, refused, calls.ended, calls.durations}
 	return g
 }
 
@@ -75,7 +77,7 @@ func NewNodeGuard(log *zap.Logger) *guard {
 		Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20},
 	}, []string{"route", "code"})
 	panics := prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "skerry_node_api_panics_total", Help: "Panics in calls to the node API that were turned into errors.",
+		Name: "skerry_node_api_panics_total", Help: "Panics in calls to the node API that were turned into errors. Each is a bug: the log has its stack.",
 	})
 	g := &guard{
 		log: log, panicText: "panic in a call to the node",
@@ -94,6 +96,7 @@ func NewNodeGuard(log *zap.Logger) *guard {
 func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
 	defer g.observe(info.FullMethod)(&err)
 	defer g.recover(info.FullMethod, &err)
+	describe(ctx, request)
 	if limiter := g.limits.of(info.FullMethod); limiter != nil {
 		tenant := payer(request)
 		if err := limiter.enter(ctx, tenant); err != nil {

@@ -32,7 +32,7 @@ type Group struct {
 func New(log *zap.Logger) *Group {
 	g := &Group{log: log, panics: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "skerry_router_panics_total",
-		Help: "Panics outside of request handlers that were turned into errors.",
+		Help: "Panics outside of request handlers that were turned into errors. Each is a bug: the log has its stack.",
 	})}
 	g.life, g.stop = context.WithCancel(context.Background())
 	return g

@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/planner"
-	"github.com/skerrydb/skerry/planner/doctor"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -67,6 +66,7 @@ type Options struct {
 	// Moves of ranges that ended, by outcome.
 	Moves   *prometheus.CounterVec
 	Balance *BalanceMetrics
+	Health  *Health
 	// Node returns what carries out steps on a node.
 	Node func(nodeID string) (Node, error)
 	// Findings returns what is wrong beside what the controller sees.
@@ -145,6 +145,7 @@ func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
 func (c *Controller) Run(ctx context.Context) {
 	defer c.steps.Wait()
 	c.steps.Go(func() { c.balancer.run(ctx) })
+	c.steps.Go(func() { c.watchHealth(ctx) })
 	wait := controlInterval
 	for {
 		select {
@@ -433,7 +434,6 @@ func (c *Controller) State(ctx context.Context) (*nodev1.ClusterStateResponse, e
 		}
 		response.Nodes = append(response.Nodes, liveness)
 	}
-	response.Rebalance, response.Findings = c.balancer.status(picture, operations)
-	response.Findings = slices.Concat(doctor.Diagnose(picture, operations, c.placement()), c.options.Findings(), response.Findings)
+	response.Rebalance, response.Findings = c.diagnose(picture, operations)
 	return response, nil
 }

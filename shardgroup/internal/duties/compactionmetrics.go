@@ -7,6 +7,7 @@ import (
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
+	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
 // compactionMetrics count what a node decides as leader about compaction and
@@ -28,21 +29,25 @@ type compactionMetrics struct {
 
 func newCompactionMetrics() *compactionMetrics {
 	jobs := func(name, help string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"level"})
+		counters := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"level"})
+		for level := range uint32(queue.Levels) {
+			counters.WithLabelValues(levelLabel(level)) // else increase() misses the first job
+		}
+		return counters
 	}
 	scheduler := func(what, help string) *prometheus.CounterVec {
 		return jobs("pyroscope_metastore_compaction_scheduler_queue_"+what+"_jobs_total", help)
 	}
 	return &compactionMetrics{
 		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_polls_total", Help: "Polls of compaction workers, by the code they were answered with.",
+			Name: "skerry_compaction_polls_total", Help: "Polls of compaction workers, by the code they were answered with. None on any node: no worker reaches the cluster.",
 		}, []string{"code"}),
 		decisions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_compaction_decisions_total",
 			Help: "Decisions about polls: applied, nothing to do (empty), refused because the state had changed, not valid, of unknown outcome (failed).",
 		}, []string{"outcome"}),
 		planning: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_compaction_planning_duration_seconds", Help: "Time to decide a poll, without replicating the decision.",
+			Name: "skerry_compaction_planning_duration_seconds", Help: "Time to decide a poll, without replicating the decision. It bounds how many polls a group answers.",
 			Buckets: prometheus.ExponentialBuckets(0.00005, 3, 10),
 		}),
 		reports: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -54,18 +59,18 @@ func newCompactionMetrics() *compactionMetrics {
 		reassigned: scheduler("reassigned", "Compaction jobs given to another worker after their lease ended."),
 		evicted:    scheduler("evicted", "Failed compaction jobs taken apart to make room in a full queue."),
 		givenUp:    jobs("skerry_compaction_given_up_jobs_total", "Compaction jobs taken apart after too many failures; their blocks are tried again in smaller ones."),
-		failed:     jobs("skerry_compaction_failed_jobs_total", "Failures of compaction jobs: results that were refused, and leases that ended."),
+		failed:     jobs("skerry_compaction_failed_jobs_total", "Failures of compaction jobs: results that were refused, and leases that ended. Growth: workers crash or restart."),
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_retention_sweeps_total", Help: "Sweeps for expired data, by outcome: complete, budget used, superseded by another leader, failed.",
 		}, []string{"outcome"}),
 		removedShards:  prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_retention_removed_index_shards_total", Help: "Index shards removed because their data was past its period."}),
-		removedBlocks:  prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_retention_removed_blocks_total", Help: "Blocks removed with them."}),
-		removedObjects: prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_retention_removed_object_bytes_total", Help: "Bytes of the objects of these blocks."}),
+		removedBlocks:  prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_retention_removed_blocks_total", Help: "Blocks that retention removed. It should follow what compaction leaves, a retention period later."}),
+		removedObjects: prometheus.NewCounter(prometheus.CounterOpts{Name: "skerry_retention_removed_object_bytes_total", Help: "Bytes of the objects of blocks that retention removed. The bucket shrinks by as much once workers have deleted them."}),
 		lastSweep: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_retention_last_success_timestamp_seconds", Help: "When a sweep of any group that the node leads last succeeded; 0 for never.",
 		}),
 		asked: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_retention_index_shards_awaiting_approval", Help: "Index shards that retention removes once an operator approves, in groups that the node leads.",
+			Name: "skerry_retention_index_shards_awaiting_approval", Help: "Index shards that retention removes once an operator approves, in groups that the node leads. Above 0: see skerry retention plan.",
 		}),
 	}
 }

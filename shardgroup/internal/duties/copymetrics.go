@@ -15,7 +15,7 @@ func newCopyMetrics() *copyMetrics {
 			Name: "skerry_moves_copied_rows_total", Help: "Rows sent to other groups, of ranges that move there; some more than once, since they changed.",
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_moves_copied_bytes_total", Help: "Bytes of these rows. None for minutes while a move runs: see skerry operations.",
+			Name: "skerry_moves_copied_bytes_total", Help: "Bytes sent to other groups, of ranges that move there. None for minutes while a move runs: see skerry operations.",
 		}),
 	}
 }

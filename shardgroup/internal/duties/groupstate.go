@@ -20,28 +20,30 @@ type groupState struct{ duties *Duties }
 
 var (
 	queueJobsDesc = prometheus.NewDesc("pyroscope_metastore_compaction_scheduler_queue_jobs",
-		"Compaction jobs of the groups that the node leads, by level of their sources and status.", []string{"level", "status"}, nil)
+		"Compaction jobs of the groups that the node leads, by level of their sources and status. Many unassigned: too few workers.", []string{"level", "status"}, nil)
 	queueBlocksDesc = prometheus.NewDesc("pyroscope_metastore_compaction_global_queue_blocks_current",
-		"Blocks that wait for compaction in the groups that the node leads.", []string{"level"}, nil)
+		"Blocks that wait for compaction in the groups that the node leads. Steady growth: too few workers.", []string{"level"}, nil)
 	returnedDesc = prometheus.NewDesc("skerry_compaction_returned_blocks",
-		"Blocks that failed jobs gave back and that wait to be tried again.", []string{"level"}, nil)
+		"Blocks that failed jobs gave back and that wait to be tried again. Above 0 for hours: see skerry compaction status.", []string{"level"}, nil)
 	lagDesc = prometheus.NewDesc("skerry_compaction_lag_seconds",
-		"Age of the block that waits longest in a group's compaction queue.", []string{"group", "level"}, nil)
+		"Age of the block that waits longest in a group's compaction queue. Blocks of higher levels wait for others on purpose: alert on skerry_compaction_overdue_seconds.", []string{"group", "level"}, nil)
+	overdueDesc = prometheus.NewDesc("skerry_compaction_overdue_seconds",
+		"How long work of a group has been due without a worker taking it. Minutes: compaction-workers are down, or too few.", []string{"group"}, nil)
 	tombstonesDesc = prometheus.NewDesc("skerry_tombstones",
-		"Tombstones of the groups that the node leads: those that wait, and those that a job carries.", []string{"state"}, nil)
+		"Tombstones of the groups that the node leads: those that wait, and those that a job carries. Steady growth: workers do not delete objects, and the bucket grows.", []string{"state"}, nil)
 	pausedDesc = prometheus.NewDesc("skerry_compaction_paused",
-		"1 if an operator paused the group's compaction.", []string{"group"}, nil)
+		"1 if an operator paused the group's compaction. Blocks pile up until skerry compaction resume.", []string{"group"}, nil)
 	transfersDesc = prometheus.NewDesc("skerry_transfers_waiting",
-		"Transfers that wait in the outboxes of a group's streams.", []string{"group"}, nil)
+		"Transfers that wait in the outboxes of a group's streams. Steady growth: a tenant's group takes nothing.", []string{"group"}, nil)
 	transfersAgeDesc = prometheus.NewDesc("skerry_transfers_oldest_seconds",
-		"Age of the transfer that waits longest in the outboxes of a group's streams.", []string{"group"}, nil)
+		"Age of the transfer that waits longest in the outboxes of a group's streams. Minutes: see skerry transfers.", []string{"group"}, nil)
 	outboxesFullDesc = prometheus.NewDesc("skerry_transfers_full_outboxes",
 		"Streams of a group whose segments are not compacted since their outbox is full.", []string{"group"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c groupState) Describe(descs chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{queueJobsDesc, queueBlocksDesc, returnedDesc, lagDesc, tombstonesDesc, pausedDesc, transfersDesc, transfersAgeDesc, outboxesFullDesc} {
+	for _, desc := range []*prometheus.Desc{queueJobsDesc, queueBlocksDesc, returnedDesc, lagDesc, overdueDesc, tombstonesDesc, pausedDesc, transfersDesc, transfersAgeDesc, outboxesFullDesc} {
 		descs <- desc
 	}
 }
@@ -113,7 +115,11 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 	sum.held, sum.waiting = sum.held+held, sum.waiting+waiting
 	label, now := strconv.FormatUint(g.GroupID, 10), g.LogTime(v)
 	var oldest [queue.Levels]*nodev1.LevelBacklog
+	overdue := 0.0
 	for _, level := range levels {
+		if due := level.GetDueSince(); due != 0 {
+			overdue = max(overdue, now.Sub(planner.Time(due)).Seconds())
+		}
 		if level.GetLevel() >= queue.Levels {
 			continue // objects to delete: no block waits there
 		}
@@ -128,6 +134,7 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 		}
 		metrics <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, lag, label, levelLabel(uint32(level)))
 	}
+	metrics <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, overdue, label)
 	paused := 0.0
 	if v.Paused {
 		paused = 1

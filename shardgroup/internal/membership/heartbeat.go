@@ -94,7 +94,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 			r.options.Clock.Compare(sent, answer.GetClock())
 			r.options.Compared()
 			r.heard(ctx, id, answer.GetMapVersion())
-			r.options.Heartbeats.WithLabelValues("ok").Inc()
+			r.options.Reported(true)
 			return true
 		}
 		if r.refused(err) {
@@ -107,7 +107,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	r.mu.Lock()
 	r.leader = ""
 	r.mu.Unlock()
-	r.options.Heartbeats.WithLabelValues("failed").Inc()
+	r.options.Reported(false)
 	return false
 }
 

@@ -45,8 +45,8 @@ type Options struct {
 	// Fail is told why the process must end.
 	Fail       func(error)
 	MapVersion prometheus.Gauge
-	// By result.
-	Heartbeats *prometheus.CounterVec
+	// Reported is told whether the directory's leader took a heartbeat.
+	Reported func(taken bool)
 }
 
 // Member makes the node part of a cluster, and keeps it one: it finds the cluster and registers, follows the map

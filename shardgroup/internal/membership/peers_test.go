@@ -98,7 +98,7 @@ func nodeWith(t *testing.T, life context.Context, peers func(address string) (no
 		APIAddress: "self", Clock: clock.New(time.Now, nil, func() bool { return false }), Compared: func() {}, Fail: func(err error) { t.Error(err) },
 		Report:     func(context.Context) *nodev1.NodeReport { return &nodev1.NodeReport{} },
 		MapVersion: prometheus.NewGauge(prometheus.GaugeOpts{Name: "version"}),
-		Heartbeats: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "heartbeats"}, []string{"result"}),
+		Reported:   func(bool) {},
 	}, c, host, zap.NewNop())
 }
 

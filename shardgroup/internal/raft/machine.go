@@ -54,7 +54,7 @@ func (r *machine) Update(entries []dbsm.Entry) ([]dbsm.Entry, error) {
 	start := time.Now()
 	r.metrics.fsmEntries.Observe(float64(len(entries)))
 	results, err := r.Machine.Update(entries)
-	r.metrics.fsmApply.Observe(time.Since(start).Seconds())
+	r.metrics.fsmApply.WithLabelValues(commandLabel(entries)).Observe(time.Since(start).Seconds())
 	if err == nil {
 		err = r.tellTime()
 	}

@@ -17,8 +17,12 @@ import (
 type Metrics struct {
 	raftState    *prometheus.GaugeVec
 	groupLeading *prometheus.GaugeVec
-	fsmApply     prometheus.Histogram
+	elections    *prometheus.CounterVec
+	fsmApply     *prometheus.HistogramVec
 	fsmEntries   prometheus.Histogram
+	// Of rounds of snapshot records.
+	recording prometheus.Histogram
+	recorded  prometheus.Gauge
 	writeMetrics
 	readMetrics
 	// See refusals.go.
@@ -33,6 +37,7 @@ type Metrics struct {
 // writeMetrics are about what is proposed.
 type writeMetrics struct {
 	applyCommand  prometheus.Histogram
+	commitTimes   *prometheus.HistogramVec
 	batchCommands *prometheus.HistogramVec
 	waiting       *prometheus.GaugeVec
 	refused       *prometheus.CounterVec
@@ -51,45 +56,58 @@ type readMetrics struct {
 }
 
 func NewMetrics() *Metrics {
-	latency := func(name, help string) prometheus.Histogram {
-		return prometheus.NewHistogram(prometheus.HistogramOpts{
+	native := func(name, help string) prometheus.HistogramOpts {
+		return prometheus.HistogramOpts{
 			Name: name, Help: help,
 			Buckets:                     prometheus.ExponentialBuckets(0.0005, 2, 15),
 			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 50, NativeHistogramMinResetDuration: time.Hour,
-		})
+		}
 	}
+	latency := func(name, help string) prometheus.Histogram { return prometheus.NewHistogram(native(name, help)) }
 	m := &Metrics{
 		raftState: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "pyroscope_metastore_raft_state",
 			Help: "1 for Leader if the node leads any group, for Follower otherwise. One series per process.",
 		}, []string{"state"}),
 		groupLeading: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_group_leader", Help: "1 if the node's replica leads the group.",
+			Name: "skerry_group_leader", Help: "1 if the node's replica leads the group. A group without a leader serves nothing.",
 		}, []string{"group"}),
-		fsmApply: latency("pyroscope_metastore_fsm_apply_command_duration_seconds", "Time to apply the entries of one call of the state machine."),
+		elections: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_group_leaderships_total", Help: "Times that the node's replica began to lead the group. Many without restarts: the network or a disk is unsteady.",
+		}, []string{"group"}),
+		fsmApply: prometheus.NewHistogramVec(native("pyroscope_metastore_fsm_apply_command_duration_seconds",
+			"Time to apply entries in one transaction, by the highest command among them: 1 adds, 3 compaction, 4 retention, 0 others. High: too few processors, or the store is behind."), []string{"command"}),
+		recording: latency("pyroscope_metastore_boltdb_persist_snapshot_duration_seconds", "Time to write the store out and make snapshot records. Seconds: the disk is slow."),
+		recorded: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "pyroscope_metastore_boltdb_persist_snapshot_size_bytes", Help: "Size of the store at the last snapshot records, or at the start.",
+		}),
 		fsmEntries: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "skerry_group_update_entries", Help: "Raft entries applied in one storage transaction.",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 		}),
 		writeMetrics: writeMetrics{
 			applyCommand: latency("pyroscope_metastore_raft_apply_command_duration_seconds", "Time from proposing an entry until it is applied."),
+			commitTimes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+				Name: "skerry_group_commit_duration_seconds", Help: "Time from proposing an entry until it is applied. High with quick disks: the network or the processors are slow.",
+				Buckets: prometheus.ExponentialBuckets(0.001, 3, 9),
+			}, []string{"group"}),
 			batchCommands: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: "skerry_group_entry_commands", Help: "Commands coalesced into one Raft entry.",
+				Name: "skerry_group_entry_commands", Help: "Commands coalesced into one Raft entry. It rises with load.",
 				Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 			}, []string{"group"}),
 			waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-				Name: "skerry_group_waiting_commands", Help: "Commands that wait for an entry in flight.",
+				Name: "skerry_group_waiting_commands", Help: "Commands that wait for an entry in flight. Hundreds: adds come faster than the group writes them.",
 			}, []string{"group"}),
 			refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_refused_commands_total", Help: "Commands refused because the group's queue was full.",
+				Name: "skerry_group_refused_commands_total", Help: "Commands refused because the group's queue was full. Growth: spread streams over more groups.",
 			}, []string{"group"}),
 			AppliedBytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: "skerry_group_applied_bytes_total", Help: "Bytes of the Raft entries that the node's replica applied.",
+				Name: "skerry_group_applied_bytes_total", Help: "Bytes of the Raft entries that the node's replica applied. All replicas of a group should have the same rate.",
 			}, []string{"group"}),
 			proposals: newProposalMetrics(),
 		},
 		readMetrics: readMetrics{
-			readIndexWait: latency("pyroscope_metastore_raft_read_index_wait_duration_seconds", "Time that a linearizable read waits for its read index round."),
+			readIndexWait: latency("pyroscope_metastore_raft_read_index_wait_duration_seconds", "Time that a linearizable read waits for its read index round. High: the network is slow, or the replica is behind."),
 			readRounds: prometheus.NewCounterVec(prometheus.CounterOpts{
 				Name: "skerry_group_read_rounds_total", Help: "Read index rounds: confirmations of the leader that reads share.",
 			}, []string{"group"}),
@@ -97,15 +115,15 @@ func NewMetrics() *Metrics {
 				Name: "skerry_group_reads_total", Help: "Linearizable reads that waited for a read index round.",
 			}, []string{"group"}),
 			lookupTimes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: "skerry_group_query_duration_seconds", Help: "Time of reads of the state machine, without waiting.",
+				Name: "skerry_group_query_duration_seconds", Help: "Time of reads of the state machine, without waiting. High: queries are large, see skerry query -explain.",
 				Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10),
 			}, []string{"group"}),
 		},
 		refusedSnapshots: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_node_refused_snapshots_total", Help: "Attempts to take in a group's data that were given up: it did not fit on the disk, or was damaged.",
+			Name: "skerry_node_refused_snapshots_total", Help: "Attempts to take in a group's data that were given up: it did not fit on the disk, or was damaged. Growth: the log says which.",
 		}),
 		undelivered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_node_undelivered_raft_messages_total", Help: "Raft messages dropped because their node could not be reached.",
+			Name: "skerry_node_undelivered_raft_messages_total", Help: "Raft messages dropped because their node could not be reached. Steady growth: a node is down or cut off.",
 		}),
 	}
 	for _, item := range nodev1.CostItems() {
@@ -120,8 +138,8 @@ func NewMetrics() *Metrics {
 
 func (m *Metrics) Collectors() []prometheus.Collector {
 	all := []prometheus.Collector{
-		m.raftState, m.groupLeading, m.fsmApply, m.fsmEntries,
-		m.applyCommand, m.batchCommands, m.waiting, m.refused, m.AppliedBytes,
+		m.raftState, m.groupLeading, m.elections, m.fsmApply, m.fsmEntries, m.recording, m.recorded,
+		m.applyCommand, m.commitTimes, m.batchCommands, m.waiting, m.refused, m.AppliedBytes,
 		m.readIndexWait, m.readRounds, m.groupReads, m.lookupTimes, m.refusedSnapshots, m.undelivered,
 	}
 	for _, counter := range m.queryCost {
@@ -147,7 +165,7 @@ func (m *Metrics) group(id uint64) *groupMetrics {
 		queued: m.waiting.WithLabelValues(label), overloads: m.refused.WithLabelValues(label),
 		lookups: m.lookupTimes.WithLabelValues(label), rounds: m.readRounds.WithLabelValues(label), reads: m.groupReads.WithLabelValues(label),
 	}
-	g.bytes = m.AppliedBytes.WithLabelValues(label)
+	g.bytes, g.commits, g.elected = m.AppliedBytes.WithLabelValues(label), m.commitTimes.WithLabelValues(label), m.elections.WithLabelValues(label)
 	for _, counter := range m.queryCost {
 		g.cost = append(g.cost, counter.WithLabelValues(label))
 	}
@@ -158,6 +176,8 @@ func (m *Metrics) group(id uint64) *groupMetrics {
 type groupMetrics struct {
 	*Metrics
 	commands  prometheus.Observer
+	commits   prometheus.Observer
+	elected   prometheus.Counter
 	queued    prometheus.Gauge
 	overloads prometheus.Counter
 	bytes     prometheus.Counter
@@ -169,8 +189,12 @@ type groupMetrics struct {
 	led       bool // under leaderMu
 }
 
-func (g *groupMetrics) applied(elapsed time.Duration) { g.applyCommand.Observe(elapsed.Seconds()) }
-func (g *groupMetrics) lookup(elapsed time.Duration)  { g.lookups.Observe(elapsed.Seconds()) }
+func (g *groupMetrics) applied(elapsed time.Duration) {
+	g.applyCommand.Observe(elapsed.Seconds())
+	g.commits.Observe(elapsed.Seconds())
+}
+
+func (g *groupMetrics) lookup(elapsed time.Duration) { g.lookups.Observe(elapsed.Seconds()) }
 
 func (g *groupMetrics) waited(elapsed time.Duration) { g.readIndexWait.Observe(elapsed.Seconds()) }
 
@@ -200,6 +224,7 @@ func (g *groupMetrics) leading(yes bool) {
 	if yes {
 		g.ledGroups++
 		g.leader.Set(1)
+		g.elected.Inc()
 	} else {
 		g.ledGroups--
 		g.leader.Set(0)

@@ -75,6 +75,7 @@ func (h *Host) KeepRecords(life context.Context) {
 	defer cancel()
 	context.AfterFunc(life, func() { time.AfterFunc(lastRecordTimeout, cancel) })
 	for {
+		h.metrics.recorded.Set(float64(h.engine.DiskUsage()))
 		select {
 		case <-life.Done():
 			return
@@ -93,6 +94,7 @@ func (h *Host) RecordRound(ctx context.Context) {
 		unrecorded += g.records.work.Load()
 	}
 	patient := unrecorded <= (roundsKept+1)*h.records.every
+	began := time.Now()
 	h.writeOut()
 	var making sync.WaitGroup
 	for _, g := range groups {
@@ -110,6 +112,7 @@ func (h *Host) RecordRound(ctx context.Context) {
 		})
 	}
 	making.Wait()
+	h.metrics.recording.Observe(time.Since(began).Seconds())
 }
 
 // writeOut has the store write out what it holds while groups go on. Dragonboat lets a group neither

@@ -1,0 +1,65 @@
+package server
+
+import (
+	"math"
+	"runtime"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/cmd/internal/build"
+)
+
+// gauge registers one that has one series.
+func (s *server) gauge(name, help string, labels prometheus.Labels) prometheus.Gauge {
+	g := prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels})
+	s.metrics.MustRegister(g)
+	return g
+}
+
+// describeProcess registers what is known before anything starts.
+func (s *server) describeProcess() {
+	info := build.Read()
+	s.gauge("skerry_build_info", "1, with the release of the process. Several revisions: an upgrade is not finished.",
+		prometheus.Labels{"version": info.Version, "revision": info.Revision, "goversion": info.Go}).Set(1)
+	s.gauge("pyroscope_build_info", "1. Pyroscope's dashboards find clusters and namespaces by it.", prometheus.Labels{
+		"version": "skerry-" + info.Version, "revision": info.Revision, "goversion": info.Go, "goos": runtime.GOOS, "goarch": runtime.GOARCH,
+	}).Set(1)
+	began := time.Now()
+	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "skerry_uptime_seconds", Help: "How long the process has run, whatever the clock did. It falls with each restart.",
+	}, func() float64 { return time.Since(began).Seconds() }))
+	s.readiness = s.gauge("skerry_ready", "1 if the process can serve. Otherwise /readyz tells why not.", nil)
+}
+
+// describeNode needs the node.
+func (s *server) describeNode() {
+	s.gauge("skerry_node_info", "1, with the id that commands know the node by.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
+	for setting, defeats := range map[string]bool{
+		"storage.backend":                  !s.settings.ObjectsChosen() && s.settings.DeadLetters.Interval > 0,
+		"metastore.index.cleanup-interval": s.settings.Retention.Interval == 0 && s.settings.Retention.Period > 0,
+	} {
+		g := s.gauge("skerry_setting_missing", "1 if the node cannot do what it is set to do for want of this setting: recover dead letters, or remove expired data.",
+			prometheus.Labels{"setting": setting})
+		if defeats {
+			g.Set(1)
+		}
+	}
+}
+
+// describeCertificates goes by the rule of skerry doctor, which suits certificates for a day and those for years.
+func (s *server) describeCertificates() {
+	reports := s.security.certificates()
+	if reports == nil {
+		return
+	}
+	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "skerry_tls_renewal_due_timestamp_seconds", Help: "When the certificate, or its authority, should have been renewed. In the past: it ends soon.",
+	}, func() float64 {
+		due := math.Inf(1)
+		for _, report := range reports() {
+			due = min(due, float64(report.RenewBy())/1e9)
+		}
+		return due
+	}))
+}

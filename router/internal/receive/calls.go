@@ -1,0 +1,38 @@
+package receive
+
+import (
+	"path"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/status"
+)
+
+// callMetrics are what alerts go by. Pyroscope's histogram cannot serve them: it does not tell a client's mistake from a
+// failure, and its series depend on whether Prometheus scrapes native histograms.
+type callMetrics struct {
+	ended     *prometheus.CounterVec
+	durations *prometheus.HistogramVec
+}
+
+func newCallMetrics() callMetrics {
+	return callMetrics{
+		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_server_calls_total",
+			Help: "Calls of Pyroscope's components, by gRPC code. InvalidArgument is the caller's mistake; after Canceled and DeadlineExceeded the caller did not wait.",
+		}, []string{"call", "code"}),
+		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "skerry_server_call_duration_seconds",
+			Help:    "Time of calls of Pyroscope's components. Segment-writers give up AddBlock after 2 s, and leave a dead letter.",
+			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2, 5, 10, 20},
+		}, []string{"call"}),
+	}
+}
+
+func (m callMetrics) observe(route string, err error, seconds float64) {
+	if strings.HasPrefix(route, "/metastore.v1.") {
+		call := path.Base(route)
+		m.ended.WithLabelValues(call, status.Code(err).String()).Inc()
+		m.durations.WithLabelValues(call).Observe(seconds)
+	}
+}

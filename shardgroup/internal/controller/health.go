@@ -1,0 +1,123 @@
+package controller
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/planner/doctor"
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+)
+
+// Heartbeats between two looks at the cluster's health.
+const healthBeats = 2
+
+var (
+	findingsDesc = prometheus.NewDesc("skerry_cluster_findings",
+		"Findings of the directory's leader. skerry doctor tells their subjects, and what to do.", []string{"code", "severity"}, nil)
+	aliveDesc = prometheus.NewDesc("skerry_cluster_node_alive",
+		"1 if the node reports to the directory's leader. 0: its replicas count as missing.", []string{"node_id", "address"}, nil)
+	ledDesc = prometheus.NewDesc("skerry_cluster_group_led",
+		"1 if the group has a leader and a quorum. 0: it takes no blocks and answers no queries.", []string{"group"}, nil)
+	spareDesc = prometheus.NewDesc("skerry_cluster_group_spare_voters",
+		"Voters that the group can lose and still serve. Below 1: restart none of its nodes.", []string{"group"}, nil)
+	blocksDesc = prometheus.NewDesc("skerry_cluster_group_blocks",
+		"Blocks in the group's index. Growth without end: compaction or retention is behind.", []string{"group"}, nil)
+	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",
+		"Raft entries that a living replica is behind its leader, by reports that are up to a second apart. Steady growth: the replica is stuck.", []string{"group", "node_id", "address"}, nil)
+)
+
+// Health tells what the directory's leader knows of the whole cluster. Other nodes have no such series. Scrapes get the
+// last look, so they never wait for the directory or for a plan.
+type Health struct {
+	last atomic.Pointer[[]prometheus.Metric]
+}
+
+// Describe implements prometheus.Collector.
+func (h *Health) Describe(to chan<- *prometheus.Desc) {
+	for _, desc := range []*prometheus.Desc{findingsDesc, aliveDesc, ledDesc, spareDesc, blocksDesc, behindDesc} {
+		to <- desc
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (h *Health) Collect(to chan<- prometheus.Metric) {
+	if last := h.last.Load(); last != nil {
+		for _, metric := range *last {
+			to <- metric
+		}
+	}
+}
+
+// watchHealth runs until the tenure ends.
+func (c *Controller) watchHealth(ctx context.Context) {
+	defer c.options.Health.last.Store(nil)
+	for ; ctx.Err() == nil; loops.Pause(ctx, healthBeats*c.options.HeartbeatInterval) {
+		var series []prometheus.Metric
+		picture, operations, err := c.picture()
+		unheard := func(node *clusterv1.Node) bool { return c.unheard(picture, node) }
+		if err == nil && !slices.ContainsFunc(picture.Map.GetNodes(), unheard) {
+			_, findings := c.diagnose(picture, c.ledger.tell(pausedWith(picture, operations)))
+			series = healthSeries(picture.Map.GetNodes(), placement.Judge(picture, c.placement()), findings)
+		}
+		c.options.Health.last.Store(&series)
+	}
+}
+
+func (c *Controller) diagnose(p placement.Picture, operations []*clusterv1.Operation) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
+	status, findings := c.balancer.status(p, operations)
+	return status, slices.Concat(doctor.Diagnose(p, operations, c.placement()), c.options.Findings(), findings)
+}
+
+func healthSeries(nodes []*clusterv1.Node, judged placement.Judgement, findings []*nodev1.Finding) (series []prometheus.Metric) {
+	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
+		if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, labels...); err == nil {
+			series = append(series, metric)
+		}
+	}
+	truth := map[bool]float64{true: 1}
+	counts := map[[2]string]float64{}
+	for _, f := range findings {
+		counts[[2]string{f.GetCode(), strings.ToLower(strings.TrimPrefix(f.GetSeverity().String(), "SEVERITY_"))}]++
+	}
+	for labels, count := range counts {
+		gauge(findingsDesc, count, labels[:]...)
+	}
+	rows := map[string]*clusterv1.Node{}
+	for _, node := range nodes {
+		rows[node.GetNodeId()] = node
+	}
+	for _, n := range judged.Nodes {
+		if row := rows[n.ID]; row != nil && !row.Gone() {
+			gauge(aliveDesc, truth[n.Alive], n.ID, row.GetApiAddress())
+		}
+	}
+	for _, g := range judged.Groups {
+		if g.Creating {
+			continue // nobody needs it yet
+		}
+		group := strconv.FormatUint(g.ID, 10)
+		gauge(ledDesc, truth[g.Leader != 0 && g.Alive >= g.Quorum], group)
+		gauge(spareDesc, float64(g.Alive-g.Quorum), group)
+		var newest *nodev1.GroupReplica
+		for _, r := range g.Replicas {
+			if r.Report.GetAppliedIndex() > newest.GetAppliedIndex() {
+				newest = r.Report
+			}
+			if r.Alive {
+				gauge(behindDesc, float64(r.Behind), group, r.Node, rows[r.Node].GetApiAddress())
+			}
+		}
+		if newest != nil {
+			gauge(blocksDesc, float64(newest.GetBlocks()), group)
+		}
+	}
+	return series
+}

@@ -1,0 +1,41 @@
+package raft
+
+import (
+	dbsm "github.com/lni/dragonboat/v4/statemachine"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// commandLabel is the number that Pyroscope has for the costliest command among entries: 1 for adds, 3 for compaction,
+// 4 for retention, and 0 for what it does not have. An entry counts as its first command.
+func commandLabel(entries []dbsm.Entry) string {
+	const entryCommands, commandKind = 3, 1
+	label := "0"
+	for i := range entries {
+		command, _ := protowire.ConsumeBytes(firstField(entries[i].Cmd, entryCommands))
+		switch kind, _ := protowire.ConsumeVarint(firstField(command, commandKind)); raftlogv1.Kind(kind) {
+		case raftlogv1.Kind_KIND_ADD_BLOCK:
+			label = max(label, "1")
+		case raftlogv1.Kind_KIND_DECIDE_COMPACTION, raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION, raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, raftlogv1.Kind_KIND_ACK_TRANSFERS:
+			label = max(label, "3")
+		case raftlogv1.Kind_KIND_DECIDE_RETENTION, raftlogv1.Kind_KIND_SWEEP_RETENTION:
+			label = max(label, "4")
+		}
+	}
+	return label
+}
+
+// firstField returns an encoded message from the value of a field on; nil without that field.
+func firstField(message []byte, field protowire.Number) []byte {
+	for {
+		number, _, size := protowire.ConsumeField(message)
+		switch {
+		case size < 0:
+			return nil
+		case number == field:
+			return message[protowire.SizeTag(field):]
+		}
+		message = message[size:]
+	}
+}

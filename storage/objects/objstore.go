@@ -1,0 +1,52 @@
+package objects
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// objstoreOperations are the names that operations have in Pyroscope's metrics.
+var objstoreOperations = map[string]string{
+	operationGet: "get", operationGetRange: "get_range", operationPut: "upload", operationPutIfAbsent: "upload",
+	operationDelete: "delete", operationList: "iter", operationAttributes: "attributes", operationCheck: "exists",
+}
+
+// objstoreMetrics count operations once more, under the names that Pyroscope's dashboards query.
+type objstoreMetrics struct {
+	operations, failures *prometheus.CounterVec
+	durations            *prometheus.HistogramVec
+}
+
+func newObjstoreMetrics() objstoreMetrics {
+	// Pyroscope has this label on the bucket of its blocks, whatever the bucket's name is.
+	bucket, labels := prometheus.Labels{"bucket": "storage"}, []string{"operation"}
+	m := objstoreMetrics{
+		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "objstore_bucket_operations_total", Help: "skerry_objects_operations_total, for Pyroscope's dashboards.", ConstLabels: bucket,
+		}, labels),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "objstore_bucket_operation_failures_total", Help: "skerry_objects_operation_failures_total, for Pyroscope's dashboards.", ConstLabels: bucket,
+		}, labels),
+		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "objstore_bucket_operation_duration_seconds", Help: "skerry_objects_operation_duration_seconds, for Pyroscope's dashboards.", ConstLabels: bucket,
+			// Those of Pyroscope's components: quantiles over both need the same bounds.
+			Buckets:                     []float64{0.001, 0.01, 0.1, 0.3, 0.6, 1, 3, 6, 9, 20, 30, 60, 90, 120},
+			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
+		}, labels),
+	}
+	for _, operation := range objstoreOperations {
+		m.operations.WithLabelValues(operation)
+		m.failures.WithLabelValues(operation)
+	}
+	return m
+}
+
+func (m objstoreMetrics) count(operation string, took time.Duration, failed bool) {
+	operation = objstoreOperations[operation]
+	m.operations.WithLabelValues(operation).Inc()
+	m.durations.WithLabelValues(operation).Observe(took.Seconds())
+	if failed {
+		m.failures.WithLabelValues(operation).Inc()
+	}
+}
