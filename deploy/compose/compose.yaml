@@ -3,7 +3,8 @@
 #   docker compose -f deploy/compose/compose.yaml up -d
 #   docker compose -f deploy/compose/compose.yaml exec node-1 skerry doctor
 #
-# Pyroscope then serves http://localhost:4040.
+# Pyroscope then serves http://localhost:4040. With --profile monitoring, Grafana serves http://localhost:3000, and Prometheus
+# shows the alerts at http://localhost:9090/alerts.
 
 x-node: &node
   image: skerry
@@ -58,7 +59,32 @@ services:
     restart: unless-stopped
     depends_on: [init]
 
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v3.5.0
+    volumes:
+      - ./prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ../monitoring/alerts.yaml:/etc/prometheus/alerts.yaml:ro
+      - prometheus:/prometheus
+    ports: ["127.0.0.1:9090:9090"]
+    restart: unless-stopped
+
+  grafana:
+    profiles: [monitoring]
+    image: grafana/grafana:12.1.0
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/skerry-dashboards/skerry-overview.json
+    volumes:
+      - ./grafana-datasources.yaml:/etc/grafana/provisioning/datasources/skerry.yaml:ro
+      - ./grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/skerry.yaml:ro
+      - ../monitoring/dashboards:/etc/skerry-dashboards:ro
+    ports: ["127.0.0.1:3000:3000"]
+    restart: unless-stopped
+    depends_on: [prometheus]
+
 volumes:
+  prometheus:
   node-1:
   node-2:
   node-3:

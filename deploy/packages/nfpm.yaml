@@ -21,6 +21,12 @@ contents:
     dst: /etc/skerry/skerry.yaml
     type: config|noreplace
     file_info: {mode: 0640, group: skerry}
+  - src: deploy/monitoring/alerts.yaml
+    dst: /usr/share/skerry/alerts.yaml
+    file_info: {mode: 0644}
+  - src: deploy/monitoring/dashboards/*.json
+    dst: /usr/share/skerry/dashboards/
+    file_info: {mode: 0644}
   - src: LICENSE
     dst: /usr/share/doc/skerry/copyright
     file_info: {mode: 0644}

@@ -4,10 +4,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
@@ -17,13 +20,14 @@ import (
 )
 
 var (
-	describedName = regexp.MustCompile(`^Desc\{fqName: "([^"]+)"`)
-	metricName    = regexp.MustCompile(`\b(?:skerry|pyroscope|dragonboat|promhttp|process|go)_[a-z0-9_]+`)
+	describedName = regexp.MustCompile(`^Desc\{fqName: "([^"]+)".*variableLabels: \{(.*)\}\}$`)
+	metricName    = regexp.MustCompile(`\b(?:skerry|pyroscope|dragonboat|objstore|promhttp|process|go)_[a-z0-9_]+`)
 	seriesSuffix  = regexp.MustCompile(`_(?:bucket|sum|count)$`)
 )
 
-// served are the names of all metrics of a process that uses everything which has some.
-func served(t *testing.T) map[string]bool {
+// served returns the metrics of a process that uses everything which has some: the labels of all by name, and those
+// that have series.
+func served(t *testing.T) (map[string][]string, []*dto.MetricFamily) {
 	t.Helper()
 	settings := testSettings(t, config.CommandServe)
 	ca := certstest.NewCA(t)
@@ -47,23 +51,20 @@ func served(t *testing.T) map[string]bool {
 	defer limited.endStreams()
 	limited.boundMemory(cgroup.Limit{Bytes: 1 << 40}, memory.Plan{})
 
-	names := map[string]bool{}
+	labels := map[string][]string{}
 	for _, registry := range []*prometheus.Registry{s.metrics, limited.metrics} {
 		descs := make(chan *prometheus.Desc)
 		go func() { registry.Describe(descs); close(descs) }()
 		for desc := range descs {
-			names[describedName.FindStringSubmatch(desc.String())[1]] = true
+			parts := describedName.FindStringSubmatch(desc.String())
+			labels[parts[1]] = strings.FieldsFunc(parts[2], func(r rune) bool { return r == ',' })
 		}
 	}
-	// The Raft library's metrics are not described.
 	families, err := s.gatherer().Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, family := range families {
-		names[family.GetName()] = true
-	}
-	return names
+	return labels, families
 }
 
 // unknownMetrics are the names of a text that are none of metrics. One that ends with an
@@ -83,9 +84,37 @@ func unknownMetrics(text string, names map[string]bool) (unknown []string) {
 	return unknown
 }
 
-// The pages name metrics that exist.
-func TestDocumentedMetricsExist(t *testing.T) {
-	names := served(t)
+// Names follow Prometheus' conventions, and no label takes values from clients without a bound.
+func TestMetricConventions(t *testing.T) {
+	labels, families := served(t)
+	problems, err := promlint.NewWithMetricFamilies(families).Lint()
+	if err != nil || len(problems) > 0 {
+		t.Errorf("%v, %v", problems, err)
+	}
+	// Words of the code, and parts of the cluster.
+	few := strings.Fields(`address call cause code command direction directory group kind level limit method node_id node_zone object of
+		operation outcome phase port reason result route severity state status status_code what ws`)
+	// Their collectors have a bound, which docs/metrics.md states.
+	bounded := regexp.MustCompile(`^(skerry_node_busiest_reads_processors|pyroscope_adaptive_placement_dataset_shard_.*)$`)
+	for name, all := range labels {
+		for _, label := range all {
+			if !slices.Contains(few, label) && !bounded.MatchString(name) {
+				t.Errorf("%s has the label %s: list it here if its values are bounded", name, label)
+			}
+		}
+	}
+}
+
+// Pages, panels and alerts name metrics that exist.
+func TestNamedMetricsExist(t *testing.T) {
+	labels, families := served(t)
+	names := map[string]bool{}
+	for name := range labels {
+		names[name] = true
+	}
+	for _, family := range families { // the Raft library's are not described
+		names[family.GetName()] = true
+	}
 	// Limits of tenants have such names, too.
 	limits, err := os.ReadFile("../../../shardgroup/overrides/limits.txt")
 	if err != nil {
@@ -94,11 +123,15 @@ func TestDocumentedMetricsExist(t *testing.T) {
 	for _, limit := range strings.Fields(string(limits)) {
 		names[limit] = true
 	}
-	pages, err := filepath.Glob("../../../docs/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("%d pages, %v", len(pages), err)
+	var pages []string
+	for _, pattern := range []string{"README.md", "docs/*.md", "deploy/monitoring/alerts.yaml", "deploy/monitoring/dashboards/*.json"} {
+		found, err := filepath.Glob("../../../" + pattern)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("%s: no files, %v", pattern, err)
+		}
+		pages = append(pages, found...)
 	}
-	for _, page := range append(pages, "../../../README.md") {
+	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -68,6 +68,19 @@ serviceMonitor:
   labels: {}
   endpoint: {}           # more fields of the endpoint, such as interval or authorization
 
+# Alerts, for the Prometheus operator. They expect the labels that serviceMonitor gives.
+prometheusRule:
+  enabled: false
+  labels: {}             # of the object, by which Prometheus selects it
+  alertLabels: {}        # more labels of each alert, for routing
+  disabled: []           # names of alerts to leave out
+
+# Dashboards, in a config map for Grafana's sidecar. One release's are enough for all clusters.
+dashboards:
+  enabled: false
+  labels: {grafana_dashboard: "1"}
+  annotations: {}
+
 # Only Skerry's own pods reach the ports between nodes.
 networkPolicy:
   enabled: false

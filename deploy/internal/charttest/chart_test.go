@@ -24,6 +24,8 @@ const tlsValues = `
 tls: {secretName: certificates, requireClientCert: true}
 auth: {secretName: roles}
 serviceMonitor: {enabled: true, labels: {team: sre}, endpoint: {interval: 15s}}
+prometheusRule: {enabled: true}
+dashboards: {enabled: true}
 networkPolicy: {enabled: true, clients: [{podSelector: {matchLabels: {app.kubernetes.io/name: pyroscope}}}]}
 `
 

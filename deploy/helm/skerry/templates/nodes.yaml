@@ -49,7 +49,7 @@ spec:
                 matchLabels: {{- include "skerry.selector" (list . "node") | nindent 18 }}
           {{- end }}
       containers:
-      - name: skerry
+      - name: metastore # as Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
         args:
         - node

@@ -42,7 +42,7 @@ spec:
           matchLabels: {{- include "skerry.selector" (list $ "router") | nindent 12 }}
       {{- end }}
       containers:
-      - name: skerry
+      - name: metastore # as Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
         args:
         - router

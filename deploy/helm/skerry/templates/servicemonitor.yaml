@@ -6,6 +6,10 @@
 {{- $ca := dict "secret" (dict "name" .Values.tls.secretName "key" "ca.crt") }}
 {{- $endpoint = dict "port" "http" "scheme" "https" "tlsConfig" (dict "ca" $ca "serverName" $server) }}
 {{- end }}
+{{- $endpoint = merge (deepCopy .Values.serviceMonitor.endpoint) $endpoint }}
+{{- /* Nodes and routers have a service each, but are one job to alerts and dashboards. */}}
+{{- $job := dict "action" "replace" "targetLabel" "job" "replacement" (include "skerry.name" .) }}
+{{- $_ := set $endpoint "relabelings" (prepend ($endpoint.relabelings | default list) $job) }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -23,5 +27,5 @@ spec:
     matchExpressions:
     - {key: app.kubernetes.io/component, operator: In, values: [node, router]}
   endpoints:
-  - {{- toYaml (merge (deepCopy .Values.serviceMonitor.endpoint) $endpoint) | nindent 4 }}
+  - {{- toYaml $endpoint | nindent 4 }}
 {{- end }}

@@ -1,0 +1,3 @@
+apiVersion: 1
+providers:
+- {name: skerry, folder: Skerry, type: file, options: {path: /etc/skerry-dashboards}}

@@ -1,0 +1,360 @@
+# Generated from deploy/monitoring/internal/generate/alerts.yaml by: go generate ./deploy/monitoring
+groups:
+  - name: skerry
+    rules:
+      - alert: SkerryDown
+        expr: max by (cluster, namespace, job) (up{job=~".*skerry.*"}) == 0 or absent(up{job=~".*skerry.*"})
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydown
+          summary: Prometheus reaches no process of the cluster.
+      - alert: SkerryGroupUnavailable
+        expr: |-
+          max by (cluster, namespace, job, group) (skerry_cluster_group_led{job=~".*skerry.*"}) == 0
+          or
+          (max by (cluster, namespace, job, group) (skerry_group_leader{job=~".*skerry.*"}) == 0 unless on (cluster, namespace, job) skerry_node_reporting{job=~".*skerry.*"} == 1)
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrygroupunavailable
+          summary: Group {{ $labels.group }} has no leader.
+      - alert: SkerryCallsFailing
+        expr: |-
+          sum by (cluster, namespace, job, call) (
+            rate(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock", code!="OK"}[5m])
+            or
+            rate(skerry_server_calls_total{job=~".*skerry.*", code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
+          ) / sum by (cluster, namespace, job, call) (rate(skerry_server_calls_total{job=~".*skerry.*"}[5m])) > 0.05
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryGroupUnavailable", alertstate="firing"}
+        for: 7m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycallsfailing
+          summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.call }} fail.'
+      - alert: SkerryNoBlocksArrive
+        expr: |-
+          sum by (cluster, namespace, job) (increase(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock"}[6h])) > 360
+          and on (cluster, namespace, job) up{job=~".*skerry.*"} == 1
+          unless sum by (cluster, namespace, job) (rate(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock"}[5m])) > 0
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrynoblocksarrive
+          summary: Segment-writers have stopped adding blocks.
+      - alert: SkerryDeadLettersWaiting
+        expr: max by (cluster, namespace, job) (skerry_dlq_oldest_entry_age_seconds{job=~".*skerry.*"} > 300 or skerry_dlq_left_entry_age_seconds{job=~".*skerry.*"} > 300)
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadletterswaiting
+          summary: Blocks have waited in the bucket for {{ $value | humanizeDuration }}, and queries miss them.
+      - alert: SkerryDiskFull
+        expr: skerry_disk_level{job=~".*skerry.*"} > 0
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskfull
+          summary: The disk of {{ or $labels.pod $labels.instance }} has too little space, and the node takes no blocks.
+      - alert: SkerryCertificateExpired
+        expr: (skerry_tls_certificate_expiry_seconds{job=~".*skerry.*"} > 0) < time() or (skerry_tls_ca_expiry_seconds{job=~".*skerry.*"} > 0) < time()
+        for: 1m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
+          summary: A certificate of {{ or $labels.pod $labels.instance }} has ended, so new connections fail.
+      - alert: SkerryProcessDown
+        expr: up{job=~".*skerry.*"} == 0 and on (cluster, namespace, job) up{job=~".*skerry.*"} == 1
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessdown
+          summary: '{{ or $labels.pod $labels.instance }} does not answer Prometheus.'
+      - alert: SkerryNodeSilent
+        expr: |-
+          max by (cluster, namespace, job, node_id, address) (skerry_cluster_node_alive{job=~".*skerry.*"}) == 0
+          unless on (cluster, namespace, job, node_id) (last_over_time(skerry_node_info{job=~".*skerry.*"}[1d]) and on (cluster, namespace, job, instance) up{job=~".*skerry.*"} == 0)
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrynodesilent
+          summary: The cluster does not hear from node {{ $labels.node_id }} at {{ $labels.address }}.
+      - alert: SkerryProcessNotReady
+        expr: |-
+          skerry_ready{job=~".*skerry.*"} == 0
+          unless on (cluster, namespace, job, instance) skerry_disk_level{job=~".*skerry.*"} > 0
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryGroupUnavailable|SkerryNodeSilent", alertstate="firing"}
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessnotready
+          summary: '{{ or $labels.pod $labels.instance }} runs, but is not ready.'
+      - alert: SkerryProcessRestarting
+        expr: resets(skerry_uptime_seconds{job=~".*skerry.*"}[30m]) > 3
+        for: 1m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessrestarting
+          summary: '{{ or $labels.pod $labels.instance }} restarted {{ $value }} times in 30 minutes.'
+      - alert: SkerryRouterCutOff
+        expr: |-
+          (
+            skerry_router_suspect_nodes{job=~".*skerry.*"} > 0
+            or skerry_router_map_version{job=~".*skerry.*"} < on (cluster, namespace, job) group_left max by (cluster, namespace, job) (skerry_node_map_version{job=~".*skerry.*"} offset 2m)
+            or skerry_node_map_version{job=~".*skerry.*"} < on (cluster, namespace, job) group_left max by (cluster, namespace, job) (skerry_node_map_version{job=~".*skerry.*"} offset 2m)
+          )
+          and on (cluster, namespace, job, instance) skerry_ready{job=~".*skerry.*"} == 1
+          and on (cluster, namespace, job) min by (cluster, namespace, job) (skerry_cluster_node_alive{job=~".*skerry.*"}) == 1
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryroutercutoff
+          summary: '{{ or $labels.pod $labels.instance }} does not reach all nodes, though they live.'
+      - alert: SkerryReplicasAtRisk
+        expr: |-
+          max by (cluster, namespace, job, code) (
+            skerry_cluster_findings{job=~".*skerry.*", severity!="info", code=~"replica-failed|replica-lagging|replica-unread|single-replica"}
+            or
+            (
+              skerry_cluster_findings{job=~".*skerry.*", code=~"under-replicated|members-unknown|zone-spread"}
+              unless on (cluster, namespace, job) skerry_cluster_node_alive{job=~".*skerry.*"} == 0
+            )
+          )
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicasatrisk
+          summary: 'Groups survive fewer failures than they should: {{ $labels.code }}.'
+      - alert: SkerryLeadersFlapping
+        expr: max by (cluster, namespace, job) (sum by (cluster, namespace, job, group) (increase(skerry_group_leaderships_total{job=~".*skerry.*"}[15m]))) > 15
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryleadersflapping
+          summary: A group changed its leader {{ $value | printf "%.0f" }} times in 15 minutes.
+      - alert: SkerryAddsSlow
+        expr: |-
+          histogram_quantile(0.99, sum by (cluster, namespace, job, le) (rate(skerry_server_call_duration_seconds_bucket{job=~".*skerry.*", call="AddBlock"}[5m]))) > 1
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryaddsslow
+          summary: One add in a hundred takes {{ $value | humanizeDuration }} or more; segment-writers wait 2 s.
+      - alert: SkerryRefusingCalls
+        expr: |-
+          label_replace(sum by (cluster, namespace, job) (rate(skerry_server_refused_requests_total{job=~".*skerry.*"}[5m])) > 0, "limit", "requests", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_group_refused_commands_total{job=~".*skerry.*"}[5m])) > 0, "limit", "commands", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_node_refused_reads_total{job=~".*skerry.*", limit=~"queue|bytes"}[5m])) > 0, "limit", "reads", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_answers_refused_total{job=~".*skerry.*"}[5m])) > 0, "limit", "answers", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_connections_turned_away_total{job=~".*skerry.*"}[5m])) > 0, "limit", "connections", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_denied_total{job=~".*skerry.*"}[5m])) > 0, "limit", "access", "", "")
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryrefusingcalls
+          summary: Calls are refused again and again, at the limit on {{ $labels.limit }}.
+      - alert: SkerryDiskFillingUp
+        expr: |-
+          predict_linear(skerry_disk_free_bytes{job=~".*skerry.*"}[6h], 4 * 86400) < 0
+          and skerry_disk_free_bytes{job=~".*skerry.*"} / skerry_disk_total_bytes{job=~".*skerry.*"} < 0.4
+          unless skerry_disk_level{job=~".*skerry.*"} > 0
+        for: 1h
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskfillingup
+          summary: The disk of {{ or $labels.pod $labels.instance }} will be full within four days.
+      - alert: SkerryDiskSlow
+        expr: |-
+          max without (directory) (avg_over_time(skerry_disk_state{job=~".*skerry.*"}[5m])) > 0.3
+          or avg_over_time(skerry_kv_stalled{job=~".*skerry.*"}[5m]) > 0.3
+          or rate(skerry_kv_background_failures_total{job=~".*skerry.*"}[10m]) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskslow
+          summary: Writes to the disk of {{ or $labels.pod $labels.instance }} are slow, or fail.
+      - alert: SkerryMemoryHigh
+        expr: process_resident_memory_bytes{job=~".*skerry.*"} / skerry_memory_limit_bytes{job=~".*skerry.*"} > 0.9
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrymemoryhigh
+          summary: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit.'
+      - alert: SkerryClockWrong
+        expr: skerry_clock_trusted{job=~".*skerry.*"} == 0 and skerry_node_reporting{job=~".*skerry.*"} == 1
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclockwrong
+          summary: The clock of {{ or $labels.pod $labels.instance }} does not agree with a majority.
+      - alert: SkerryCertificateExpiring
+        expr: |-
+          skerry_tls_renewal_due_timestamp_seconds{job=~".*skerry.*"} < time()
+          unless on (cluster, namespace, job, instance) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpiring
+          summary: A certificate of {{ or $labels.pod $labels.instance }} should have been renewed.
+      - alert: SkerryCompactionLate
+        expr: max by (cluster, namespace, job) (skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300 or skerry_compaction_paused{job=~".*skerry.*"} == 1)
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionlate
+          summary: 'Blocks are not compacted: no worker takes them, or compaction is paused.'
+      - alert: SkerryCompactionFailing
+        expr: |-
+          sum by (cluster, namespace, job) (increase(skerry_compaction_given_up_jobs_total{job=~".*skerry.*"}[1h])) > 0
+          or sum by (cluster, namespace, job) (increase(pyroscope_metastore_compaction_scheduler_queue_evicted_jobs_total{job=~".*skerry.*"}[1h])) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionfailing
+          summary: Compaction jobs were given up after several failures.
+      - alert: SkerryTransfersLate
+        expr: |-
+          max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryGroupUnavailable", alertstate="firing"}
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrytransferslate
+          summary: Compacted blocks of group {{ $labels.group }} have not reached their tenants' groups for {{ $value | humanizeDuration }}.
+      - alert: SkerryRetentionStopped
+        expr: |-
+          max by (cluster, namespace, job) (
+            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|retention-differs|retention-asks"}
+            or increase(skerry_retention_sweeps_total{job=~".*skerry.*", outcome="failed"}[1h]) > 2 and on (cluster, namespace, job, instance) skerry_clock_trusted{job=~".*skerry.*"} == 1
+          )
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryretentionstopped
+          summary: Data does not expire as it is set to.
+      - alert: SkerryBucketFailing
+        expr: |-
+          max by (cluster, namespace, job) (
+            rate(skerry_objects_operation_failures_total{job=~".*skerry.*"}[5m]) / rate(skerry_objects_operations_total{job=~".*skerry.*"}[5m]) > 0.2
+            or skerry_cluster_findings{job=~".*skerry.*", code="placement-rules-old"}
+          )
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybucketfailing
+          summary: Operations on the bucket fail.
+      - alert: SkerryDeadLettersRejected
+        expr: max by (cluster, namespace, job) (skerry_dlq_rejected_entries{job=~".*skerry.*"}) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadlettersrejected
+          summary: 'Dead letters that can never be added: {{ $value }}.'
+      - alert: SkerrySettingWrong
+        expr: |-
+          max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_tls_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_audit_failures_total{job=~".*skerry.*"}[1h])) > 0, "setting", "audit.file", "", "")
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrysettingwrong
+          summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
+      - alert: SkerryChangeStuck
+        expr: |-
+          max by (cluster, namespace, job, code) (
+            skerry_cluster_findings{job=~".*skerry.*", code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|groups-too-few|old-router"}
+          )
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrychangestuck
+          summary: 'A change of the cluster needs an operator: {{ $labels.code }}.'
+      - alert: SkerryInternalErrors
+        expr: |-
+          sum without (route, cause) (
+            increase(skerry_server_panics_total{job=~".*skerry.*"}[30m]) > 0
+            or (skerry_server_panics_total{job=~".*skerry.*"} unless last_over_time(skerry_server_panics_total{job=~".*skerry.*"}[1h] offset 30m))
+            or increase(skerry_router_panics_total{job=~".*skerry.*"}[30m]) > 0
+            or increase(skerry_node_api_panics_total{job=~".*skerry.*"}[30m]) > 0
+            or increase(promhttp_metric_handler_errors_total{job=~".*skerry.*", cause="gathering"}[30m]) > 0
+          )
+        for: 1m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryinternalerrors
+          summary: '{{ or $labels.pod $labels.instance }} met a bug, and went on.'
+      - alert: SkerryAdvice
+        expr: |-
+          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends"}[5m]))
+          or max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", code="never-begins"}[5m]))
+          or label_replace(count by (cluster, namespace, job) (count by (cluster, namespace, job, version, revision) (skerry_build_info{job=~".*skerry.*"})) > 1, "code", "mixed-versions", "", "")
+        for: 12h
+        keep_firing_for: 2m
+        labels:
+          severity: info
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryadvice
+          summary: 'skerry doctor has had advice for half a day: {{ $labels.code }}.'
