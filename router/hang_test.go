@@ -3,12 +3,14 @@ package router
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -99,6 +101,43 @@ func TestHungNodeCostsWritesLittle(t *testing.T) {
 		if got := asked(c.calls("AddBlock"))["n2"]; got == before {
 			t.Error("the node goes on, but gets no calls")
 		}
+	})
+}
+
+// Nobody waits for a node that was given up: an alert would, for ever.
+func TestLostNodesAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1, 1, 3)
+		c.watch("n1", "n3")
+		r, registry := c.startMeasured(t, Options{})
+		c.setBefore(hanging("n2"))
+		for i := range 20 {
+			if err := addBlock(t.Context(), r, newBlock("acme", 1, i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := func(state clusterv1.NodeState, suspects float64, probed bool) {
+			t.Helper()
+			c.change(t, func(m *clusterv1.RangeMap) {
+				if m.Nodes[1].State = state; state == clusterv1.NodeState_NODE_STATE_REMOVED {
+					for _, g := range m.Groups {
+						g.Replicas = slices.DeleteFunc(g.Replicas, func(r *clusterv1.Replica) bool { return r.NodeId == "n2" })
+					}
+				}
+			})
+			c.publish()
+			time.Sleep(10 * time.Minute)
+			before := len(c.calls("Hello"))
+			time.Sleep(time.Minute)
+			families, err := registry.Gather()
+			at := slices.IndexFunc(families, func(f *dto.MetricFamily) bool { return f.GetName() == "skerry_router_suspect_nodes" })
+			if got, probes := families[at].GetMetric()[0].GetGauge().GetValue(), len(c.calls("Hello"))-before; got != suspects || probes > 0 != probed {
+				t.Errorf("%s: %v suspects, %d probes, %v", state, got, probes, err)
+			}
+		}
+		want(clusterv1.NodeState_NODE_STATE_UP, 1, true)
+		want(clusterv1.NodeState_NODE_STATE_LOST, 0, true)
+		want(clusterv1.NodeState_NODE_STATE_REMOVED, 0, false)
 	})
 }
 

@@ -22,7 +22,7 @@ import (
 
 // RestoreHeader, set to "1", says that a block that is added is brought back from its
 // object. It is as imported ones are: no sign that writers send theirs here.
-const RestoreHeader = "skerry-restore"
+const RestoreHeader = receive.RestoreHeader
 
 type indexService struct {
 	metastorev1.UnimplementedIndexServiceServer

@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
 // What is too much is refused soon, and stays refused for a while: clients repeat each
@@ -60,7 +62,7 @@ func (o *overloads) refuse(question uint64) error {
 		return nil
 	}
 	if now.Before(last.try) {
-		return status.Error(codes.Unavailable, "overloaded: the same question was refused a moment ago: try again later, or narrow the time range or the selector")
+		return fanout.Overloaded(status.Error(codes.Unavailable, "overloaded: the same question was refused a moment ago: try again later, or narrow the time range or the selector"))
 	}
 	last.try = now.Add(overloadTries)
 	o.last[question] = last

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/skerrydb/skerry/cmd/internal/access"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
@@ -60,5 +61,18 @@ func TestFaultyCollectors(t *testing.T) {
 	}
 	if n := logged.Len(); n != 1 {
 		t.Errorf("%d lines were logged, want 1", n)
+	}
+}
+
+// Methods that callers make up get no series.
+func TestDeniedCallsAreCounted(t *testing.T) {
+	registry, audited := prometheus.NewRegistry(), 0
+	denied := counted(func(access.Denial) { audited++ }, registry)
+	for _, method := range []string{"/metastore.v1.IndexService/AddBlock", "/metastore.v1.IndexService/MadeUp"} {
+		denied(access.Denial{Method: method})
+	}
+	families, err := registry.Gather()
+	if err != nil || audited != 2 || len(families) != 1 || len(families[0].GetMetric()) != 1 || families[0].GetMetric()[0].GetLabel()[0].GetValue() != "AddBlock" {
+		t.Errorf("%d audited; %v, %v", audited, families, err)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"net"
 	"net/netip"
+	"path"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -42,9 +44,23 @@ func openSecurity(settings config.Server, log *zap.Logger, metrics prometheus.Re
 		return s, err
 	}
 	if settings.AccessFile != "" {
-		s.gate, err = access.New(access.Options{File: settings.AccessFile, Denied: s.audit.Denied}, log.Named("access"), metrics)
+		s.gate, err = access.New(access.Options{File: settings.AccessFile, Denied: counted(s.audit.Denied, metrics)}, log.Named("access"), metrics)
 	}
 	return s, err
+}
+
+// counted counts denials of Pyroscope's calls, which the router never sees.
+func counted(denied func(access.Denial), metrics prometheus.Registerer) func(access.Denial) {
+	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "skerry_server_denied_calls_total", Help: "Calls of Pyroscope's components that were refused because of who called. Growth: the log names the caller.",
+	}, []string{"call"})
+	metrics.MustRegister(calls)
+	return func(denial access.Denial) {
+		if _, known := access.MethodRole(denial.Method); known && strings.HasPrefix(denial.Method, "/metastore.v1.") {
+			calls.WithLabelValues(path.Base(denial.Method)).Inc()
+		}
+		denied(denial)
+	}
 }
 
 // certificates tells when those in use end; nil without TLS.

@@ -308,7 +308,8 @@ func (r *replicas) suspect(m *clusterv1.Map, node string) {
 	}
 	h.suspect = r.background.Start(func(ctx context.Context) {
 		r.suspects.Inc()
-		defer r.suspects.Dec()
+		uncount := sync.OnceFunc(r.suspects.Dec)
+		defer uncount()
 		defer func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -316,8 +317,11 @@ func (r *replicas) suspect(m *clusterv1.Map, node string) {
 		}()
 		for r.dead(ctx, m, node) && backoff.Wait(ctx, backoff.Pace{First: suspectPace, Last: suspectPace}.Nth(1)) == nil {
 			// Its address may have changed, or it is gone.
-			if m = r.source.Map(); m.Node(node) == nil {
+			if m = r.source.Map(); m.Node(node) == nil || m.Node(node).GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
 				return
+			}
+			if m.Node(node).Gone() {
+				uncount() // it may have replicas still, but nobody expects an answer
 			}
 		}
 	})

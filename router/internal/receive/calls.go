@@ -1,11 +1,14 @@
 package receive
 
 import (
+	"context"
 	"path"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
 // callMetrics are what alerts go by. Pyroscope's histogram cannot serve them: it does not tell a client's mistake from a
@@ -19,7 +22,7 @@ func newCallMetrics() callMetrics {
 	return callMetrics{
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_server_calls_total",
-			Help: "Calls of Pyroscope's components, by gRPC code. InvalidArgument is the caller's mistake; after Canceled and DeadlineExceeded the caller did not wait.",
+			Help: "Calls of Pyroscope's components, by gRPC code. InvalidArgument is the caller's mistake; Overloaded is an Unavailable because of a limit. RestoreBlock is an add of skerry rebuild.",
 		}, []string{"call", "code"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "skerry_server_call_duration_seconds",
@@ -29,10 +32,20 @@ func newCallMetrics() callMetrics {
 	}
 }
 
-func (m callMetrics) observe(route string, err error, seconds float64) {
-	if strings.HasPrefix(route, "/metastore.v1.") {
-		call := path.Base(route)
-		m.ended.WithLabelValues(call, status.Code(err).String()).Inc()
-		m.durations.WithLabelValues(call).Observe(seconds)
+// RestoreHeader marks adds that are not a segment-writer's.
+const RestoreHeader = "skerry-restore"
+
+func (m callMetrics) observe(ctx context.Context, route string, err error, seconds float64) {
+	if !strings.HasPrefix(route, "/metastore.v1.") {
+		return
 	}
+	call, code := path.Base(route), status.Code(err).String()
+	if call == "AddBlock" && HeaderSet(ctx, RestoreHeader) {
+		call = "RestoreBlock"
+	}
+	if err != nil && fanout.IsOverload(err) {
+		code = "Overloaded"
+	}
+	m.ended.WithLabelValues(call, code).Inc()
+	m.durations.WithLabelValues(call).Observe(seconds)
 }

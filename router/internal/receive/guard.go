@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
 // guard stands between the connections and the services: it measures calls,
@@ -21,7 +23,7 @@ type guard struct {
 	log        *zap.Logger
 	panicText  string
 	inFlight   *prometheus.GaugeVec
-	ended      func(route string, err error, seconds float64)
+	ended      func(ctx context.Context, route string, err error, seconds float64)
 	panics     func(route string) prometheus.Counter
 	limits     *limits // nil for none
 	Collectors []prometheus.Collector
@@ -56,9 +58,9 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 			Name: "skerry_server_inflight_requests",
 			Help: "Requests being served, those that wait for a place included. Near -limits.max-inflight-requests, calls wait for each other.",
 		}, []string{"route"}),
-		ended: func(route string, err error, seconds float64) {
+		ended: func(ctx context.Context, route string, err error, seconds float64) {
 			durations.WithLabelValues("gRPC", route, statusLabel(err), "false").Observe(seconds)
-			calls.observe(route, err, seconds)
+			calls.observe(ctx, route, err, seconds)
 		},
 		panics: func(route string) prometheus.Counter { return panics.WithLabelValues(route) },
 		limits: &limits{
@@ -84,7 +86,7 @@ func NewNodeGuard(log *zap.Logger) *guard {
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_node_api_inflight_calls", Help: "Calls to the node API under way.",
 		}, []string{"route"}),
-		ended: func(route string, err error, seconds float64) {
+		ended: func(_ context.Context, route string, err error, seconds float64) {
 			durations.WithLabelValues(route, status.Code(err).String()).Observe(seconds)
 		},
 		panics: func(string) prometheus.Counter { return panics },
@@ -94,7 +96,7 @@ func NewNodeGuard(log *zap.Logger) *guard {
 }
 
 func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
-	defer g.observe(info.FullMethod)(&err)
+	defer g.observe(ctx, info.FullMethod)(&err)
 	defer g.recover(info.FullMethod, &err)
 	describe(ctx, request)
 	if limiter := g.limits.of(info.FullMethod); limiter != nil {
@@ -108,18 +110,18 @@ func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerIn
 }
 
 func (g *guard) Stream(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
-	defer g.observe(info.FullMethod)(&err)
+	defer g.observe(stream.Context(), info.FullMethod)(&err)
 	defer g.recover(info.FullMethod, &err)
 	return handler(server, stream)
 }
 
 // observe counts a call from now on and measures it when it ends.
-func (g *guard) observe(route string) func(*error) {
+func (g *guard) observe(ctx context.Context, route string) func(*error) {
 	start, inFlight := time.Now(), g.inFlight.WithLabelValues(route)
 	inFlight.Inc()
 	return func(err *error) {
 		inFlight.Dec()
-		g.ended(route, *err, time.Since(start).Seconds())
+		g.ended(ctx, route, *err, time.Since(start).Seconds())
 	}
 }
 
@@ -213,7 +215,7 @@ func (l *limiter) enter(ctx context.Context, tenant string) error {
 	if !l.queued.free(tenant, l.queue) {
 		l.mu.Unlock()
 		l.refused.Inc()
-		return status.Error(codes.Unavailable, "too many requests in progress")
+		return fanout.Overloaded(status.Error(codes.Unavailable, "too many requests in progress"))
 	}
 	w := &waiter{tenant, make(chan struct{})}
 	l.waiting = append(l.waiting, w)

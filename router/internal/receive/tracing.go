@@ -2,7 +2,6 @@ package receive
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -12,8 +11,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Tenants that one span names.
-const tracedTenants = 16
+// Tenants that one span names, and bytes of each name.
+const tracedTenants, tracedBytes = 16, 150
 
 // describe names in the span of a call what the call is about. The request is not validated yet.
 func describe(ctx context.Context, request any) {
@@ -61,4 +60,4 @@ func describe(ctx context.Context, request any) {
 }
 
 // text bounds what a client sent. One string that is not UTF-8 would cost a whole batch of spans.
-func text(s string) string { return strings.ToValidUTF8(fmt.Sprintf("%.150s", s), "?") }
+func text(s string) string { return strings.ToValidUTF8(s[:min(len(s), tracedBytes)], "?") }

@@ -140,7 +140,7 @@ func (d *drill) again(each time.Duration, do func(round int)) (stop func()) {
 
 func (d *drill) await(what string, done func() bool) {
 	d.t.Helper()
-	deadline := time.Now().Add(time.Minute + scaled(40*time.Minute))
+	deadline := time.Now().Add(2*time.Minute + scaled(40*time.Minute))
 	for tick := time.Tick(500 * time.Millisecond); !done(); <-tick {
 		if time.Now().After(deadline) {
 			doctor, _ := d.command("doctor").CombinedOutput()

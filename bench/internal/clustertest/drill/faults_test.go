@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -56,12 +57,22 @@ var faults = []fault{
 		return nil
 	}},
 	{name: "node killed", fires: "ProcessDown", verdict: degraded, strike: func(d *drill) func() { return d.kill(d.Nodes[0].Process) }},
-	{name: "node hangs", fires: "ProcessDown", verdict: degraded, strike: func(d *drill) func() {
-		d.must(d.Nodes[1].Process.Stop())
-		return func() { d.must(d.Nodes[1].Process.Continue()) }
+	{name: "disk lost", fires: "NodeSilent", verdict: degraded, strike: func(d *drill) func() {
+		n := d.Nodes[0]
+		id, err := d.ID(d.t.Context(), n)
+		d.must(err, n.Process.Kill(), n.Wipe(), n.Start())
+		return func() {
+			d.skerry("replace -wait " + id)()
+			d.await("routers to forget the node", func() bool { return len(d.query("skerry_router_suspect_nodes > 0")) == 0 })
+		}
+	}},
+	{name: "leader not scraped", fires: "HealthUnknown", verdict: degraded, strike: func(d *drill) func() {
+		leader := string(d.query(`skerry_group_leader{group="1"} == 1`)[0].Metric["instance"])
+		d.write(leader+".target.yaml", "[]")
+		return func() { d.watch(d.Nodes[slices.Index(nodes, leader)].Process, "drill") }
 	}},
 	{name: "majority killed", fires: "GroupUnavailable ProcessDown", verdict: broken, strike: func(d *drill) func() { return d.kill(d.Nodes[0].Process, d.Nodes[1].Process) }},
-	{name: "all killed", fires: "Down", verdict: broken, strike: func(d *drill) func() { return d.kill(d.Processes()...) }},
+	{name: "all nodes killed", fires: "Down", verdict: broken, strike: func(d *drill) func() { return d.kill(d.Processes()[1:]...) }},
 	{name: "crash loop", fires: "ProcessRestarting", verdict: degraded, strike: func(d *drill) func() {
 		p := d.Nodes[0].Process
 		return d.again(scaled(3*time.Minute), func(int) {
@@ -126,7 +137,8 @@ var faults = []fault{
 	{name: "no workers", fires: "CompactionLate", verdict: degraded, clients: workload.Options{Workers: -1}, strike: func(d *drill) func() {
 		return func() { d.clients(workload.Options{}) }
 	}},
-	{name: "workers die", fires: "CompactionFailing", verdict: degraded, args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
+	// A failed job is overdue for the minute until it is given up, which only a drill makes look long.
+	{name: "workers die", fires: "CompactionFailing CompactionLate", verdict: degraded, args: "-metastore.compaction-max-failures 1", strike: func(d *drill) func() {
 		worker := metastorev1.NewCompactionServiceClient(d.dial(d.RouterAddress))
 		stop := d.again(100*time.Millisecond, func(int) {
 			_, _ = worker.PollCompactionJobs(d.t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}) // and never reports
@@ -135,12 +147,21 @@ var faults = []fault{
 		stop()
 		return nil
 	}},
-	{name: "dead letters left", fires: "DeadLettersWaiting", verdict: broken, clients: noWriters, strike: func(d *drill) func() {
+	{name: "dead letters left", fires: "DeadLettersLeft", verdict: degraded, clients: noWriters, strike: func(d *drill) func() {
 		id := ulid.Make()
 		block, err := (&metastorev1.BlockMeta{FormatVersion: 1, Id: id.String(), Shard: 1, MinTime: int64(id.Time()), MaxTime: int64(id.Time()), StringTable: []string{""}}).MarshalVT()
 		d.must(err)
 		d.write("bucket/"+blockobject.DeadLetterOf("", 1, 0, id).Name(), string(block))
 		return d.skerry("dlq take-over")
+	}},
+	{name: "dead letters stuck", fires: "BucketFailing DeadLettersWaiting", verdict: broken, strike: func(d *drill) func() {
+		// What is damaged cannot be moved aside.
+		obstacle := d.write("bucket/dlq-rejected", "no folder")
+		d.write("bucket/"+blockobject.DeadLetterOf("", 1, 0, ulid.Make()).Name(), "no metadata")
+		return func() {
+			d.must(os.RemoveAll(filepath.Join(d.dir, "bucket", "dlq")), os.Remove(obstacle))
+			d.skerry("dlq retry")()
+		}
 	}},
 	{name: "dead letter damaged", fires: "DeadLettersRejected", verdict: degraded, strike: func(d *drill) func() {
 		d.write("bucket/"+blockobject.DeadLetterOf("", 1, 0, ulid.Make()).Name(), "no metadata")
@@ -179,7 +200,7 @@ var faults = []fault{
 	{name: "certificate ends", fires: "CertificateExpiring CertificateExpired", verdict: well, strike: func(d *drill) func() {
 		file := d.certificate(20*time.Second + scaled(longestWait))
 		d.extra("https", "secured", "serve", "-data-dir", filepath.Join(d.Nodes[0].Disk.Path, "extra"), "-storage.filesystem.dir", d.t.TempDir(),
-			"-node.address", d.address(extraNodePort), "-raft.address", d.address(extraRaftPort), "-tls.cert-file", file, "-tls.key-file", file, "-tls.ca-file", file)
+			"-node.address", d.address(extraNodePort), "-raft.address", d.address(extraRaftPort), "-tls.cert-file", file, "-tls.key-file", filepath.Join(d.dir, "key.pem"), "-tls.ca-file", file)
 		return func() { d.certificate(24 * time.Hour) }
 	}},
 }
@@ -255,5 +276,6 @@ func (d *drill) certificate(left time.Duration) string {
 	d.must(err)
 	key, err := x509.MarshalPKCS8PrivateKey(private)
 	d.must(err)
-	return d.write("tls.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}))+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	d.write("key.pem", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	return d.write("tls.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})))
 }

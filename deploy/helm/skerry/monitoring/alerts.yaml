@@ -3,14 +3,16 @@ groups:
   - name: skerry
     rules:
       - alert: SkerryDown
-        expr: max by (cluster, namespace, job) (up{job=~".*skerry.*"}) == 0 or absent(up{job=~".*skerry.*"})
+        expr: |-
+          (group by (cluster, namespace, job) (last_over_time(up{job=~".*skerry.*"}[1h])) unless on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"})
+          or absent_over_time(up{job=~".*skerry.*"}[1h])
         for: 5m
         keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydown
-          summary: Prometheus reaches no process of the cluster.
+          summary: Prometheus reaches no node of the cluster.
       - alert: SkerryGroupUnavailable
         expr: |-
           max by (cluster, namespace, job, group) (skerry_cluster_group_led{job=~".*skerry.*"}) == 0
@@ -25,12 +27,19 @@ groups:
           summary: Group {{ $labels.group }} has no leader.
       - alert: SkerryCallsFailing
         expr: |-
-          sum by (cluster, namespace, job, call) (
-            rate(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock", code!="OK"}[5m])
+          (
+            (
+              sum by (cluster, namespace, job, call) (
+                rate(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock", code!="OK"}[5m])
+                or
+                rate(skerry_server_calls_total{job=~".*skerry.*", call=~"Query.*|Get.*", code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
+              ) > 0.05
+            ) / sum by (cluster, namespace, job, call) (rate(skerry_server_calls_total{job=~".*skerry.*"}[5m])) > 0.05
             or
-            rate(skerry_server_calls_total{job=~".*skerry.*", code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
-          ) / sum by (cluster, namespace, job, call) (rate(skerry_server_calls_total{job=~".*skerry.*"}[5m])) > 0.05
-          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryGroupUnavailable", alertstate="firing"}
+            sgn(sum by (cluster, namespace, job, call) (rate(skerry_server_denied_calls_total{job=~".*skerry.*", call=~"AddBlock|Query.*"}[5m])) > 0.05)
+              unless sum by (cluster, namespace, job, call) (rate(skerry_server_calls_total{job=~".*skerry.*"}[5m])) > 0
+          )
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
         for: 7m
         keep_firing_for: 2m
         labels:
@@ -41,7 +50,7 @@ groups:
       - alert: SkerryNoBlocksArrive
         expr: |-
           sum by (cluster, namespace, job) (increase(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock"}[6h])) > 360
-          and on (cluster, namespace, job) up{job=~".*skerry.*"} == 1
+          and on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"}
           unless sum by (cluster, namespace, job) (rate(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock"}[5m])) > 0
         for: 10m
         keep_firing_for: 2m
@@ -51,7 +60,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrynoblocksarrive
           summary: Segment-writers have stopped adding blocks.
       - alert: SkerryDeadLettersWaiting
-        expr: max by (cluster, namespace, job) (skerry_dlq_oldest_entry_age_seconds{job=~".*skerry.*"} > 300 or skerry_dlq_left_entry_age_seconds{job=~".*skerry.*"} > 300)
+        expr: max by (cluster, namespace, job) (skerry_dlq_oldest_entry_age_seconds{job=~".*skerry.*"}) > 300
         for: 10m
         keep_firing_for: 2m
         labels:
@@ -78,7 +87,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
           summary: A certificate of {{ or $labels.pod $labels.instance }} has ended, so new connections fail.
       - alert: SkerryProcessDown
-        expr: up{job=~".*skerry.*"} == 0 and on (cluster, namespace, job) up{job=~".*skerry.*"} == 1
+        expr: up{job=~".*skerry.*"} == 0 and on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"}
         for: 5m
         keep_firing_for: 2m
         labels:
@@ -97,11 +106,21 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrynodesilent
           summary: The cluster does not hear from node {{ $labels.node_id }} at {{ $labels.address }}.
+      - alert: SkerryHealthUnknown
+        expr: max by (cluster, namespace, job) (skerry_node_reporting{job=~".*skerry.*"}) == 1 unless on (cluster, namespace, job) (skerry_cluster_node_alive{job=~".*skerry.*"} or up{job=~".*skerry.*"} == 0)
+        for: 30m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryhealthunknown
+          summary: Prometheus has no metrics of the directory's leader, so several alerts are blind.
       - alert: SkerryProcessNotReady
         expr: |-
           skerry_ready{job=~".*skerry.*"} == 0
           unless on (cluster, namespace, job, instance) skerry_disk_level{job=~".*skerry.*"} > 0
-          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryGroupUnavailable|SkerryNodeSilent", alertstate="firing"}
+          unless on (cluster, namespace, job, instance) (skerry_node_info{job=~".*skerry.*"} and on (cluster, namespace, job, node_id) skerry_cluster_node_alive{job=~".*skerry.*"} == 0)
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
         for: 15m
         keep_firing_for: 2m
         labels:
@@ -163,7 +182,7 @@ groups:
       - alert: SkerryAddsSlow
         expr: |-
           histogram_quantile(0.99, sum by (cluster, namespace, job, le) (rate(skerry_server_call_duration_seconds_bucket{job=~".*skerry.*", call="AddBlock"}[5m]))) > 1
-          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
         for: 15m
         keep_firing_for: 2m
         labels:
@@ -200,10 +219,10 @@ groups:
           summary: The disk of {{ or $labels.pod $labels.instance }} will be full within four days.
       - alert: SkerryDiskSlow
         expr: |-
-          max without (directory) (avg_over_time(skerry_disk_state{job=~".*skerry.*"}[5m])) > 0.3
-          or avg_over_time(skerry_kv_stalled{job=~".*skerry.*"}[5m]) > 0.3
-          or rate(skerry_kv_background_failures_total{job=~".*skerry.*"}[10m]) > 0
-        for: 5m
+          max without (directory) (avg_over_time(skerry_disk_state{job=~".*skerry.*"}[5m])) > 0.5
+          or avg_over_time(skerry_kv_stalled{job=~".*skerry.*"}[5m]) > 0.5
+          or rate(skerry_kv_background_failures_total{job=~".*skerry.*"}[15m]) > 0
+        for: 10m
         keep_firing_for: 2m
         labels:
           severity: warning
@@ -305,10 +324,20 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadlettersrejected
           summary: 'Dead letters that can never be added: {{ $value }}.'
+      - alert: SkerryDeadLettersLeft
+        expr: max by (cluster, namespace, job) (skerry_dlq_left_entry_age_seconds{job=~".*skerry.*"}) > 300
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadlettersleft
+          summary: Dead letters are left to another metastore, which does not take them.
       - alert: SkerrySettingWrong
         expr: |-
           max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_tls_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
+            unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_audit_failures_total{job=~".*skerry.*"}[1h])) > 0, "setting", "audit.file", "", "")
         for: 15m

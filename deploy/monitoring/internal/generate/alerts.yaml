@@ -6,9 +6,12 @@
 # Data cannot be written or found, or soon will not be.
 critical:
 - alert: SkerryDown
-  expr: max by ($scope) (up) == 0 or absent(up)
+  # Routers alone serve nothing. A cluster that leaves service discovery is missed for an hour, the last one for ever.
+  expr: |
+    (group by ($scope) (last_over_time(up[1h])) unless on ($scope) skerry_node_map_version)
+    or absent_over_time(up[1h])
   for: 5m
-  summary: Prometheus reaches no process of the cluster.
+  summary: Prometheus reaches no node of the cluster.
 
 - alert: SkerryGroupUnavailable
   # The directory's leader knows best. Without one, each group's own leader must speak up.
@@ -20,14 +23,22 @@ critical:
   summary: Group {{ $labels.group }} has no leader.
 
 - alert: SkerryCallsFailing
-  # A block is lost whoever's mistake it was. Other calls that are wrong, or that nobody waits for, do not count.
+  # Any add that fails leaves a block out. Other calls do not count if they are wrong, canceled or beyond a limit.
+  # Calls without the right role never reach the router: they count if no other call of their kind gets through.
   expr: |
-    sum by ($scope, call) (
-      rate(skerry_server_calls_total{call="AddBlock", code!="OK"}[5m])
+    (
+      (
+        sum by ($scope, call) (
+          rate(skerry_server_calls_total{call="AddBlock", code!="OK"}[5m])
+          or
+          rate(skerry_server_calls_total{call=~"Query.*|Get.*", code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
+        ) > 0.05
+      ) / sum by ($scope, call) (rate(skerry_server_calls_total[5m])) > 0.05
       or
-      rate(skerry_server_calls_total{code=~"Unavailable|DeadlineExceeded|Internal|Unknown"}[5m])
-    ) / sum by ($scope, call) (rate(skerry_server_calls_total[5m])) > 0.05
-    unless on ($scope) ALERTS{alertname="SkerryGroupUnavailable", alertstate="firing"}
+      sgn(sum by ($scope, call) (rate(skerry_server_denied_calls_total{call=~"AddBlock|Query.*"}[5m])) > 0.05)
+        unless sum by ($scope, call) (rate(skerry_server_calls_total[5m])) > 0
+    )
+    unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
   for: 7m
   summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.call }} fail.'
 
@@ -35,14 +46,13 @@ critical:
   # A cluster that got less than a block a minute is not in use.
   expr: |
     sum by ($scope) (increase(skerry_server_calls_total{call="AddBlock"}[6h])) > 360
-    and on ($scope) up == 1
+    and on ($scope) skerry_node_map_version
     unless sum by ($scope) (rate(skerry_server_calls_total{call="AddBlock"}[5m])) > 0
   for: 10m
   summary: Segment-writers have stopped adding blocks.
 
 - alert: SkerryDeadLettersWaiting
-  expr: |
-    max by ($scope) (skerry_dlq_oldest_entry_age_seconds > 300 or skerry_dlq_left_entry_age_seconds > 300)
+  expr: max by ($scope) (skerry_dlq_oldest_entry_age_seconds) > 300
   for: 10m
   summary: Blocks have waited in the bucket for {{ $value | humanizeDuration }}, and queries miss them.
 
@@ -59,7 +69,7 @@ critical:
 # Somebody should look within a working day.
 warning:
 - alert: SkerryProcessDown
-  expr: up == 0 and on ($scope) up == 1
+  expr: up == 0 and on ($scope) skerry_node_map_version
   for: 5m
   summary: '{{ $process }} does not answer Prometheus.'
 
@@ -70,11 +80,17 @@ warning:
   for: 5m
   summary: The cluster does not hear from node {{ $labels.node_id }} at {{ $labels.address }}.
 
+- alert: SkerryHealthUnknown
+  expr: max by ($scope) (skerry_node_reporting) == 1 unless on ($scope) (skerry_cluster_node_alive or up == 0)
+  for: 30m
+  summary: Prometheus has no metrics of the directory's leader, so several alerts are blind.
+
 - alert: SkerryProcessNotReady
   expr: |
     skerry_ready == 0
     unless on ($scope, instance) skerry_disk_level > 0
-    unless on ($scope) ALERTS{alertname=~"SkerryGroupUnavailable|SkerryNodeSilent", alertstate="firing"}
+    unless on ($scope, instance) (skerry_node_info and on ($scope, node_id) skerry_cluster_node_alive == 0)
+    unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
   for: 15m
   summary: '{{ $process }} runs, but is not ready.'
 
@@ -117,7 +133,7 @@ warning:
 - alert: SkerryAddsSlow
   expr: |
     histogram_quantile(0.99, sum by ($scope, le) (rate(skerry_server_call_duration_seconds_bucket{call="AddBlock"}[5m]))) > 1
-    unless on ($scope) ALERTS{alertname=~"SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
+    unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
   for: 15m
   summary: One add in a hundred takes {{ $value | humanizeDuration }} or more; segment-writers wait 2 s.
 
@@ -142,10 +158,10 @@ warning:
 
 - alert: SkerryDiskSlow
   expr: |
-    max without (directory) (avg_over_time(skerry_disk_state[5m])) > 0.3
-    or avg_over_time(skerry_kv_stalled[5m]) > 0.3
-    or rate(skerry_kv_background_failures_total[10m]) > 0
-  for: 5m
+    max without (directory) (avg_over_time(skerry_disk_state[5m])) > 0.5
+    or avg_over_time(skerry_kv_stalled[5m]) > 0.5
+    or rate(skerry_kv_background_failures_total[15m]) > 0
+  for: 10m
   summary: Writes to the disk of {{ $process }} are slow, or fail.
 
 - alert: SkerryMemoryHigh
@@ -208,10 +224,16 @@ warning:
   for: 5m
   summary: 'Dead letters that can never be added: {{ $value }}.'
 
+- alert: SkerryDeadLettersLeft
+  expr: max by ($scope) (skerry_dlq_left_entry_age_seconds) > 300
+  for: 10m
+  summary: Dead letters are left to another metastore, which does not take them.
+
 - alert: SkerrySettingWrong
   expr: |
     max by ($scope, setting) (skerry_setting_missing) == 1
     or label_replace(sum by ($scope) (rate(skerry_tls_reloads_total{result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
+      unless on ($scope) ALERTS{alertname="SkerryCertificateExpired"}
     or label_replace(sum by ($scope) (rate(skerry_access_reloads_total{result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
     or label_replace(sum by ($scope) (rate(skerry_audit_failures_total[1h])) > 0, "setting", "audit.file", "", "")
   for: 15m

@@ -59,7 +59,7 @@ r skerry_server_calls_total{call="AddBlock",code="Canceled"} 0+600…
 r skerry_server_call_duration_seconds_bucket{call="AddBlock",le="1"} 0+0…
 `
 
-const onlyA = "abcr * gone \n a up 1+0… \n"
+const onlyA = "abcr * gone \n a up 1+0… \n a skerry_node_map_version 1+0… \n"
 
 var cases = []ruleCase{
 	{name: "healthy", minutes: 90},
@@ -83,6 +83,9 @@ var cases = []ruleCase{
 		abcr * gone
 		abcr up 1x10 0+0…
 		r skerry_server_calls_total{call="AddBlock",code="OK"} 0+600x10 stale`},
+	{name: "only routers left", fires: "SkerryDown", series: addsTimeOut + "abc * gone \n abc up 0+0…"},
+	{name: "cluster gone from discovery", fires: "SkerryDown", series: "abcr * gone \n abcr up 1 stale"},
+	{name: "leader is no target", fires: "SkerryHealthUnknown", series: "a * gone"},
 	{name: "node killed", fires: "SkerryProcessDown", series: withoutB + `
 		b * gone
 		b up 1 0+0…
@@ -105,11 +108,16 @@ var cases = []ruleCase{
 		a skerry_transfers_oldest_seconds{group="2"} 0+60…`},
 	{name: "adds time out", fires: "SkerryCallsFailing", series: addsTimeOut},
 	{name: "queries fail", fires: "SkerryCallsFailing", series: `r skerry_server_calls_total{call="QueryMetadata",code="Unavailable"} 0+20…`},
+	{name: "a rare call fails now and then", series: `r skerry_server_calls_total{call="GetTenant",code="Unavailable"} 0+1…`},
+	{name: "queries lost their role", fires: "SkerryCallsFailing", series: `r skerry_server_denied_calls_total{call="QueryMetadataLabels"} 0+50…`},
+	{name: "a stranger is denied", fires: "SkerryRefusingCalls", series: `
+		r skerry_server_denied_calls_total{call="QueryMetadata"} 0+50…
+		r skerry_access_denied_total 0+50…`},
 	{name: "adds slow", fires: "SkerryAddsSlow", series: `r skerry_server_call_duration_seconds_bucket{call="AddBlock",le="1"} 0+500…`},
 	{name: "writers gone", fires: "SkerryNoBlocksArrive", series: `r skerry_server_calls_total{call="AddBlock",code="OK"} 0+600x10 6000+0…`},
 	{name: "hardly used", series: `r skerry_server_calls_total{call="AddBlock",code="OK"} 0 20+0…`},
 	{name: "dead letters wait", fires: "SkerryDeadLettersWaiting", series: `b skerry_dlq_oldest_entry_age_seconds 0+60…`},
-	{name: "dead letters left", fires: "SkerryDeadLettersWaiting", series: "a skerry_dlq_left_entry_age_seconds 0+60… \n a skerry_dlq_oldest_entry_age_seconds 0+0…"},
+	{name: "dead letters left", fires: "SkerryDeadLettersLeft", series: `a skerry_dlq_left_entry_age_seconds 0+60…`},
 	{name: "dead letters rejected", fires: "SkerryDeadLettersRejected", series: `a skerry_dlq_rejected_entries 2+0…`},
 	{name: "disk full", fires: "SkerryDiskFull", minutes: 90, series: `
 		b skerry_disk_level{directory="d"} 2+0…
@@ -120,8 +128,11 @@ var cases = []ruleCase{
 	{name: "disk slow", fires: "SkerryDiskSlow", series: `b skerry_disk_state{directory="d"} 1+0…`},
 	{name: "store fails", fires: "SkerryDiskSlow", series: `b skerry_kv_background_failures_total 0x10 1+0…`},
 	{name: "certificate due", fires: "SkerryCertificateExpiring", series: `r skerry_tls_renewal_due_timestamp_seconds 60+0…`},
-	{name: "authority ended", fires: "SkerryCertificateExpired", series: "r skerry_tls_renewal_due_timestamp_seconds 1+0… \n r skerry_tls_ca_expiry_seconds 60+0…"},
-	{name: "no cluster", fires: "SkerryProcessNotReady", series: "abcr * gone \n abcr up 1+0… \n abcr skerry_ready 0+0…"},
+	{name: "authority ended", fires: "SkerryCertificateExpired", series: `
+		r skerry_tls_renewal_due_timestamp_seconds 1+0…
+		r skerry_tls_ca_expiry_seconds 60+0…
+		r skerry_tls_reloads_total{result="failure"} 0+6…`},
+	{name: "no cluster", fires: "SkerryProcessNotReady", series: "abcr * gone \n abcr up 1+0… \n abcr skerry_ready 0+0… \n abc skerry_node_map_version 0+0…"},
 	{name: "crash loop", fires: "SkerryProcessRestarting", series: `b skerry_uptime_seconds 600 5 65 5 65 5 65 5+60…`},
 	{name: "router misses a node", fires: "SkerryRouterCutOff", series: `r skerry_router_suspect_nodes 1+0…`},
 	{name: "map behind", fires: "SkerryRouterCutOff", series: `r skerry_router_map_version 10+0…`},
@@ -129,7 +140,9 @@ var cases = []ruleCase{
 	{name: "voter missing", fires: "SkerryReplicasAtRisk", series: `a skerry_cluster_findings{code="under-replicated",severity="warning"} 1+0…`},
 	{name: "leaders flap", fires: "SkerryLeadersFlapping", series: `ab skerry_group_leaderships_total{group="2"} 0+1…`},
 	{name: "reads refused", fires: "SkerryRefusingCalls", series: `b skerry_node_refused_reads_total{limit="queue"} 0+1…`},
-	{name: "tenant at its own limit", series: `b skerry_node_refused_reads_total{limit="tenant"} 0+1…`},
+	{name: "tenant at its own limit", series: `
+		b skerry_node_refused_reads_total{limit="tenant"} 0+60…
+		r skerry_server_calls_total{call="QueryMetadata",code="Overloaded"} 0+600…`},
 	{name: "memory", fires: "SkerryMemoryHigh", series: `b process_resident_memory_bytes 95+0…`},
 	{name: "clock", fires: "SkerryClockWrong", series: "b skerry_clock_trusted 0+0… \n" + `b skerry_retention_sweeps_total{outcome="failed"} 0+1…`},
 	{name: "no workers", fires: "SkerryCompactionLate", series: `a skerry_compaction_overdue_seconds{group="2"} 0+60…`},

@@ -13,13 +13,14 @@
     panels:
     - title: Cluster
       kind: stat
-      about: Broken if no process is ready, a group has no leader, or something critical is found. Degraded if a process is down or not ready, or something warns. Run skerry doctor.
+      about: Broken if a group has no leader, most adds fail, or a critical alert fires. Degraded if a process is down or not ready, or something warns. Run skerry doctor.
       show:
       - - ''
         - |
-          2 * group(absent(skerry_ready == 1) or absent(skerry_node_reporting == 1) or skerry_cluster_group_led == 0
-            or skerry_cluster_findings{severity="critical"} or ALERTS{alertstate="firing", severity="critical"})
-          or group(up == 0 or skerry_ready == 0 or skerry_cluster_findings{severity="warning"} or ALERTS{alertstate="firing", severity="warning"})
+          2 * group(absent(skerry_node_reporting == 1) or skerry_cluster_group_led == 0 or ALERTS{alertstate="firing", severity="critical"}
+            or sum(rate(skerry_server_calls_total{call="AddBlock", code!="OK"}[2m])) / sum(rate(skerry_server_calls_total{call="AddBlock"}[2m])) > 0.5)
+          or group(up == 0 or skerry_ready == 0 or absent(skerry_cluster_node_alive) or skerry_cluster_findings{severity!="info"}
+            or ALERTS{alertstate="firing", severity="warning"})
           or vector(0)
       words: {0: Well, 1: Degraded, 2: Broken}
       colors: [green, 1, orange, 2, red]
@@ -45,7 +46,7 @@
       about: Segment-writers wait 2 s.
       unit: s
       empty: no adds
-      show: [['', 'p99(skerry_server_call_duration_seconds_bucket{call="AddBlock"}) >= 0']]
+      show: [['', 'histogram_quantile(0.99, sum by (le) (rate(skerry_server_call_duration_seconds_bucket{call="AddBlock"}[5m]))) >= 0']]
       colors: [green, 1, orange, 2, red]
     - title: Compaction overdue
       kind: stat
@@ -55,7 +56,7 @@
       colors: [green, 300, orange]
     - title: Dead letters
       kind: stat
-      about: Blocks in the bucket that queries do not find. See skerry dlq list.
+      about: Blocks in the bucket that queries do not find, without those that are left to another metastore. See skerry dlq list.
       show: [['', 'sum(skerry_dlq_pending_entries) + sum(skerry_dlq_rejected_entries)']]
       colors: [green, 1, orange]
     - title: Fullest disk
@@ -78,7 +79,8 @@
     - title: Processes
       kind: table
       about: 1 is ready. A process without a node id is a router, or does not answer.
-      show: [[Ready, 'max by (instance, pod, node_id) (skerry_ready * on (instance) group_left (node_id) skerry_node_info or on (instance) skerry_ready or on (instance) up == 0)']]
+      empty: none
+      show: [[Ready, 'max by (instance, pod, node_id) (skerry_ready * on (instance) group_left (node_id) topk by (instance) (1, skerry_node_info) or on (instance) skerry_ready or on (instance) up == 0)']]
   - title: What Pyroscope sees
     panels:
     - title: Calls

@@ -1,0 +1,24 @@
+package receive
+
+import (
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// Alerts must tell limits from failures, and a rebuild from segment-writers.
+func TestLabelsOfCalls(t *testing.T) {
+	const add, query = "/metastore.v1.IndexService/AddBlock", "/metastore.v1.MetadataQueryService/QueryMetadata"
+	m := newCallMetrics()
+	m.observe(metadata.NewIncomingContext(t.Context(), metadata.Pairs(RestoreHeader, "1")), add, nil, 1)
+	m.observe(t.Context(), add, status.Error(codes.Unavailable, "gave up"), 1)
+	m.observe(t.Context(), query, NewPublicGuard(Bounds{}, nil).limits.reads.enter(t.Context(), "a"), 1)
+	m.observe(t.Context(), "/grpc.health.v1.Health/Check", nil, 1)
+	for labels, want := range map[[2]string]bool{{"RestoreBlock", "OK"}: true, {"AddBlock", "Unavailable"}: true, {"QueryMetadata", "Overloaded"}: true, {"Check", "OK"}: false} {
+		if counted := m.ended.DeleteLabelValues(labels[:]...); counted != want {
+			t.Errorf("%v: counted is %v", labels, counted)
+		}
+	}
+}
