@@ -127,11 +127,11 @@ func TestLostNodesAreForgotten(t *testing.T) {
 			})
 			c.publish()
 			time.Sleep(10 * time.Minute)
-			before := len(c.calls("Hello"))
+			before := asked(c.calls("Hello"))["n2"]
 			time.Sleep(time.Minute)
 			families, err := registry.Gather()
 			at := slices.IndexFunc(families, func(f *dto.MetricFamily) bool { return f.GetName() == "skerry_router_suspect_nodes" })
-			if got, probes := families[at].GetMetric()[0].GetGauge().GetValue(), len(c.calls("Hello"))-before; got != suspects || probes > 0 != probed {
+			if got, probes := families[at].GetMetric()[0].GetGauge().GetValue(), asked(c.calls("Hello"))["n2"]-before; got != suspects || probes > 0 != probed {
 				t.Errorf("%s: %v suspects, %d probes, %v", state, got, probes, err)
 			}
 		}

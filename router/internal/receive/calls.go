@@ -19,7 +19,7 @@ type callMetrics struct {
 }
 
 func newCallMetrics() callMetrics {
-	return callMetrics{
+	m := callMetrics{
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_server_calls_total",
 			Help: "Calls of Pyroscope's components, by gRPC code. InvalidArgument is the caller's mistake; Overloaded is an Unavailable because of a limit. RestoreBlock is an add of skerry rebuild.",
@@ -30,6 +30,13 @@ func newCallMetrics() callMetrics {
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2, 5, 10, 20},
 		}, []string{"call"}),
 	}
+	// Rates miss what a series begins with, which would be all of a short outage.
+	for _, call := range []string{"AddBlock", "QueryMetadata"} {
+		for _, code := range []string{"Unavailable", "Canceled", "DeadlineExceeded"} {
+			m.ended.WithLabelValues(call, code)
+		}
+	}
+	return m
 }
 
 // RestoreHeader marks adds that are not a segment-writer's.

@@ -12,6 +12,7 @@ import (
 func TestLabelsOfCalls(t *testing.T) {
 	const add, query = "/metastore.v1.IndexService/AddBlock", "/metastore.v1.MetadataQueryService/QueryMetadata"
 	m := newCallMetrics()
+	m.ended.Reset()
 	m.observe(metadata.NewIncomingContext(t.Context(), metadata.Pairs(RestoreHeader, "1")), add, nil, 1)
 	m.observe(t.Context(), add, status.Error(codes.Unavailable, "gave up"), 1)
 	m.observe(t.Context(), query, NewPublicGuard(Bounds{}, nil).limits.reads.enter(t.Context(), "a"), 1)

@@ -80,7 +80,7 @@
       kind: table
       about: 1 is ready. A process without a node id is a router, or does not answer.
       empty: none
-      show: [[Ready, 'max by (instance, pod, node_id) (skerry_ready * on (instance) group_left (node_id) topk by (instance) (1, skerry_node_info) or on (instance) skerry_ready or on (instance) up == 0)']]
+      show: [[Ready, 'sort(max by (instance, pod, node_id) (skerry_ready * on (instance) group_left (node_id) topk by (instance) (1, skerry_node_info) or on (instance) skerry_ready or on (instance) up == 0))']]
   - title: What Pyroscope sees
     panels:
     - title: Calls
@@ -91,7 +91,7 @@
       about: InvalidArgument is the caller's mistake. Pyroscope repeats all others.
       unit: reqps
       empty: none
-      show: [['{{call}} {{code}}', 'sum by (call, code) (rate(skerry_server_calls_total{code!="OK"}[$i]))']]
+      show: [['{{call}} {{code}}', 'sum by (call, code) (rate(skerry_server_calls_total{code!="OK"}[$i])) > 0']]
     - title: Latency, p99
       about: Measured in the routers.
       unit: s
