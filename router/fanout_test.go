@@ -117,6 +117,7 @@ func TestStaleMapWithoutHintsRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
 		r := c.start(t, Options{})
+		synctest.Wait() // else the reads of its start may bring the next map
 		keyspace, point := clusterv1.BlockPoint("acme", 1)
 		target := c.truth.Lookup(keyspace, point).GetGroupId()%4 + 2
 		c.move(t, keyspace, point, target)
@@ -209,6 +210,7 @@ func TestFencedAddsFollowTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
 		r := c.start(t, Options{})
+		synctest.Wait() // else the reads of its start may bring the next map
 		synctest.Wait()
 		block := newBlock("acme", 1, 1)
 		keyspace, point := clusterv1.BlockPoint("acme", 1)
