@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
@@ -40,15 +41,26 @@ func (n *Node) watchLetters(ctx context.Context) {
 	defer m.rejected.Set(0)
 	defer m.left.Set(0)
 	for ; d.interval > 0 && ctx.Err() == nil; loops.Pause(ctx, sweepsPerLook*d.interval) {
-		look, cancel := context.WithTimeout(ctx, lookTimeout)
-		if aside, _, err := d.folders.List(look, true, "", lettersLooked); err == nil {
-			m.rejected.Set(float64(len(aside)))
+		if err := n.lookAtLetters(ctx, d); err != nil && ctx.Err() == nil {
+			n.log.Warn("dead letters that wait for an operator cannot be counted, will try again", zap.Error(err))
 		}
-		if age, err := n.leftFor(look, d); err == nil {
-			m.left.Set(age.Seconds())
-		}
-		cancel()
 	}
+}
+
+func (n *Node) lookAtLetters(ctx context.Context, d *deadLetters) error {
+	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	defer cancel()
+	age, err := n.leftFor(ctx, d)
+	if err != nil {
+		return err
+	}
+	n.metrics.letters.left.Set(age.Seconds())
+	aside, _, err := d.folders.List(ctx, true, "", lettersLooked)
+	if err != nil {
+		return err
+	}
+	n.metrics.letters.rejected.Set(float64(len(aside)))
+	return nil
 }
 
 // leftFor is the age of the oldest dead letter in a bucket that the cluster has not taken over.
