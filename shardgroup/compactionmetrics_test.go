@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// gathered returns the value of each series, under its name and labels' values.
+// gathered returns the value of each series, or its count of observations, under its name and labels' values.
 func gathered(t testing.TB, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
@@ -26,7 +26,7 @@ func gathered(t testing.TB, registry *prometheus.Registry) map[string]float64 {
 			for _, label := range metric.GetLabel() {
 				series = append(series, label.GetValue())
 			}
-			values[strings.Join(series, " ")] = metric.GetGauge().GetValue() + metric.GetCounter().GetValue()
+			values[strings.Join(series, " ")] = metric.GetGauge().GetValue() + metric.GetCounter().GetValue() + float64(metric.GetHistogram().GetSampleCount())
 		}
 	}
 	return values
@@ -63,6 +63,7 @@ func TestCompactionMetrics(t *testing.T) {
 	want(map[string]float64{
 		"pyroscope_metastore_compaction_global_queue_blocks_current 0": 22, "pyroscope_metastore_compaction_global_queue_blocks_current 1": 1,
 		"skerry_compaction_lag_seconds 2 0": 10, "skerry_compaction_lag_seconds 2 2": 0, "skerry_compaction_paused 2": 0,
+		"skerry_compaction_overdue_seconds 2": 0, "skerry_group_leaderships_total 2": 1, "pyroscope_metastore_fsm_apply_command_duration_seconds 1": 23,
 		scheduler + "jobs 0 unassigned": 0,
 	})
 	poll(t, node, 1)
@@ -70,6 +71,8 @@ func TestCompactionMetrics(t *testing.T) {
 	first := poll(t, node, 1).GetPoll()
 	want(map[string]float64{scheduler + "jobs 0 assigned": 1, scheduler + "assigned_jobs_total 0": 1})
 	clock.advance(16 * time.Second)
+	want(map[string]float64{"skerry_compaction_overdue_seconds 2": 1}) // the lease is of 15 s
+
 	second := poll(t, node, 1).GetPoll() // the owner fell silent
 	want(map[string]float64{scheduler + "jobs 0 reassigned": 1, scheduler + "reassigned_jobs_total 0": 1, "skerry_compaction_failed_jobs_total 0": 1})
 	poll(t, node, 0, inProgress(first.GetAssignments()[0]))
@@ -89,6 +92,11 @@ func TestCompactionMetrics(t *testing.T) {
 	want(map[string]float64{"skerry_tombstones waiting": 1, "skerry_compaction_lag_seconds 2 2": 0})
 	wantControl(t, node, pause, "", true)
 	want(map[string]float64{"skerry_compaction_paused 2": 1})
+	node.RecordRound(t.Context())
+	want(map[string]float64{"pyroscope_metastore_boltdb_persist_snapshot_duration_seconds": 1})
+	await(t, "the store's size", func() bool {
+		return gathered(t, registry)["pyroscope_metastore_boltdb_persist_snapshot_size_bytes"] > 0
+	})
 	closeNode(t, node)
 	if left := gathered(t, registry); len(left) != 0 {
 		t.Errorf("metrics of a closed node: %v", left)

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"net"
 	"os/exec"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -75,8 +76,11 @@ func TestServeTracesAndExplains(t *testing.T) {
 	s.stop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var names []string
+	var names, attributes []string
 	for _, span := range c.spans {
+		for _, attribute := range span.GetAttributes() {
+			attributes = append(attributes, path.Base(span.GetName())+" "+attribute.GetKey())
+		}
 		if hex.EncodeToString(span.GetTraceId()) == trace {
 			names = append(names, span.GetName())
 		}
@@ -84,6 +88,11 @@ func TestServeTracesAndExplains(t *testing.T) {
 	for _, want := range []string{"metastore.v1.MetadataQueryService/QueryMetadata", "node QueryMetadata", "raft read index", "state machine read"} {
 		if !slices.Contains(names, want) {
 			t.Errorf("the trace has %v, lacks %s", names, want)
+		}
+	}
+	for _, want := range []string{"AddBlock skerry.tenant", "AddBlock skerry.shard", "raft propose skerry.group", "QueryMetadata skerry.tenant"} {
+		if !slices.Contains(attributes, want) {
+			t.Errorf("no span and attribute %q", want)
 		}
 	}
 	if len(c.names) == 0 || c.names[0] != "skerry" {

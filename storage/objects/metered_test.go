@@ -75,9 +75,18 @@ skerry_objects_written_bytes_total 8
 # HELP skerry_objects_listed_entries_total Entries that lists of the object store yielded.
 # TYPE skerry_objects_listed_entries_total counter
 skerry_objects_listed_entries_total 2
+# HELP objstore_bucket_operations_total skerry_objects_operations_total, for Pyroscope's dashboards.
+# TYPE objstore_bucket_operations_total counter
+objstore_bucket_operations_total{bucket="storage",operation="attributes"} 0
+objstore_bucket_operations_total{bucket="storage",operation="delete"} 1
+objstore_bucket_operations_total{bucket="storage",operation="exists"} 0
+objstore_bucket_operations_total{bucket="storage",operation="get"} 2
+objstore_bucket_operations_total{bucket="storage",operation="get_range"} 1
+objstore_bucket_operations_total{bucket="storage",operation="iter"} 1
+objstore_bucket_operations_total{bucket="storage",operation="upload"} 3
 `
 	if err := testutil.GatherAndCompare(metrics, strings.NewReader(want), "skerry_objects_operations_total", "skerry_objects_operation_failures_total",
-		"skerry_objects_read_bytes_total", "skerry_objects_written_bytes_total", "skerry_objects_listed_entries_total"); err != nil {
+		"skerry_objects_read_bytes_total", "skerry_objects_written_bytes_total", "skerry_objects_listed_entries_total", "objstore_bucket_operations_total"); err != nil {
 		t.Error(err)
 	}
 }
