@@ -20,6 +20,7 @@ var (
 	ErrUnwise       = fault.ErrUnwise
 	ErrRefused      = fault.ErrRefused
 	ErrRemoved      = fault.ErrRemoved
+	ErrRetired      = fault.ErrRetired
 	ErrDataDir      = fault.ErrDataDir
 )
 
@@ -31,3 +32,7 @@ func RemovedAt(err error) (time.Time, bool) { return fault.RemovedAt(err) }
 // all that the old one left goes into a folder within, which it returns. Nothing is deleted.
 // After a crash it goes on where it was.
 func SetAside(dir string) (string, error) { return cluster.SetAside(dir) }
+
+// Retire is SetAside for a node that failed with ErrRetired, and was closed. The new node waits for a cluster, whatever
+// its options say, and keeps the default folder of objects.
+func Retire(dir string) (string, error) { return cluster.Retire(dir) }

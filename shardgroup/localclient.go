@@ -51,3 +51,7 @@ func (c remoteClient) CopyRange(ctx context.Context, in *nodev1.CopyRangeRequest
 func (c remoteClient) MeasureLoad(ctx context.Context, in *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error) {
 	return c.NodeServiceClient.MeasureLoad(ctx, in)
 }
+
+func (c remoteClient) DigestReplica(ctx context.Context, in *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {
+	return c.NodeServiceClient.DigestReplica(ctx, in)
+}

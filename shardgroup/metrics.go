@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/controller"
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/scan"
 )
 
 // metrics are a node's. Names with the prefix pyroscope_metastore_ are those
@@ -31,6 +32,7 @@ type metrics struct {
 	moves       *prometheus.CounterVec
 	moveRest    prometheus.Gauge
 
+	scans    *scan.Metrics
 	duties   *duties.Metrics
 	adaptive *adaptive.Metrics
 	balance  *controller.BalanceMetrics
@@ -74,6 +76,8 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	})
 	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.moveRest, m.readsInProgress, m.readsRefused)
 	m.collectors = append(m.collectors, m.reporting, &m.health, m.letters.rejected, m.letters.left)
+	m.scans = scan.NewMetrics()
+	m.collectors = append(m.collectors, m.scans.Collectors()...)
 	m.duties = duties.NewMetrics()
 	m.collectors = append(m.collectors, m.duties.Collectors()...)
 	m.adaptive = adaptive.NewMetrics()

@@ -91,7 +91,7 @@ func (s service) DigestMove(ctx context.Context, request *nodev1.DigestMoveReque
 func (n *Node) moveRest() float64 {
 	m := n.cluster.Map()
 	moving := m != nil && slices.ContainsFunc(m.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })
-	rest := n.brake.Look(moving)
+	rest := n.brake.Look(moving || n.scans.Busy())
 	n.metrics.moveRest.Set(rest)
 	return rest
 }

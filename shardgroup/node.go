@@ -23,6 +23,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/membership"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/scan"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -43,6 +44,7 @@ type Node struct {
 	brake    load.Brake
 	meter    *load.Meter
 	census   *load.Census
+	scans    *scan.Scans
 	engine   *kv.Engine
 	host     *raft.Host
 	duties   *duties.Duties
@@ -102,6 +104,7 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
 	n.limits = newLimits(options, n.metrics, newReadUsage(log.Named("reads")))
 	n.meter, n.census = load.NewMeter(time.Now()), load.NewCensus(n.counted)
+	n.scans = scan.New(n.metrics.scans, n.brake.Rest)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
 	if err := n.start(id); err != nil {
 		return nil, errors.Join(err, n.Close())
@@ -148,7 +151,7 @@ func (n *Node) start(id cluster.Identity) error {
 		Retention: n.options.Retention, RetentionInterval: n.options.RetentionInterval, Periods: n.options.Periods,
 		Overrides: n.overrides, OverridesPath: n.options.OverridesPath,
 		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.AcceptTransfers, RemoveBlocks: service{node: n}.removeBlocks,
-		Moving: service{node: n}, Reached: n.reached,
+		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
 	}, n.log)
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), n.duties.State(), clockState{n.clock}, n.limits.usage} {
 		if err := n.metrics.registerer.Register(collector); err != nil {
@@ -232,6 +235,9 @@ func (n *Node) ID() string { return n.cluster.ID() }
 
 // ClusterID returns the identity of the node's cluster, empty before it has one.
 func (n *Node) ClusterID() string { return n.cluster.ClusterID() }
+
+// Map returns the map as the node knows it, nil for none. It must not be changed.
+func (n *Node) Map() *clusterv1.Map { return n.cluster.Map() }
 
 // Failed returns a channel that yields the fault after which the process must
 // end: the disk failed, or the cluster refuses the node.
@@ -353,6 +359,7 @@ func (n *Node) Close() error {
 		n.member.Close()
 	}
 	n.background.Wait()
+	n.scans.Close()
 	if n.host != nil {
 		n.host.Close()
 	}

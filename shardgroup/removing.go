@@ -21,7 +21,17 @@ func (s service) RemoveBlocks(ctx context.Context, request *nodev1.RemoveBlocksR
 	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, nil
 }
 
+// ForgetBlocks leaves their objects alone.
+func (s service) ForgetBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*nodev1.RemoveBlocksResponse, error) {
+	outcome, err := s.takeOut(ctx, request, raftlogv1.Kind_KIND_FORGET_BLOCKS, clusterv1.SixthFormat)
+	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, fault.ToStatus(err, request.GetGroupId())
+}
+
 func (s service) removeBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error) {
+	return s.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.SecondFormat)
+}
+
+func (s service) takeOut(ctx context.Context, request *nodev1.RemoveBlocksRequest, kind raftlogv1.Kind, format uint32) (*raftlogv1.RemovalOutcome, error) {
 	if n := len(request.GetBlocks().GetBlocks()); n == 0 || n > statemachine.RemovalMax {
 		return nil, fmt.Errorf("%w: %d blocks, want 1 to %d", fault.ErrBadRequest, n, statemachine.RemovalMax)
 	}
@@ -30,7 +40,7 @@ func (s service) removeBlocks(ctx context.Context, request *nodev1.RemoveBlocksR
 	}
 	// Replicas of older releases would stop at the command. The router has looked at its
 	// map, too: one of the two may be late.
-	if m := s.node.cluster.Map(); m == nil || m.Proto().GetCluster().FormatOrFirst() < clusterv1.SecondFormat {
+	if s.node.cluster.DataFormat() < format {
 		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of removals", fault.ErrNotReady)
 	}
 	group, err := s.dataGroup(request.GetGroupId())
@@ -42,7 +52,7 @@ func (s service) removeBlocks(ctx context.Context, request *nodev1.RemoveBlocksR
 		return nil, err
 	}
 	result, err := group.Propose(ctx, &raftlogv1.Command{
-		Kind: raftlogv1.Kind_KIND_REMOVE_BLOCKS, RequestId: raft.NewRequestID(), Range: request.GetRange(), Payload: payload,
+		Kind: kind, RequestId: raft.NewRequestID(), Range: request.GetRange(), Payload: payload,
 	})
 	if err != nil {
 		return nil, err

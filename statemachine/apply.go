@@ -37,6 +37,7 @@ const (
 	second = clusterv1.SecondFormat
 	third  = clusterv1.ThirdFormat
 	fourth = clusterv1.FourthFormat
+	sixth  = clusterv1.SixthFormat
 )
 
 var dataHandlers = map[raftlogv1.Kind]since{
@@ -64,6 +65,10 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_SWEEP_RETENTION:   {second, sweepRetention},
 	raftlogv1.Kind_KIND_APPROVE_RETENTION: {second, approveRetention},
 	raftlogv1.Kind_KIND_UNDO_RETENTION:    {second, undoRetention},
+
+	raftlogv1.Kind_KIND_RESTORE:       {sixth, restore},
+	raftlogv1.Kind_KIND_FORGET_BLOCKS: {sixth, removeBlocks},
+	raftlogv1.Kind_KIND_MARK:          {sixth, mark},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{
@@ -71,6 +76,7 @@ var directoryHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP:    {first, claimLeadership},
 	raftlogv1.Kind_KIND_CHANGE_DIRECTORY:    {first, changeDirectory},
 	raftlogv1.Kind_KIND_ACTIVATE_FORMAT:     {first, changeDirectory},
+	raftlogv1.Kind_KIND_MARK:                {sixth, mark},
 }
 
 // update is one Update call in progress. Its methods are what several commands need; the rest is
@@ -91,11 +97,14 @@ type update struct {
 	position int
 	// Tombstones that deletions of this command left.
 	graves int
+	// The mark that somebody waits for, and whether it has come.
+	mark   []byte
+	marked bool
 }
 
 func (m *Machine) newUpdate(tx *kv.Tx, known *groupState) *update {
 	u := &update{
-		tx: tx, handlers: m.handlers, beforeFormat: m.beforeFormat,
+		tx: tx, handlers: m.handlers, beforeFormat: m.beforeFormat, mark: m.awaited.mark,
 		groupState: known, index: index.NewWriter(tx, m.memory.index), cache: m.memory.index, blocks: m.memory.blocks,
 	}
 	u.index.Hide(u.deleted.Hidden())
@@ -140,6 +149,9 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 			Message:     fmt.Sprintf("proposed by leader epoch %d, now %d", epoch, u.header.leaderEpoch),
 			LeaderEpoch: u.header.leaderEpoch,
 		}, nil
+	}
+	if refusal := u.halfRestored(command.GetKind()); refusal != nil {
+		return refusal, nil
 	}
 	if err := u.enter(known.format); err != nil {
 		return nil, err

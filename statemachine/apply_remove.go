@@ -28,6 +28,8 @@ var errRemoval = errors.New("malformed removal")
 // Sources of jobs stay. A job that lost one would have its results deleted (see complete):
 // but their ids follow from the sources, and another metastore's job may have made the
 // same blocks before, under the same names, which are indexed and all that is left.
+//
+// FORGET_BLOCKS leaves no tombstones, so the blocks can be added again from their objects.
 func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.RemoveBlocks{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -43,7 +45,7 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
 	}
-	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids)
+	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +76,7 @@ func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.U
 	return slices.Compact(ids), nil
 }
 
-func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID) (*raftlogv1.RemovalOutcome, error) {
+func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, buries bool) (*raftlogv1.RemovalOutcome, error) {
 	outcome, removed := &raftlogv1.RemovalOutcome{}, map[ulid.ULID]bool{}
 	d := &deletion{update: u, tenant: tenant}
 	// Ascending ids come partition by partition.
@@ -106,8 +108,10 @@ func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID) (*raftlogv
 			outcome.Removed = append(outcome.Removed, block.ID.String())
 			outcome.ObjectBytes += before - u.header.objectBytes
 		}
-		if err := d.bury(key, gone); err != nil {
-			return nil, err
+		if buries {
+			if err := d.bury(key, gone); err != nil {
+				return nil, err
+			}
 		}
 		ids = ids[n:]
 	}

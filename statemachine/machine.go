@@ -26,6 +26,7 @@ type Machine struct {
 	// Held while entries are applied.
 	applying sync.Mutex
 	watches  []*Watch
+	awaited  awaited
 
 	mu sync.Mutex
 	// Read transactions that PrepareSnapshot opened and SaveSnapshot has not
@@ -78,12 +79,28 @@ func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 	return applied, err
 }
 
-// Update applies entries in one transaction. Each entry's result holds encoded
-// raftlog.v1.Results.
+// Update applies entries in one transaction, or in two if they have a mark that is awaited. Each entry's result
+// holds encoded raftlog.v1.Results.
 func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
-	return entries, m.memory.update(func(tx *kv.Tx, known *groupState) error {
+	marked, err := m.apply(entries)
+	if marked == 0 || err != nil {
+		return entries, err
+	}
+	state, err := m.db.Begin(false)
+	if err != nil {
+		return entries, err
+	}
+	m.awaited.reached(entries[marked-1].Index, state)
+	m.awaited = awaited{}
+	_, err = m.apply(entries[marked:])
+	return entries, err
+}
+
+// apply is one transaction. If it ends with the awaited mark, it returns how many entries it took.
+func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
+	err = m.memory.update(func(tx *kv.Tx, known *groupState) error {
 		m.follow(tx)
 		u := m.newUpdate(tx, known)
 		for i := range entries {
@@ -91,10 +108,14 @@ func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 			if err != nil {
 				return fmt.Errorf("entry %d: %w", entries[i].Index, err)
 			}
-			entries[i].Result = sm.Result{Value: uint64(len(data)), Data: data}
+			if entries[i].Result = (sm.Result{Value: uint64(len(data)), Data: data}); u.marked {
+				marked = i + 1
+				break
+			}
 		}
 		return u.finish()
 	})
+	return marked, err
 }
 
 // LogTime returns log time as it was applied, in Unix nanoseconds. It must not run

@@ -42,6 +42,7 @@ type groupState struct {
 	// The highest copy of a range that ever began here.
 	received uint64
 	deleted  deletions.Known
+	restored *raftlogv1.RestoreProgress
 	// All tables of compaction are there.
 	made            bool
 	knownQueue      *queue.Known
@@ -106,6 +107,9 @@ func loadGroupState(tx *kv.Tx) (*groupState, error) {
 		return nil, err
 	}
 	if s.ranges, err = ranges.Load(tx); err != nil {
+		return nil, err
+	}
+	if s.restored, err = loadRestore(tx); err != nil {
 		return nil, err
 	}
 	s.moves, s.received, err = loadMoves(tx, &s.header)

@@ -38,6 +38,9 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.operations(operations)
 	d.formats()
 	d.leaders()
+	d.backups()
+	d.restoration()
+	d.comparisons()
 	d.join()
 	slices.SortStableFunc(d.findings, func(a, b *nodev1.Finding) int {
 		return cmp.Or(-cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Code, b.Code))

@@ -113,6 +113,9 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 }
 
 func (c *change) decide() (step, error) {
+	if r := c.cluster.GetRestoration(); r.Loading() && c.changesRanges() {
+		return refuse("groups are being restored from backup %s: ranges stay as they are until that has ended", r.GetBackupId())
+	}
 	switch change := c.GetChange().(type) {
 	case *raftlogv1.DirectoryChange_RegisterNode:
 		return c.registerNode(change.RegisterNode.GetNode())
@@ -158,6 +161,16 @@ func (c *change) decide() (step, error) {
 		return c.of(clusterv1.FifthFormat, func() (step, error) { return c.beginRebalance(change.BeginRebalance) })
 	case *raftlogv1.DirectoryChange_SteerRebalance:
 		return c.of(clusterv1.FifthFormat, func() (step, error) { return c.steerRebalance(change.SteerRebalance) })
+	case *raftlogv1.DirectoryChange_RecordBackup:
+		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.recordBackup(change.RecordBackup) })
+	case *raftlogv1.DirectoryChange_RecoverGroups:
+		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.recoverGroups(change.RecoverGroups) })
+	case *raftlogv1.DirectoryChange_AdvanceRestoration:
+		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.advanceRestoration(change.AdvanceRestoration) })
+	case *raftlogv1.DirectoryChange_AskComparisons:
+		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.askComparisons(change.AskComparisons) })
+	case *raftlogv1.DirectoryChange_RecordComparison:
+		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.recordComparison(change.RecordComparison) })
 	}
 	return badChange("no change of the directory that this release knows")
 }

@@ -24,7 +24,7 @@ func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 		return badChange(noRequestID)
 	}
 	ids := p.GetNodeIds()
-	if distinct := slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) == 0 || len(ids) > clusterv1.MaxReplicas || len(distinct) != len(ids) {
+	if !distinct(ids, clusterv1.MaxReplicas) {
 		return badChange(fmt.Sprintf("a group has 1 to %d replicas, on as many nodes", clusterv1.MaxReplicas))
 	}
 	groups, err := c.w.Groups()

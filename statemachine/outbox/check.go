@@ -185,7 +185,7 @@ func (c *checker) tenant(k, stored []byte) error {
 	if !waits {
 		end = link{p.Finished, p.Finished}
 	}
-	if p.Issued == 0 || end != (link{p.Finished, p.Issued}) {
+	if end != (link{p.Finished, p.Issued}) {
 		c.fault("chain", "stream %d to %q has finished %d and issued %d, what waits leads from %d to %d", shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
 	}
 	if got := c.rows.Get(append(ownerKey(id.tenant), k[1:streamSize]...)); string(got) != string(stored) {

@@ -254,13 +254,15 @@ func (w *Writer) Flush() error {
 	if err != nil {
 		return err
 	}
-	return w.pairs.flush(func(p pair, progress Progress) error {
-		encoded := progress.encode()
-		if err := w.rows.Put(tenantKey(p.shard, p.tenant), encoded); err != nil {
-			return err
-		}
-		return w.rows.Put(append(ownerKey(p.tenant), streamKey(tagOwner, p.shard)[1:]...), encoded)
-	})
+	return w.pairs.flush(w.putProgress)
+}
+
+func (w *Writer) putProgress(p pair, progress Progress) error {
+	encoded := progress.encode()
+	if err := w.rows.Put(tenantKey(p.shard, p.tenant), encoded); err != nil {
+		return err
+	}
+	return w.rows.Put(append(ownerKey(p.tenant), streamKey(tagOwner, p.shard)[1:]...), encoded)
 }
 
 // Next returns the number of a stream's next transfers: one for all tenants of a

@@ -2762,7 +2762,7 @@ var File_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
+	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x14node/v1/backup.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
 	"\rStatusRequest\"\x8c\x01\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12-\n" +
@@ -2920,7 +2920,7 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"tenant_ids\x18\x01 \x03(\tR\ttenantIds\"J\n" +
 	"\x17ListTenantStatsResponse\x12/\n" +
-	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats2\x84\x0f\n" +
+	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats2\xd6\x11\n" +
 	"\fAdminService\x12K\n" +
 	"\x06Status\x12\x1e.skerry.admin.v1.StatusRequest\x1a\x1f.skerry.admin.v1.StatusResponse\"\x00\x12i\n" +
 	"\x10CompactionStatus\x12(.skerry.admin.v1.CompactionStatusRequest\x1a).skerry.admin.v1.CompactionStatusResponse\"\x00\x12c\n" +
@@ -2940,7 +2940,11 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\aOperate\x12\x1f.skerry.admin.v1.OperateRequest\x1a .skerry.admin.v1.OperateResponse\"\x00\x12]\n" +
 	"\fImportBlocks\x12$.skerry.admin.v1.ImportBlocksRequest\x1a%.skerry.admin.v1.ImportBlocksResponse\"\x00\x12i\n" +
 	"\x10ImportTombstones\x12(.skerry.admin.v1.ImportTombstonesRequest\x1a).skerry.admin.v1.ImportTombstonesResponse\"\x00\x12]\n" +
-	"\fRemoveBlocks\x12$.skerry.admin.v1.RemoveBlocksRequest\x1a%.skerry.admin.v1.RemoveBlocksResponse\"\x00\x12l\n" +
+	"\fRemoveBlocks\x12$.skerry.admin.v1.RemoveBlocksRequest\x1a%.skerry.admin.v1.RemoveBlocksResponse\"\x00\x12]\n" +
+	"\fForgetBlocks\x12$.skerry.admin.v1.RemoveBlocksRequest\x1a%.skerry.admin.v1.RemoveBlocksResponse\"\x00\x12@\n" +
+	"\x03Pin\x12\x1a.skerry.node.v1.PinRequest\x1a\x1b.skerry.node.v1.PinResponse\"\x00\x12R\n" +
+	"\tReadTable\x12 .skerry.node.v1.ReadTableRequest\x1a!.skerry.node.v1.ReadTableResponse\"\x00\x12[\n" +
+	"\fRestoreGroup\x12#.skerry.node.v1.RestoreGroupRequest\x1a$.skerry.node.v1.RestoreGroupResponse\"\x00\x12l\n" +
 	"\x11DescribePlacement\x12).skerry.admin.v1.DescribePlacementRequest\x1a*.skerry.admin.v1.DescribePlacementResponse\"\x002|\n" +
 	"\x12TenantStatsService\x12f\n" +
 	"\x0fListTenantStats\x12'.skerry.admin.v1.ListTenantStatsRequest\x1a(.skerry.admin.v1.ListTenantStatsResponse\"\x00B3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
@@ -3043,7 +3047,13 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v11.DescribePlacementResponse)(nil),    // 81: skerry.node.v1.DescribePlacementResponse
 	(*v12.TenantStats)(nil),                  // 82: metastore.v1.TenantStats
 	(*v11.PlanRebalanceRequest)(nil),         // 83: skerry.node.v1.PlanRebalanceRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 84: skerry.node.v1.PlanRebalanceResponse
+	(*v11.PinRequest)(nil),                   // 84: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 85: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 86: skerry.node.v1.RestoreGroupRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 87: skerry.node.v1.PlanRebalanceResponse
+	(*v11.PinResponse)(nil),                  // 88: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 89: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 90: skerry.node.v1.RestoreGroupResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	52, // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3108,31 +3118,39 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	7,  // 59: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
 	10, // 60: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
 	12, // 61: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	48, // 62: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	50, // 63: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,  // 64: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15, // 65: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18, // 66: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21, // 67: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24, // 68: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27, // 69: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29, // 70: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33, // 71: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,  // 72: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36, // 73: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39, // 74: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41, // 75: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43, // 76: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45, // 77: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	84, // 78: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,  // 79: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,  // 80: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11, // 81: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13, // 82: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	49, // 83: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	51, // 84: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	64, // [64:85] is the sub-list for method output_type
-	43, // [43:64] is the sub-list for method input_type
+	12, // 62: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	84, // 63: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	85, // 64: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	86, // 65: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48, // 66: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	50, // 67: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,  // 68: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15, // 69: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18, // 70: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21, // 71: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24, // 72: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27, // 73: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29, // 74: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33, // 75: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,  // 76: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36, // 77: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39, // 78: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41, // 79: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43, // 80: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45, // 81: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	87, // 82: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,  // 83: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,  // 84: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11, // 85: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13, // 86: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13, // 87: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	88, // 88: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	89, // 89: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	90, // 90: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49, // 91: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	51, // 92: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	68, // [68:93] is the sub-list for method output_type
+	43, // [43:68] is the sub-list for method input_type
 	43, // [43:43] is the sub-list for extension type_name
 	43, // [43:43] is the sub-list for extension extendee
 	0,  // [0:43] is the sub-list for field type_name

@@ -41,6 +41,10 @@ const (
 	AdminService_ImportBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/ImportBlocks"
 	AdminService_ImportTombstones_FullMethodName  = "/skerry.admin.v1.AdminService/ImportTombstones"
 	AdminService_RemoveBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/RemoveBlocks"
+	AdminService_ForgetBlocks_FullMethodName      = "/skerry.admin.v1.AdminService/ForgetBlocks"
+	AdminService_Pin_FullMethodName               = "/skerry.admin.v1.AdminService/Pin"
+	AdminService_ReadTable_FullMethodName         = "/skerry.admin.v1.AdminService/ReadTable"
+	AdminService_RestoreGroup_FullMethodName      = "/skerry.admin.v1.AdminService/RestoreGroup"
 	AdminService_DescribePlacement_FullMethodName = "/skerry.admin.v1.AdminService/DescribePlacement"
 )
 
@@ -99,6 +103,14 @@ type AdminServiceClient interface {
 	// repeat is safe. Sources of jobs stay. FAILED_PRECONDITION in a cluster of data
 	// format 1.
 	RemoveBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
+	// ForgetBlocks is RemoveBlocks, but no object is deleted. It takes data format 6.
+	ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
+	// Pin is passed on to the node that the request names.
+	Pin(ctx context.Context, in *v1.PinRequest, opts ...grpc.CallOption) (*v1.PinResponse, error)
+	// ReadTable is passed on in the same way.
+	ReadTable(ctx context.Context, in *v1.ReadTableRequest, opts ...grpc.CallOption) (*v1.ReadTableResponse, error)
+	// RestoreGroup is passed on in the same way.
+	RestoreGroup(ctx context.Context, in *v1.RestoreGroupRequest, opts ...grpc.CallOption) (*v1.RestoreGroupResponse, error)
 	// DescribePlacement tells over how many shards each dataset is to be spread,
 	// and why.
 	DescribePlacement(ctx context.Context, in *DescribePlacementRequest, opts ...grpc.CallOption) (*DescribePlacementResponse, error)
@@ -302,6 +314,46 @@ func (c *adminServiceClient) RemoveBlocks(ctx context.Context, in *RemoveBlocksR
 	return out, nil
 }
 
+func (c *adminServiceClient) ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveBlocksResponse)
+	err := c.cc.Invoke(ctx, AdminService_ForgetBlocks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Pin(ctx context.Context, in *v1.PinRequest, opts ...grpc.CallOption) (*v1.PinResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.PinResponse)
+	err := c.cc.Invoke(ctx, AdminService_Pin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ReadTable(ctx context.Context, in *v1.ReadTableRequest, opts ...grpc.CallOption) (*v1.ReadTableResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.ReadTableResponse)
+	err := c.cc.Invoke(ctx, AdminService_ReadTable_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) RestoreGroup(ctx context.Context, in *v1.RestoreGroupRequest, opts ...grpc.CallOption) (*v1.RestoreGroupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.RestoreGroupResponse)
+	err := c.cc.Invoke(ctx, AdminService_RestoreGroup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) DescribePlacement(ctx context.Context, in *DescribePlacementRequest, opts ...grpc.CallOption) (*DescribePlacementResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DescribePlacementResponse)
@@ -367,6 +419,14 @@ type AdminServiceServer interface {
 	// repeat is safe. Sources of jobs stay. FAILED_PRECONDITION in a cluster of data
 	// format 1.
 	RemoveBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
+	// ForgetBlocks is RemoveBlocks, but no object is deleted. It takes data format 6.
+	ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
+	// Pin is passed on to the node that the request names.
+	Pin(context.Context, *v1.PinRequest) (*v1.PinResponse, error)
+	// ReadTable is passed on in the same way.
+	ReadTable(context.Context, *v1.ReadTableRequest) (*v1.ReadTableResponse, error)
+	// RestoreGroup is passed on in the same way.
+	RestoreGroup(context.Context, *v1.RestoreGroupRequest) (*v1.RestoreGroupResponse, error)
 	// DescribePlacement tells over how many shards each dataset is to be spread,
 	// and why.
 	DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error)
@@ -435,6 +495,18 @@ func (UnimplementedAdminServiceServer) ImportTombstones(context.Context, *Import
 }
 func (UnimplementedAdminServiceServer) RemoveBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveBlocks not implemented")
+}
+func (UnimplementedAdminServiceServer) ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForgetBlocks not implemented")
+}
+func (UnimplementedAdminServiceServer) Pin(context.Context, *v1.PinRequest) (*v1.PinResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Pin not implemented")
+}
+func (UnimplementedAdminServiceServer) ReadTable(context.Context, *v1.ReadTableRequest) (*v1.ReadTableResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadTable not implemented")
+}
+func (UnimplementedAdminServiceServer) RestoreGroup(context.Context, *v1.RestoreGroupRequest) (*v1.RestoreGroupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RestoreGroup not implemented")
 }
 func (UnimplementedAdminServiceServer) DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DescribePlacement not implemented")
@@ -801,6 +873,78 @@ func _AdminService_RemoveBlocks_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_ForgetBlocks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveBlocksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ForgetBlocks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ForgetBlocks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ForgetBlocks(ctx, req.(*RemoveBlocksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Pin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.PinRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Pin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Pin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Pin(ctx, req.(*v1.PinRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ReadTable_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.ReadTableRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ReadTable(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ReadTable_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ReadTable(ctx, req.(*v1.ReadTableRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_RestoreGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.RestoreGroupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).RestoreGroup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_RestoreGroup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).RestoreGroup(ctx, req.(*v1.RestoreGroupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_DescribePlacement_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DescribePlacementRequest)
 	if err := dec(in); err != nil {
@@ -901,6 +1045,22 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveBlocks",
 			Handler:    _AdminService_RemoveBlocks_Handler,
+		},
+		{
+			MethodName: "ForgetBlocks",
+			Handler:    _AdminService_ForgetBlocks_Handler,
+		},
+		{
+			MethodName: "Pin",
+			Handler:    _AdminService_Pin_Handler,
+		},
+		{
+			MethodName: "ReadTable",
+			Handler:    _AdminService_ReadTable_Handler,
+		},
+		{
+			MethodName: "RestoreGroup",
+			Handler:    _AdminService_RestoreGroup_Handler,
 		},
 		{
 			MethodName: "DescribePlacement",

@@ -550,7 +550,11 @@ type Cluster struct {
 	Settings        *Settings `protobuf:"bytes,11,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Since when the dead letters and the placement rules in the bucket are the
 	// cluster's, Unix nanoseconds, of the proposer; see TakenOver. Never changes again.
-	TakenOverAt   int64 `protobuf:"varint,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
+	TakenOverAt int64         `protobuf:"varint,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
+	Backup      *BackupRecord `protobuf:"bytes,13,opt,name=backup,proto3" json:"backup,omitempty"`
+	Restoration *Restoration  `protobuf:"bytes,14,opt,name=restoration,proto3" json:"restoration,omitempty"`
+	// Grows when all replicas are to be compared at once.
+	Comparisons   uint64 `protobuf:"varint,15,opt,name=comparisons,proto3" json:"comparisons,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -669,6 +673,27 @@ func (x *Cluster) GetTakenOverAt() int64 {
 	return 0
 }
 
+func (x *Cluster) GetBackup() *BackupRecord {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *Cluster) GetRestoration() *Restoration {
+	if x != nil {
+		return x.Restoration
+	}
+	return nil
+}
+
+func (x *Cluster) GetComparisons() uint64 {
+	if x != nil {
+		return x.Comparisons
+	}
+	return 0
+}
+
 // Settings hold for the whole cluster and change while it runs. A field that is
 // 0 or unset stands for its default.
 type Settings struct {
@@ -690,7 +715,15 @@ type Settings struct {
 	// Ranges that it moves at a time. Default 2.
 	RebalanceMoves uint32 `protobuf:"varint,8,opt,name=rebalance_moves,json=rebalanceMoves,proto3" json:"rebalance_moves,omitempty"`
 	// Segments that one group can take in a second. Default 2,000.
-	GroupAdds     uint32 `protobuf:"varint,9,opt,name=group_adds,json=groupAdds,proto3" json:"group_adds,omitempty"`
+	GroupAdds uint32 `protobuf:"varint,9,opt,name=group_adds,json=groupAdds,proto3" json:"group_adds,omitempty"`
+	// Where the directory's leader puts backups; empty: it makes none.
+	BackupTo string `protobuf:"bytes,10,opt,name=backup_to,json=backupTo,proto3" json:"backup_to,omitempty"`
+	// Nanoseconds; default 1 hour.
+	BackupEvery int64 `protobuf:"varint,11,opt,name=backup_every,json=backupEvery,proto3" json:"backup_every,omitempty"`
+	// Scheduled backups that stay. Default 48.
+	BackupKeep uint32 `protobuf:"varint,12,opt,name=backup_keep,json=backupKeep,proto3" json:"backup_keep,omitempty"`
+	// Between comparisons of a group's replicas. Nanoseconds; default 24 hours; negative: never.
+	CompareEvery  int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery,proto3" json:"compare_every,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -784,6 +817,34 @@ func (x *Settings) GetRebalanceMoves() uint32 {
 func (x *Settings) GetGroupAdds() uint32 {
 	if x != nil {
 		return x.GroupAdds
+	}
+	return 0
+}
+
+func (x *Settings) GetBackupTo() string {
+	if x != nil {
+		return x.BackupTo
+	}
+	return ""
+}
+
+func (x *Settings) GetBackupEvery() int64 {
+	if x != nil {
+		return x.BackupEvery
+	}
+	return 0
+}
+
+func (x *Settings) GetBackupKeep() uint32 {
+	if x != nil {
+		return x.BackupKeep
+	}
+	return 0
+}
+
+func (x *Settings) GetCompareEvery() int64 {
+	if x != nil {
+		return x.CompareEvery
 	}
 	return 0
 }
@@ -1001,7 +1062,9 @@ type Group struct {
 	// members, whenever each of them starts first; others join. Never changes.
 	Founders []*Replica `protobuf:"bytes,4,rep,name=founders,proto3" json:"founders,omitempty"`
 	// Of the command that made the group, so that a repeat makes no second one.
-	RequestId     []byte `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId []byte `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Format 6.
+	Comparison    *Comparison `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1067,6 +1130,13 @@ func (x *Group) GetFounders() []*Replica {
 func (x *Group) GetRequestId() []byte {
 	if x != nil {
 		return x.RequestId
+	}
+	return nil
+}
+
+func (x *Group) GetComparison() *Comparison {
+	if x != nil {
+		return x.Comparison
 	}
 	return nil
 }
@@ -1853,7 +1923,7 @@ var File_cluster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x18cluster/v1/cluster.proto\x12\x11skerry.cluster.v1\"\xeb\x03\n" +
+	"\x18cluster/v1/cluster.proto\x12\x11skerry.cluster.v1\x1a\x17cluster/v1/safety.proto\"\x88\x05\n" +
 	"\aCluster\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12D\n" +
@@ -1870,7 +1940,10 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x11next_operation_id\x18\n" +
 	" \x01(\x04R\x0fnextOperationId\x127\n" +
 	"\bsettings\x18\v \x01(\v2\x1b.skerry.cluster.v1.SettingsR\bsettings\x12\"\n" +
-	"\rtaken_over_at\x18\f \x01(\x03R\vtakenOverAt\"\x91\x03\n" +
+	"\rtaken_over_at\x18\f \x01(\x03R\vtakenOverAt\x127\n" +
+	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
+	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
+	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\"\x97\x04\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -1881,7 +1954,13 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x0erebalance_rate\x18\a \x01(\x04R\rrebalanceRate\x12'\n" +
 	"\x0frebalance_moves\x18\b \x01(\rR\x0erebalanceMoves\x12\x1d\n" +
 	"\n" +
-	"group_adds\x18\t \x01(\rR\tgroupAdds\"\xfa\x02\n" +
+	"group_adds\x18\t \x01(\rR\tgroupAdds\x12\x1b\n" +
+	"\tbackup_to\x18\n" +
+	" \x01(\tR\bbackupTo\x12!\n" +
+	"\fbackup_every\x18\v \x01(\x03R\vbackupEvery\x12\x1f\n" +
+	"\vbackup_keep\x18\f \x01(\rR\n" +
+	"backupKeep\x12#\n" +
+	"\rcompare_every\x18\r \x01(\x03R\fcompareEvery\"\xfa\x02\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +
@@ -1904,14 +1983,17 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\x04R\treplicaId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x122\n" +
-	"\x04role\x18\x03 \x01(\x0e2\x1e.skerry.cluster.v1.ReplicaRoleR\x04role\"\xe6\x01\n" +
+	"\x04role\x18\x03 \x01(\x0e2\x1e.skerry.cluster.v1.ReplicaRoleR\x04role\"\xa5\x02\n" +
 	"\x05Group\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1d.skerry.cluster.v1.GroupStateR\x05state\x126\n" +
 	"\breplicas\x18\x03 \x03(\v2\x1a.skerry.cluster.v1.ReplicaR\breplicas\x126\n" +
 	"\bfounders\x18\x04 \x03(\v2\x1a.skerry.cluster.v1.ReplicaR\bfounders\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x05 \x01(\fR\trequestId\"\xcf\x01\n" +
+	"request_id\x18\x05 \x01(\fR\trequestId\x12=\n" +
+	"\n" +
+	"comparison\x18\x06 \x01(\v2\x1d.skerry.cluster.v1.ComparisonR\n" +
+	"comparison\"\xcf\x01\n" +
 	"\x05Range\x12\x19\n" +
 	"\brange_id\x18\x01 \x01(\x04R\arangeId\x127\n" +
 	"\bkeyspace\x18\x02 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x0e\n" +
@@ -2069,41 +2151,47 @@ var file_cluster_v1_cluster_proto_goTypes = []any{
 	(*MapUpdate)(nil),      // 19: skerry.cluster.v1.MapUpdate
 	(*MapDelta)(nil),       // 20: skerry.cluster.v1.MapDelta
 	(*RouteError)(nil),     // 21: skerry.cluster.v1.RouteError
+	(*BackupRecord)(nil),   // 22: skerry.cluster.v1.BackupRecord
+	(*Restoration)(nil),    // 23: skerry.cluster.v1.Restoration
+	(*Comparison)(nil),     // 24: skerry.cluster.v1.Comparison
 }
 var file_cluster_v1_cluster_proto_depIdxs = []int32{
 	1,  // 0: skerry.cluster.v1.Cluster.hash_function:type_name -> skerry.cluster.v1.HashFunction
 	10, // 1: skerry.cluster.v1.Cluster.settings:type_name -> skerry.cluster.v1.Settings
-	2,  // 2: skerry.cluster.v1.Settings.rebalance:type_name -> skerry.cluster.v1.RebalanceMode
-	3,  // 3: skerry.cluster.v1.Node.state:type_name -> skerry.cluster.v1.NodeState
-	5,  // 4: skerry.cluster.v1.Replica.role:type_name -> skerry.cluster.v1.ReplicaRole
-	4,  // 5: skerry.cluster.v1.Group.state:type_name -> skerry.cluster.v1.GroupState
-	12, // 6: skerry.cluster.v1.Group.replicas:type_name -> skerry.cluster.v1.Replica
-	12, // 7: skerry.cluster.v1.Group.founders:type_name -> skerry.cluster.v1.Replica
-	0,  // 8: skerry.cluster.v1.Range.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	6,  // 9: skerry.cluster.v1.Operation.kind:type_name -> skerry.cluster.v1.Operation.Kind
-	7,  // 10: skerry.cluster.v1.Operation.state:type_name -> skerry.cluster.v1.Operation.State
-	14, // 11: skerry.cluster.v1.Operation.before:type_name -> skerry.cluster.v1.Range
-	14, // 12: skerry.cluster.v1.Operation.after:type_name -> skerry.cluster.v1.Range
-	14, // 13: skerry.cluster.v1.Operation.kept:type_name -> skerry.cluster.v1.Range
-	16, // 14: skerry.cluster.v1.Operation.progress:type_name -> skerry.cluster.v1.MoveProgress
-	0,  // 15: skerry.cluster.v1.RangeRef.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	9,  // 16: skerry.cluster.v1.RangeMap.cluster:type_name -> skerry.cluster.v1.Cluster
-	11, // 17: skerry.cluster.v1.RangeMap.nodes:type_name -> skerry.cluster.v1.Node
-	13, // 18: skerry.cluster.v1.RangeMap.groups:type_name -> skerry.cluster.v1.Group
-	14, // 19: skerry.cluster.v1.RangeMap.ranges:type_name -> skerry.cluster.v1.Range
-	18, // 20: skerry.cluster.v1.MapUpdate.snapshot:type_name -> skerry.cluster.v1.RangeMap
-	20, // 21: skerry.cluster.v1.MapUpdate.delta:type_name -> skerry.cluster.v1.MapDelta
-	9,  // 22: skerry.cluster.v1.MapDelta.cluster:type_name -> skerry.cluster.v1.Cluster
-	11, // 23: skerry.cluster.v1.MapDelta.nodes:type_name -> skerry.cluster.v1.Node
-	13, // 24: skerry.cluster.v1.MapDelta.groups:type_name -> skerry.cluster.v1.Group
-	14, // 25: skerry.cluster.v1.MapDelta.ranges:type_name -> skerry.cluster.v1.Range
-	8,  // 26: skerry.cluster.v1.RouteError.reason:type_name -> skerry.cluster.v1.RouteError.Reason
-	14, // 27: skerry.cluster.v1.RouteError.current:type_name -> skerry.cluster.v1.Range
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	22, // 2: skerry.cluster.v1.Cluster.backup:type_name -> skerry.cluster.v1.BackupRecord
+	23, // 3: skerry.cluster.v1.Cluster.restoration:type_name -> skerry.cluster.v1.Restoration
+	2,  // 4: skerry.cluster.v1.Settings.rebalance:type_name -> skerry.cluster.v1.RebalanceMode
+	3,  // 5: skerry.cluster.v1.Node.state:type_name -> skerry.cluster.v1.NodeState
+	5,  // 6: skerry.cluster.v1.Replica.role:type_name -> skerry.cluster.v1.ReplicaRole
+	4,  // 7: skerry.cluster.v1.Group.state:type_name -> skerry.cluster.v1.GroupState
+	12, // 8: skerry.cluster.v1.Group.replicas:type_name -> skerry.cluster.v1.Replica
+	12, // 9: skerry.cluster.v1.Group.founders:type_name -> skerry.cluster.v1.Replica
+	24, // 10: skerry.cluster.v1.Group.comparison:type_name -> skerry.cluster.v1.Comparison
+	0,  // 11: skerry.cluster.v1.Range.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	6,  // 12: skerry.cluster.v1.Operation.kind:type_name -> skerry.cluster.v1.Operation.Kind
+	7,  // 13: skerry.cluster.v1.Operation.state:type_name -> skerry.cluster.v1.Operation.State
+	14, // 14: skerry.cluster.v1.Operation.before:type_name -> skerry.cluster.v1.Range
+	14, // 15: skerry.cluster.v1.Operation.after:type_name -> skerry.cluster.v1.Range
+	14, // 16: skerry.cluster.v1.Operation.kept:type_name -> skerry.cluster.v1.Range
+	16, // 17: skerry.cluster.v1.Operation.progress:type_name -> skerry.cluster.v1.MoveProgress
+	0,  // 18: skerry.cluster.v1.RangeRef.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	9,  // 19: skerry.cluster.v1.RangeMap.cluster:type_name -> skerry.cluster.v1.Cluster
+	11, // 20: skerry.cluster.v1.RangeMap.nodes:type_name -> skerry.cluster.v1.Node
+	13, // 21: skerry.cluster.v1.RangeMap.groups:type_name -> skerry.cluster.v1.Group
+	14, // 22: skerry.cluster.v1.RangeMap.ranges:type_name -> skerry.cluster.v1.Range
+	18, // 23: skerry.cluster.v1.MapUpdate.snapshot:type_name -> skerry.cluster.v1.RangeMap
+	20, // 24: skerry.cluster.v1.MapUpdate.delta:type_name -> skerry.cluster.v1.MapDelta
+	9,  // 25: skerry.cluster.v1.MapDelta.cluster:type_name -> skerry.cluster.v1.Cluster
+	11, // 26: skerry.cluster.v1.MapDelta.nodes:type_name -> skerry.cluster.v1.Node
+	13, // 27: skerry.cluster.v1.MapDelta.groups:type_name -> skerry.cluster.v1.Group
+	14, // 28: skerry.cluster.v1.MapDelta.ranges:type_name -> skerry.cluster.v1.Range
+	8,  // 29: skerry.cluster.v1.RouteError.reason:type_name -> skerry.cluster.v1.RouteError.Reason
+	14, // 30: skerry.cluster.v1.RouteError.current:type_name -> skerry.cluster.v1.Range
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_cluster_v1_cluster_proto_init() }
@@ -2111,6 +2199,7 @@ func file_cluster_v1_cluster_proto_init() {
 	if File_cluster_v1_cluster_proto != nil {
 		return
 	}
+	file_cluster_v1_safety_proto_init()
 	file_cluster_v1_cluster_proto_msgTypes[10].OneofWrappers = []any{
 		(*MapUpdate_Snapshot)(nil),
 		(*MapUpdate_Delta)(nil),

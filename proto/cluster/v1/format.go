@@ -13,8 +13,11 @@ const ThirdFormat = 3
 // FourthFormat is the fourth version: ranges move between groups.
 const FourthFormat = 4
 
-// FifthFormat is what new clusters of this release start with: they rebalance.
+// FifthFormat is the fifth version: clusters rebalance.
 const FifthFormat = 5
+
+// SixthFormat is what new clusters of this release start with: groups are restored, and replicas compared.
+const SixthFormat = 6
 
 // MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
 // build works with. A release that stores or proposes something new raises MaxFormat
@@ -22,7 +25,7 @@ const FifthFormat = 5
 // ways, raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = FifthFormat
+	MaxFormat = SixthFormat
 )
 
 // FormatOrFirst returns the format in use.

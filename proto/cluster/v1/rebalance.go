@@ -85,9 +85,4 @@ func (s *Settings) CheckRebalancing(format uint32) error {
 }
 
 // CanRebalance says why a cluster of a data format cannot rebalance; nil if it can.
-func CanRebalance(format uint32) error {
-	if format < FifthFormat {
-		return fmt.Errorf("rebalancing takes data format %d, the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize", FifthFormat, format)
-	}
-	return nil
-}
+func CanRebalance(format uint32) error { return NeedsFormat("rebalancing", FifthFormat, format) }

@@ -3757,6 +3757,10 @@ type OperateRequest struct {
 	//	*OperateRequest_ControlOperation
 	//	*OperateRequest_RemoveGroup
 	//	*OperateRequest_Rebalance
+	//	*OperateRequest_RecordBackup
+	//	*OperateRequest_RecoverGroups
+	//	*OperateRequest_AdvanceRestoration
+	//	*OperateRequest_AskComparisons
 	Action        isOperateRequest_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3942,6 +3946,42 @@ func (x *OperateRequest) GetRebalance() *RebalanceAction {
 	return nil
 }
 
+func (x *OperateRequest) GetRecordBackup() *v1.BackupRecord {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_RecordBackup); ok {
+			return x.RecordBackup
+		}
+	}
+	return nil
+}
+
+func (x *OperateRequest) GetRecoverGroups() *v1.Restoration {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_RecoverGroups); ok {
+			return x.RecoverGroups
+		}
+	}
+	return nil
+}
+
+func (x *OperateRequest) GetAdvanceRestoration() *v1.Restoration {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_AdvanceRestoration); ok {
+			return x.AdvanceRestoration
+		}
+	}
+	return nil
+}
+
+func (x *OperateRequest) GetAskComparisons() uint64 {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_AskComparisons); ok {
+			return x.AskComparisons
+		}
+	}
+	return 0
+}
+
 type isOperateRequest_Action interface {
 	isOperateRequest_Action()
 }
@@ -3995,6 +4035,23 @@ type OperateRequest_Rebalance struct {
 	Rebalance *RebalanceAction `protobuf:"bytes,24,opt,name=rebalance,proto3,oneof"`
 }
 
+type OperateRequest_RecordBackup struct {
+	// As in raftlog.v1.DirectoryChange.
+	RecordBackup *v1.BackupRecord `protobuf:"bytes,25,opt,name=record_backup,json=recordBackup,proto3,oneof"`
+}
+
+type OperateRequest_RecoverGroups struct {
+	RecoverGroups *v1.Restoration `protobuf:"bytes,26,opt,name=recover_groups,json=recoverGroups,proto3,oneof"`
+}
+
+type OperateRequest_AdvanceRestoration struct {
+	AdvanceRestoration *v1.Restoration `protobuf:"bytes,27,opt,name=advance_restoration,json=advanceRestoration,proto3,oneof"`
+}
+
+type OperateRequest_AskComparisons struct {
+	AskComparisons uint64 `protobuf:"varint,28,opt,name=ask_comparisons,json=askComparisons,proto3,oneof"`
+}
+
 func (*OperateRequest_SetNodeState) isOperateRequest_Action() {}
 
 func (*OperateRequest_CreateGroups) isOperateRequest_Action() {}
@@ -4018,6 +4075,14 @@ func (*OperateRequest_ControlOperation) isOperateRequest_Action() {}
 func (*OperateRequest_RemoveGroup) isOperateRequest_Action() {}
 
 func (*OperateRequest_Rebalance) isOperateRequest_Action() {}
+
+func (*OperateRequest_RecordBackup) isOperateRequest_Action() {}
+
+func (*OperateRequest_RecoverGroups) isOperateRequest_Action() {}
+
+func (*OperateRequest_AdvanceRestoration) isOperateRequest_Action() {}
+
+func (*OperateRequest_AskComparisons) isOperateRequest_Action() {}
 
 // CreateGroupsAction makes empty groups; the directory chooses their nodes.
 type CreateGroupsAction struct {
@@ -8897,7 +8962,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x14node/v1/backup.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
 	"\x0fAddBlockRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x1d\n" +
@@ -9194,7 +9259,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSEVERITY_INFO\x10\x01\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x03\"\xcf\a\n" +
+	"\x11SEVERITY_CRITICAL\x10\x03\"\xde\t\n" +
 	"\x0eOperateRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -9214,7 +9279,11 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04move\x18\x15 \x01(\v2\x1a.skerry.node.v1.MoveActionH\x00R\x04move\x12U\n" +
 	"\x11control_operation\x18\x16 \x01(\v2&.skerry.node.v1.ControlOperationActionH\x00R\x10controlOperation\x12F\n" +
 	"\fremove_group\x18\x17 \x01(\v2!.skerry.node.v1.RemoveGroupActionH\x00R\vremoveGroup\x12?\n" +
-	"\trebalance\x18\x18 \x01(\v2\x1f.skerry.node.v1.RebalanceActionH\x00R\trebalanceB\b\n" +
+	"\trebalance\x18\x18 \x01(\v2\x1f.skerry.node.v1.RebalanceActionH\x00R\trebalance\x12F\n" +
+	"\rrecord_backup\x18\x19 \x01(\v2\x1f.skerry.cluster.v1.BackupRecordH\x00R\frecordBackup\x12G\n" +
+	"\x0erecover_groups\x18\x1a \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\rrecoverGroups\x12Q\n" +
+	"\x13advance_restoration\x18\x1b \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\x12advanceRestoration\x12)\n" +
+	"\x0fask_comparisons\x18\x1c \x01(\x04H\x00R\x0easkComparisonsB\b\n" +
 	"\x06action\"`\n" +
 	"\x12CreateGroupsAction\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x124\n" +
@@ -9596,7 +9665,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x032\x87 \n" +
+	"\x14REPLICA_STATE_FAILED\x10\x032\x82$\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -9641,7 +9710,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"DigestMove\x12!.skerry.node.v1.DigestMoveRequest\x1a\".skerry.node.v1.DigestMoveResponse\"\x00\x12X\n" +
 	"\vMeasureLoad\x12\".skerry.node.v1.MeasureLoadRequest\x1a#.skerry.node.v1.MeasureLoadResponse\"\x00\x12^\n" +
-	"\rPlanRebalance\x12$.skerry.node.v1.PlanRebalanceRequest\x1a%.skerry.node.v1.PlanRebalanceResponse\"\x00\x12g\n" +
+	"\rPlanRebalance\x12$.skerry.node.v1.PlanRebalanceRequest\x1a%.skerry.node.v1.PlanRebalanceResponse\"\x00\x12@\n" +
+	"\x03Pin\x12\x1a.skerry.node.v1.PinRequest\x1a\x1b.skerry.node.v1.PinResponse\"\x00\x12R\n" +
+	"\tReadTable\x12 .skerry.node.v1.ReadTableRequest\x1a!.skerry.node.v1.ReadTableResponse\"\x00\x12[\n" +
+	"\fRestoreGroup\x12#.skerry.node.v1.RestoreGroupRequest\x1a$.skerry.node.v1.RestoreGroupResponse\"\x00\x12[\n" +
+	"\fForgetBlocks\x12#.skerry.node.v1.RemoveBlocksRequest\x1a$.skerry.node.v1.RemoveBlocksResponse\"\x00\x12I\n" +
+	"\x06Retire\x12\x1d.skerry.node.v1.RetireRequest\x1a\x1e.skerry.node.v1.RetireResponse\"\x00\x12^\n" +
+	"\rDigestReplica\x12$.skerry.node.v1.DigestReplicaRequest\x1a%.skerry.node.v1.DigestReplicaResponse\"\x00\x12g\n" +
 	"\x10PlacementSamples\x12'.skerry.node.v1.PlacementSamplesRequest\x1a(.skerry.node.v1.PlacementSamplesResponse\"\x00\x12j\n" +
 	"\x11DescribePlacement\x12(.skerry.node.v1.DescribePlacementRequest\x1a).skerry.node.v1.DescribePlacementResponse\"\x00B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
@@ -9805,29 +9880,41 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v13.ActivateFormat)(nil),                 // 142: skerry.raftlog.v1.ActivateFormat
 	(*v13.TakeOver)(nil),                       // 143: skerry.raftlog.v1.TakeOver
 	(*RebalanceAction)(nil),                    // 144: skerry.node.v1.RebalanceAction
-	(*v1.RebalanceGoal)(nil),                   // 145: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 146: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 147: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 148: skerry.cluster.v1.MoveProgress
-	(*v13.Move)(nil),                           // 149: skerry.raftlog.v1.Move
-	(*v13.MovedSpan)(nil),                      // 150: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 151: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 152: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 153: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 154: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 155: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 156: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 157: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 158: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 159: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 160: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 161: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 162: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 163: skerry.node.v1.MeasureLoadRequest
-	(*PlanRebalanceRequest)(nil),               // 164: skerry.node.v1.PlanRebalanceRequest
-	(*v1.MapUpdate)(nil),                       // 165: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 166: skerry.node.v1.MeasureLoadResponse
-	(*PlanRebalanceResponse)(nil),              // 167: skerry.node.v1.PlanRebalanceResponse
+	(*v1.BackupRecord)(nil),                    // 145: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 146: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 147: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 148: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 149: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 150: skerry.cluster.v1.MoveProgress
+	(*v13.Move)(nil),                           // 151: skerry.raftlog.v1.Move
+	(*v13.MovedSpan)(nil),                      // 152: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 153: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 154: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 155: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 156: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 157: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 158: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 159: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 160: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 161: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 162: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 163: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 164: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 165: skerry.node.v1.MeasureLoadRequest
+	(*PlanRebalanceRequest)(nil),               // 166: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 167: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 168: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 169: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 170: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 171: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 172: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 173: skerry.node.v1.MeasureLoadResponse
+	(*PlanRebalanceResponse)(nil),              // 174: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 175: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 176: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 177: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 178: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 179: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	132, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -9896,149 +9983,164 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	60,  // 63: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
 	59,  // 64: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
 	144, // 65: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	145, // 66: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 67: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	146, // 68: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	147, // 69: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	138, // 70: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	148, // 71: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	149, // 72: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	150, // 73: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 74: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	31,  // 75: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	151, // 76: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	136, // 77: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	152, // 78: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	153, // 79: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	79,  // 80: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	79,  // 81: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	82,  // 82: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	83,  // 83: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	86,  // 84: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	154, // 85: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	93,  // 86: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	93,  // 87: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	48,  // 88: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	155, // 89: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	156, // 90: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	48,  // 91: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 92: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	132, // 93: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	157, // 94: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	158, // 95: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	100, // 96: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	132, // 97: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	154, // 98: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	159, // 99: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	132, // 100: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	160, // 101: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	161, // 102: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	132, // 103: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	109, // 104: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	110, // 105: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	111, // 106: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	111, // 107: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	120, // 108: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	120, // 109: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	125, // 110: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	128, // 111: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	162, // 112: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	129, // 113: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 114: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 115: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 116: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 117: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 118: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 119: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 120: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 121: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 122: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	77,  // 123: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	80,  // 124: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	84,  // 125: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	87,  // 126: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	89,  // 127: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	90,  // 128: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	105, // 129: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	94,  // 130: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	96,  // 131: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	101, // 132: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	103, // 133: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	98,  // 134: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	107, // 135: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	112, // 136: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	114, // 137: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	116, // 138: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	118, // 139: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	121, // 140: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	32,  // 141: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	35,  // 142: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	37,  // 143: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	39,  // 144: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	40,  // 145: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	50,  // 146: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	54,  // 147: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	69,  // 148: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	71,  // 149: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	73,  // 150: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	75,  // 151: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	61,  // 152: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	63,  // 153: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	65,  // 154: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	163, // 155: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	164, // 156: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	123, // 157: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	126, // 158: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 159: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 160: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 161: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 162: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 163: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 164: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 165: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 166: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 167: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	78,  // 168: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	81,  // 169: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	85,  // 170: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	88,  // 171: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	92,  // 172: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	91,  // 173: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	106, // 174: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	95,  // 175: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	97,  // 176: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	102, // 177: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	104, // 178: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	99,  // 179: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	108, // 180: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	113, // 181: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	115, // 182: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	117, // 183: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	119, // 184: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	122, // 185: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	33,  // 186: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	36,  // 187: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	38,  // 188: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	165, // 189: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	41,  // 190: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	51,  // 191: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	68,  // 192: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	70,  // 193: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	72,  // 194: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	74,  // 195: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	76,  // 196: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	62,  // 197: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	64,  // 198: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	66,  // 199: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	166, // 200: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	167, // 201: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	124, // 202: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	127, // 203: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	159, // [159:204] is the sub-list for method output_type
-	114, // [114:159] is the sub-list for method input_type
-	114, // [114:114] is the sub-list for extension type_name
-	114, // [114:114] is the sub-list for extension extendee
-	0,   // [0:114] is the sub-list for field type_name
+	145, // 66: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	146, // 67: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	146, // 68: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	147, // 69: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 70: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	148, // 71: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	149, // 72: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	138, // 73: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	150, // 74: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	151, // 75: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	152, // 76: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 77: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	31,  // 78: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	153, // 79: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	136, // 80: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	154, // 81: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	155, // 82: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	79,  // 83: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	79,  // 84: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	82,  // 85: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	83,  // 86: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	86,  // 87: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	156, // 88: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	93,  // 89: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	93,  // 90: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	48,  // 91: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	157, // 92: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	158, // 93: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	48,  // 94: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 95: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	132, // 96: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	159, // 97: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	160, // 98: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	100, // 99: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	132, // 100: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	156, // 101: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	161, // 102: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	132, // 103: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	162, // 104: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	163, // 105: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	132, // 106: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	109, // 107: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	110, // 108: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	111, // 109: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	111, // 110: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	120, // 111: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	120, // 112: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	125, // 113: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	128, // 114: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	164, // 115: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	129, // 116: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 117: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 118: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 119: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 120: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 121: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 122: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 123: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 124: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 125: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	77,  // 126: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	80,  // 127: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	84,  // 128: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	87,  // 129: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	89,  // 130: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	90,  // 131: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	105, // 132: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	94,  // 133: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	96,  // 134: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	101, // 135: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	103, // 136: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	98,  // 137: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	107, // 138: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	112, // 139: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	114, // 140: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	116, // 141: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	118, // 142: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	121, // 143: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	32,  // 144: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	35,  // 145: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	37,  // 146: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	39,  // 147: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	40,  // 148: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	50,  // 149: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	54,  // 150: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	69,  // 151: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	71,  // 152: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	73,  // 153: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	75,  // 154: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	61,  // 155: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	63,  // 156: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	65,  // 157: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	165, // 158: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	166, // 159: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	167, // 160: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	168, // 161: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	169, // 162: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	103, // 163: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	170, // 164: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	171, // 165: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	123, // 166: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	126, // 167: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 168: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 169: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 170: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 171: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 172: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 173: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 174: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 175: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 176: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	78,  // 177: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	81,  // 178: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	85,  // 179: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	88,  // 180: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	92,  // 181: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	91,  // 182: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	106, // 183: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	95,  // 184: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	97,  // 185: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	102, // 186: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	104, // 187: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	99,  // 188: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	108, // 189: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	113, // 190: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	115, // 191: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	117, // 192: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	119, // 193: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	122, // 194: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	33,  // 195: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	36,  // 196: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	38,  // 197: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	172, // 198: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	41,  // 199: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	51,  // 200: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	68,  // 201: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	70,  // 202: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	72,  // 203: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	74,  // 204: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	76,  // 205: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	62,  // 206: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	64,  // 207: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	66,  // 208: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	173, // 209: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	174, // 210: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	175, // 211: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	176, // 212: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	177, // 213: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	104, // 214: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	178, // 215: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	179, // 216: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	124, // 217: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	127, // 218: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	168, // [168:219] is the sub-list for method output_type
+	117, // [117:168] is the sub-list for method input_type
+	117, // [117:117] is the sub-list for extension type_name
+	117, // [117:117] is the sub-list for extension extendee
+	0,   // [0:117] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -10046,6 +10148,7 @@ func file_node_v1_node_proto_init() {
 	if File_node_v1_node_proto != nil {
 		return
 	}
+	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
 	file_node_v1_node_proto_msgTypes[46].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
@@ -10060,6 +10163,10 @@ func file_node_v1_node_proto_init() {
 		(*OperateRequest_ControlOperation)(nil),
 		(*OperateRequest_RemoveGroup)(nil),
 		(*OperateRequest_Rebalance)(nil),
+		(*OperateRequest_RecordBackup)(nil),
+		(*OperateRequest_RecoverGroups)(nil),
+		(*OperateRequest_AdvanceRestoration)(nil),
+		(*OperateRequest_AskComparisons)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

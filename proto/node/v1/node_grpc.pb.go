@@ -66,6 +66,12 @@ const (
 	NodeService_DigestMove_FullMethodName        = "/skerry.node.v1.NodeService/DigestMove"
 	NodeService_MeasureLoad_FullMethodName       = "/skerry.node.v1.NodeService/MeasureLoad"
 	NodeService_PlanRebalance_FullMethodName     = "/skerry.node.v1.NodeService/PlanRebalance"
+	NodeService_Pin_FullMethodName               = "/skerry.node.v1.NodeService/Pin"
+	NodeService_ReadTable_FullMethodName         = "/skerry.node.v1.NodeService/ReadTable"
+	NodeService_RestoreGroup_FullMethodName      = "/skerry.node.v1.NodeService/RestoreGroup"
+	NodeService_ForgetBlocks_FullMethodName      = "/skerry.node.v1.NodeService/ForgetBlocks"
+	NodeService_Retire_FullMethodName            = "/skerry.node.v1.NodeService/Retire"
+	NodeService_DigestReplica_FullMethodName     = "/skerry.node.v1.NodeService/DigestReplica"
 	NodeService_PlacementSamples_FullMethodName  = "/skerry.node.v1.NodeService/PlacementSamples"
 	NodeService_DescribePlacement_FullMethodName = "/skerry.node.v1.NodeService/DescribePlacement"
 )
@@ -178,6 +184,19 @@ type NodeServiceClient interface {
 	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
 	// others say NOT_READY.
 	PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*PlanRebalanceResponse, error)
+	// Pin keeps states of groups for a backup.
+	Pin(ctx context.Context, in *PinRequest, opts ...grpc.CallOption) (*PinResponse, error)
+	// ReadTable reads them, table by table.
+	ReadTable(ctx context.Context, in *ReadTableRequest, opts ...grpc.CallOption) (*ReadTableResponse, error)
+	// RestoreGroup takes a step of filling a group from a backup, by a replica of it.
+	RestoreGroup(ctx context.Context, in *RestoreGroupRequest, opts ...grpc.CallOption) (*RestoreGroupResponse, error)
+	// ForgetBlocks is RemoveBlocks, but no object is deleted.
+	ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error)
+	// Retire has a node whose directory has no majority set its data aside, and wait for a new
+	// cluster.
+	Retire(ctx context.Context, in *RetireRequest, opts ...grpc.CallOption) (*RetireResponse, error)
+	// DigestReplica sums up all that a replica holds, in the background.
+	DigestReplica(ctx context.Context, in *DigestReplicaRequest, opts ...grpc.CallOption) (*DigestReplicaResponse, error)
 	// PlacementSamples tells how much the node has added since it started, by
 	// dataset and shard, page by page.
 	PlacementSamples(ctx context.Context, in *PlacementSamplesRequest, opts ...grpc.CallOption) (*PlacementSamplesResponse, error)
@@ -633,6 +652,66 @@ func (c *nodeServiceClient) PlanRebalance(ctx context.Context, in *PlanRebalance
 	return out, nil
 }
 
+func (c *nodeServiceClient) Pin(ctx context.Context, in *PinRequest, opts ...grpc.CallOption) (*PinResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PinResponse)
+	err := c.cc.Invoke(ctx, NodeService_Pin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) ReadTable(ctx context.Context, in *ReadTableRequest, opts ...grpc.CallOption) (*ReadTableResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadTableResponse)
+	err := c.cc.Invoke(ctx, NodeService_ReadTable_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) RestoreGroup(ctx context.Context, in *RestoreGroupRequest, opts ...grpc.CallOption) (*RestoreGroupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RestoreGroupResponse)
+	err := c.cc.Invoke(ctx, NodeService_RestoreGroup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) ForgetBlocks(ctx context.Context, in *RemoveBlocksRequest, opts ...grpc.CallOption) (*RemoveBlocksResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveBlocksResponse)
+	err := c.cc.Invoke(ctx, NodeService_ForgetBlocks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) Retire(ctx context.Context, in *RetireRequest, opts ...grpc.CallOption) (*RetireResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RetireResponse)
+	err := c.cc.Invoke(ctx, NodeService_Retire_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) DigestReplica(ctx context.Context, in *DigestReplicaRequest, opts ...grpc.CallOption) (*DigestReplicaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DigestReplicaResponse)
+	err := c.cc.Invoke(ctx, NodeService_DigestReplica_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeServiceClient) PlacementSamples(ctx context.Context, in *PlacementSamplesRequest, opts ...grpc.CallOption) (*PlacementSamplesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PlacementSamplesResponse)
@@ -761,6 +840,19 @@ type NodeServiceServer interface {
 	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
 	// others say NOT_READY.
 	PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error)
+	// Pin keeps states of groups for a backup.
+	Pin(context.Context, *PinRequest) (*PinResponse, error)
+	// ReadTable reads them, table by table.
+	ReadTable(context.Context, *ReadTableRequest) (*ReadTableResponse, error)
+	// RestoreGroup takes a step of filling a group from a backup, by a replica of it.
+	RestoreGroup(context.Context, *RestoreGroupRequest) (*RestoreGroupResponse, error)
+	// ForgetBlocks is RemoveBlocks, but no object is deleted.
+	ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error)
+	// Retire has a node whose directory has no majority set its data aside, and wait for a new
+	// cluster.
+	Retire(context.Context, *RetireRequest) (*RetireResponse, error)
+	// DigestReplica sums up all that a replica holds, in the background.
+	DigestReplica(context.Context, *DigestReplicaRequest) (*DigestReplicaResponse, error)
 	// PlacementSamples tells how much the node has added since it started, by
 	// dataset and shard, page by page.
 	PlacementSamples(context.Context, *PlacementSamplesRequest) (*PlacementSamplesResponse, error)
@@ -904,6 +996,24 @@ func (UnimplementedNodeServiceServer) MeasureLoad(context.Context, *MeasureLoadR
 }
 func (UnimplementedNodeServiceServer) PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PlanRebalance not implemented")
+}
+func (UnimplementedNodeServiceServer) Pin(context.Context, *PinRequest) (*PinResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Pin not implemented")
+}
+func (UnimplementedNodeServiceServer) ReadTable(context.Context, *ReadTableRequest) (*ReadTableResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadTable not implemented")
+}
+func (UnimplementedNodeServiceServer) RestoreGroup(context.Context, *RestoreGroupRequest) (*RestoreGroupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RestoreGroup not implemented")
+}
+func (UnimplementedNodeServiceServer) ForgetBlocks(context.Context, *RemoveBlocksRequest) (*RemoveBlocksResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForgetBlocks not implemented")
+}
+func (UnimplementedNodeServiceServer) Retire(context.Context, *RetireRequest) (*RetireResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Retire not implemented")
+}
+func (UnimplementedNodeServiceServer) DigestReplica(context.Context, *DigestReplicaRequest) (*DigestReplicaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DigestReplica not implemented")
 }
 func (UnimplementedNodeServiceServer) PlacementSamples(context.Context, *PlacementSamplesRequest) (*PlacementSamplesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PlacementSamples not implemented")
@@ -1698,6 +1808,114 @@ func _NodeService_PlanRebalance_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_Pin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PinRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).Pin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_Pin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).Pin(ctx, req.(*PinRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_ReadTable_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadTableRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ReadTable(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ReadTable_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ReadTable(ctx, req.(*ReadTableRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_RestoreGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreGroupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).RestoreGroup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_RestoreGroup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).RestoreGroup(ctx, req.(*RestoreGroupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_ForgetBlocks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveBlocksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ForgetBlocks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ForgetBlocks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ForgetBlocks(ctx, req.(*RemoveBlocksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_Retire_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RetireRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).Retire(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_Retire_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).Retire(ctx, req.(*RetireRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_DigestReplica_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DigestReplicaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).DigestReplica(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_DigestReplica_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).DigestReplica(ctx, req.(*DigestReplicaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _NodeService_PlacementSamples_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PlacementSamplesRequest)
 	if err := dec(in); err != nil {
@@ -1908,6 +2126,30 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PlanRebalance",
 			Handler:    _NodeService_PlanRebalance_Handler,
+		},
+		{
+			MethodName: "Pin",
+			Handler:    _NodeService_Pin_Handler,
+		},
+		{
+			MethodName: "ReadTable",
+			Handler:    _NodeService_ReadTable_Handler,
+		},
+		{
+			MethodName: "RestoreGroup",
+			Handler:    _NodeService_RestoreGroup_Handler,
+		},
+		{
+			MethodName: "ForgetBlocks",
+			Handler:    _NodeService_ForgetBlocks_Handler,
+		},
+		{
+			MethodName: "Retire",
+			Handler:    _NodeService_Retire_Handler,
+		},
+		{
+			MethodName: "DigestReplica",
+			Handler:    _NodeService_DigestReplica_Handler,
 		},
 		{
 			MethodName: "PlacementSamples",

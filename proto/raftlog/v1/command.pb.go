@@ -76,6 +76,12 @@ const (
 	Kind_KIND_DECIDE_PACKED_COMPACTION Kind = 20
 	// MoveStep: a step of a range's move from one group to another. Format 4.
 	Kind_KIND_MOVE_RANGE Kind = 21
+	// RestoreStep: fills a new group from a backup. Format 6.
+	Kind_KIND_RESTORE Kind = 22
+	// RemoveBlocks: the same, but the objects get no tombstone. Format 6.
+	Kind_KIND_FORGET_BLOCKS Kind = 23
+	// No payload, and no effect: replicas are compared as they are after its entry. Format 6.
+	Kind_KIND_MARK Kind = 24
 )
 
 // Enum value maps for Kind.
@@ -103,6 +109,9 @@ var (
 		19: "KIND_UNDO_RETENTION",
 		20: "KIND_DECIDE_PACKED_COMPACTION",
 		21: "KIND_MOVE_RANGE",
+		22: "KIND_RESTORE",
+		23: "KIND_FORGET_BLOCKS",
+		24: "KIND_MARK",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                0,
@@ -127,6 +136,9 @@ var (
 		"KIND_UNDO_RETENTION":             19,
 		"KIND_DECIDE_PACKED_COMPACTION":   20,
 		"KIND_MOVE_RANGE":                 21,
+		"KIND_RESTORE":                    22,
+		"KIND_FORGET_BLOCKS":              23,
+		"KIND_MARK":                       24,
 	}
 )
 
@@ -413,7 +425,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66, 0}
 }
 
 type Result_Status int32
@@ -480,7 +492,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73, 0}
 }
 
 // Entry is the payload of one Raft entry: one or more commands that were
@@ -1409,6 +1421,11 @@ type DirectoryChange struct {
 	//	*DirectoryChange_RemoveGroup
 	//	*DirectoryChange_BeginRebalance
 	//	*DirectoryChange_SteerRebalance
+	//	*DirectoryChange_RecordBackup
+	//	*DirectoryChange_RecoverGroups
+	//	*DirectoryChange_AdvanceRestoration
+	//	*DirectoryChange_AskComparisons
+	//	*DirectoryChange_RecordComparison
 	Change        isDirectoryChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1670,6 +1687,51 @@ func (x *DirectoryChange) GetSteerRebalance() *SteerRebalance {
 	return nil
 }
 
+func (x *DirectoryChange) GetRecordBackup() *v1.BackupRecord {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_RecordBackup); ok {
+			return x.RecordBackup
+		}
+	}
+	return nil
+}
+
+func (x *DirectoryChange) GetRecoverGroups() *RecoverGroups {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_RecoverGroups); ok {
+			return x.RecoverGroups
+		}
+	}
+	return nil
+}
+
+func (x *DirectoryChange) GetAdvanceRestoration() *v1.Restoration {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_AdvanceRestoration); ok {
+			return x.AdvanceRestoration
+		}
+	}
+	return nil
+}
+
+func (x *DirectoryChange) GetAskComparisons() uint64 {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_AskComparisons); ok {
+			return x.AskComparisons
+		}
+	}
+	return 0
+}
+
+func (x *DirectoryChange) GetRecordComparison() *RecordComparison {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_RecordComparison); ok {
+			return x.RecordComparison
+		}
+	}
+	return nil
+}
+
 type isDirectoryChange_Change interface {
 	isDirectoryChange_Change()
 }
@@ -1763,6 +1825,29 @@ type DirectoryChange_SteerRebalance struct {
 	SteerRebalance *SteerRebalance `protobuf:"bytes,31,opt,name=steer_rebalance,json=steerRebalance,proto3,oneof"`
 }
 
+type DirectoryChange_RecordBackup struct {
+	// Format 6, as those below. It has an id or an error.
+	RecordBackup *v1.BackupRecord `protobuf:"bytes,32,opt,name=record_backup,json=recordBackup,proto3,oneof"`
+}
+
+type DirectoryChange_RecoverGroups struct {
+	RecoverGroups *RecoverGroups `protobuf:"bytes,33,opt,name=recover_groups,json=recoverGroups,proto3,oneof"`
+}
+
+type DirectoryChange_AdvanceRestoration struct {
+	// It names the backup and a later state.
+	AdvanceRestoration *v1.Restoration `protobuf:"bytes,34,opt,name=advance_restoration,json=advanceRestoration,proto3,oneof"`
+}
+
+type DirectoryChange_AskComparisons struct {
+	// Raises Cluster.comparisons to that number.
+	AskComparisons uint64 `protobuf:"varint,35,opt,name=ask_comparisons,json=askComparisons,proto3,oneof"`
+}
+
+type DirectoryChange_RecordComparison struct {
+	RecordComparison *RecordComparison `protobuf:"bytes,36,opt,name=record_comparison,json=recordComparison,proto3,oneof"`
+}
+
 func (*DirectoryChange_RegisterNode) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_SetNodeState) isDirectoryChange_Change() {}
@@ -1807,6 +1892,133 @@ func (*DirectoryChange_BeginRebalance) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_SteerRebalance) isDirectoryChange_Change() {}
 
+func (*DirectoryChange_RecordBackup) isDirectoryChange_Change() {}
+
+func (*DirectoryChange_RecoverGroups) isDirectoryChange_Change() {}
+
+func (*DirectoryChange_AdvanceRestoration) isDirectoryChange_Change() {}
+
+func (*DirectoryChange_AskComparisons) isDirectoryChange_Change() {}
+
+func (*DirectoryChange_RecordComparison) isDirectoryChange_Change() {}
+
+// RecoverGroups gives the ranges of groups that lost their majority to new ones, which are to be
+// filled from a backup. The old groups are removed, and their operations given up.
+type RecoverGroups struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its groups are the old ones.
+	Restoration *v1.Restoration `protobuf:"bytes,1,opt,name=restoration,proto3" json:"restoration,omitempty"`
+	// One for each.
+	Successors []*CreateGroup `protobuf:"bytes,2,rep,name=successors,proto3" json:"successors,omitempty"`
+	// They become LOST, so that the old groups never have a majority again.
+	LostNodes     []string `protobuf:"bytes,3,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverGroups) Reset() {
+	*x = RecoverGroups{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverGroups) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverGroups) ProtoMessage() {}
+
+func (x *RecoverGroups) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverGroups.ProtoReflect.Descriptor instead.
+func (*RecoverGroups) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RecoverGroups) GetRestoration() *v1.Restoration {
+	if x != nil {
+		return x.Restoration
+	}
+	return nil
+}
+
+func (x *RecoverGroups) GetSuccessors() []*CreateGroup {
+	if x != nil {
+		return x.Successors
+	}
+	return nil
+}
+
+func (x *RecoverGroups) GetLostNodes() []string {
+	if x != nil {
+		return x.LostNodes
+	}
+	return nil
+}
+
+type RecordComparison struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Comparison    *v1.Comparison         `protobuf:"bytes,2,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordComparison) Reset() {
+	*x = RecordComparison{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordComparison) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordComparison) ProtoMessage() {}
+
+func (x *RecordComparison) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordComparison.ProtoReflect.Descriptor instead.
+func (*RecordComparison) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RecordComparison) GetGroupId() uint64 {
+	if x != nil {
+		return x.GroupId
+	}
+	return 0
+}
+
+func (x *RecordComparison) GetComparison() *v1.Comparison {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
 // SteerRebalance changes a rebalance that has not ended. Format 5.
 type SteerRebalance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1823,7 +2035,7 @@ type SteerRebalance struct {
 
 func (x *SteerRebalance) Reset() {
 	*x = SteerRebalance{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +2047,7 @@ func (x *SteerRebalance) String() string {
 func (*SteerRebalance) ProtoMessage() {}
 
 func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +2060,7 @@ func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SteerRebalance.ProtoReflect.Descriptor instead.
 func (*SteerRebalance) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SteerRebalance) GetId() uint32 {
@@ -1900,7 +2112,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2124,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2137,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RegisterNode) GetNode() *v1.Node {
@@ -1951,7 +2163,7 @@ type AdmitNode struct {
 
 func (x *AdmitNode) Reset() {
 	*x = AdmitNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2175,7 @@ func (x *AdmitNode) String() string {
 func (*AdmitNode) ProtoMessage() {}
 
 func (x *AdmitNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2188,7 @@ func (x *AdmitNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitNode.ProtoReflect.Descriptor instead.
 func (*AdmitNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AdmitNode) GetNode() *v1.Node {
@@ -2004,7 +2216,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2228,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2241,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NodeStart) GetNodeId() string {
@@ -2059,7 +2271,7 @@ type SetNodeState struct {
 
 func (x *SetNodeState) Reset() {
 	*x = SetNodeState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2283,7 @@ func (x *SetNodeState) String() string {
 func (*SetNodeState) ProtoMessage() {}
 
 func (x *SetNodeState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2296,7 @@ func (x *SetNodeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeState.ProtoReflect.Descriptor instead.
 func (*SetNodeState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetNodeState) GetNodeId() string {
@@ -2111,7 +2323,7 @@ type CreateGroup struct {
 
 func (x *CreateGroup) Reset() {
 	*x = CreateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2123,7 +2335,7 @@ func (x *CreateGroup) String() string {
 func (*CreateGroup) ProtoMessage() {}
 
 func (x *CreateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2136,7 +2348,7 @@ func (x *CreateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroup.ProtoReflect.Descriptor instead.
 func (*CreateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateGroup) GetNodeIds() []string {
@@ -2156,7 +2368,7 @@ type ActivateGroup struct {
 
 func (x *ActivateGroup) Reset() {
 	*x = ActivateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2380,7 @@ func (x *ActivateGroup) String() string {
 func (*ActivateGroup) ProtoMessage() {}
 
 func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2393,7 @@ func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateGroup.ProtoReflect.Descriptor instead.
 func (*ActivateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ActivateGroup) GetGroupId() uint64 {
@@ -2203,7 +2415,7 @@ type AddReplica struct {
 
 func (x *AddReplica) Reset() {
 	*x = AddReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2427,7 @@ func (x *AddReplica) String() string {
 func (*AddReplica) ProtoMessage() {}
 
 func (x *AddReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2440,7 @@ func (x *AddReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReplica.ProtoReflect.Descriptor instead.
 func (*AddReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AddReplica) GetGroupId() uint64 {
@@ -2258,7 +2470,7 @@ type SetReplicaRole struct {
 
 func (x *SetReplicaRole) Reset() {
 	*x = SetReplicaRole{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2482,7 @@ func (x *SetReplicaRole) String() string {
 func (*SetReplicaRole) ProtoMessage() {}
 
 func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2495,7 @@ func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaRole.ProtoReflect.Descriptor instead.
 func (*SetReplicaRole) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetReplicaRole) GetGroupId() uint64 {
@@ -2319,7 +2531,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2543,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2556,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RemoveReplica) GetGroupId() uint64 {
@@ -2375,7 +2587,7 @@ type StartSplit struct {
 
 func (x *StartSplit) Reset() {
 	*x = StartSplit{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2387,7 +2599,7 @@ func (x *StartSplit) String() string {
 func (*StartSplit) ProtoMessage() {}
 
 func (x *StartSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2400,7 +2612,7 @@ func (x *StartSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSplit.ProtoReflect.Descriptor instead.
 func (*StartSplit) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StartSplit) GetRangeId() uint64 {
@@ -2438,7 +2650,7 @@ type StartMerge struct {
 
 func (x *StartMerge) Reset() {
 	*x = StartMerge{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2662,7 @@ func (x *StartMerge) String() string {
 func (*StartMerge) ProtoMessage() {}
 
 func (x *StartMerge) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2675,7 @@ func (x *StartMerge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMerge.ProtoReflect.Descriptor instead.
 func (*StartMerge) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StartMerge) GetRangeId() uint64 {
@@ -2508,7 +2720,7 @@ type StartMove struct {
 
 func (x *StartMove) Reset() {
 	*x = StartMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2732,7 @@ func (x *StartMove) String() string {
 func (*StartMove) ProtoMessage() {}
 
 func (x *StartMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2745,7 @@ func (x *StartMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMove.ProtoReflect.Descriptor instead.
 func (*StartMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StartMove) GetRangeId() uint64 {
@@ -2570,7 +2782,7 @@ type DecideMove struct {
 
 func (x *DecideMove) Reset() {
 	*x = DecideMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2794,7 @@ func (x *DecideMove) String() string {
 func (*DecideMove) ProtoMessage() {}
 
 func (x *DecideMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2807,7 @@ func (x *DecideMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideMove.ProtoReflect.Descriptor instead.
 func (*DecideMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DecideMove) GetOperationId() uint64 {
@@ -2622,7 +2834,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +2846,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +2859,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *EndMove) GetOperationId() uint64 {
@@ -2668,7 +2880,7 @@ type PauseMove struct {
 
 func (x *PauseMove) Reset() {
 	*x = PauseMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2892,7 @@ func (x *PauseMove) String() string {
 func (*PauseMove) ProtoMessage() {}
 
 func (x *PauseMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2905,7 @@ func (x *PauseMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMove.ProtoReflect.Descriptor instead.
 func (*PauseMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PauseMove) GetOperationId() uint64 {
@@ -2722,7 +2934,7 @@ type LeaveGroup struct {
 
 func (x *LeaveGroup) Reset() {
 	*x = LeaveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2734,7 +2946,7 @@ func (x *LeaveGroup) String() string {
 func (*LeaveGroup) ProtoMessage() {}
 
 func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2747,7 +2959,7 @@ func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveGroup.ProtoReflect.Descriptor instead.
 func (*LeaveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LeaveGroup) GetGroupId() uint64 {
@@ -2774,7 +2986,7 @@ type RemoveGroup struct {
 
 func (x *RemoveGroup) Reset() {
 	*x = RemoveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +2998,7 @@ func (x *RemoveGroup) String() string {
 func (*RemoveGroup) ProtoMessage() {}
 
 func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +3011,7 @@ func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroup.ProtoReflect.Descriptor instead.
 func (*RemoveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoveGroup) GetGroupId() uint64 {
@@ -2822,7 +3034,7 @@ type FinishOperation struct {
 
 func (x *FinishOperation) Reset() {
 	*x = FinishOperation{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2834,7 +3046,7 @@ func (x *FinishOperation) String() string {
 func (*FinishOperation) ProtoMessage() {}
 
 func (x *FinishOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2847,7 +3059,7 @@ func (x *FinishOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishOperation.ProtoReflect.Descriptor instead.
 func (*FinishOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FinishOperation) GetOperationId() uint64 {
@@ -2877,7 +3089,7 @@ type ChangeSettings struct {
 
 func (x *ChangeSettings) Reset() {
 	*x = ChangeSettings{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2889,7 +3101,7 @@ func (x *ChangeSettings) String() string {
 func (*ChangeSettings) ProtoMessage() {}
 
 func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2902,7 +3114,7 @@ func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSettings.ProtoReflect.Descriptor instead.
 func (*ChangeSettings) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ChangeSettings) GetSettings() *v1.Settings {
@@ -2932,7 +3144,7 @@ type ActivateFormat struct {
 
 func (x *ActivateFormat) Reset() {
 	*x = ActivateFormat{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3156,7 @@ func (x *ActivateFormat) String() string {
 func (*ActivateFormat) ProtoMessage() {}
 
 func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3169,7 @@ func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateFormat.ProtoReflect.Descriptor instead.
 func (*ActivateFormat) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ActivateFormat) GetFormat() uint32 {
@@ -2984,7 +3196,7 @@ type TakeOver struct {
 
 func (x *TakeOver) Reset() {
 	*x = TakeOver{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3208,7 @@ func (x *TakeOver) String() string {
 func (*TakeOver) ProtoMessage() {}
 
 func (x *TakeOver) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3221,7 @@ func (x *TakeOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
 func (*TakeOver) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 // DirectoryOutcome is the payload of the result of a DirectoryChange.
@@ -3028,7 +3240,7 @@ type DirectoryOutcome struct {
 
 func (x *DirectoryOutcome) Reset() {
 	*x = DirectoryOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3040,7 +3252,7 @@ func (x *DirectoryOutcome) String() string {
 func (*DirectoryOutcome) ProtoMessage() {}
 
 func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3053,7 +3265,7 @@ func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryOutcome.ProtoReflect.Descriptor instead.
 func (*DirectoryOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DirectoryOutcome) GetMapVersion() uint64 {
@@ -3106,7 +3318,7 @@ type CompactionDecision struct {
 
 func (x *CompactionDecision) Reset() {
 	*x = CompactionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3330,7 @@ func (x *CompactionDecision) String() string {
 func (*CompactionDecision) ProtoMessage() {}
 
 func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3343,7 @@ func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionDecision.ProtoReflect.Descriptor instead.
 func (*CompactionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CompactionDecision) GetLeaderEpoch() uint64 {
@@ -3202,7 +3414,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +3426,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3439,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *JobRef) GetName() string {
@@ -3259,7 +3471,7 @@ type JobLease struct {
 
 func (x *JobLease) Reset() {
 	*x = JobLease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3483,7 @@ func (x *JobLease) String() string {
 func (*JobLease) ProtoMessage() {}
 
 func (x *JobLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3496,7 @@ func (x *JobLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
 func (*JobLease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *JobLease) GetJob() *JobRef {
@@ -3336,7 +3548,7 @@ type JobCompletion struct {
 
 func (x *JobCompletion) Reset() {
 	*x = JobCompletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3348,7 +3560,7 @@ func (x *JobCompletion) String() string {
 func (*JobCompletion) ProtoMessage() {}
 
 func (x *JobCompletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3361,7 +3573,7 @@ func (x *JobCompletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCompletion.ProtoReflect.Descriptor instead.
 func (*JobCompletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *JobCompletion) GetJob() *JobRef {
@@ -3417,7 +3629,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3641,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3654,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *JobFailure) GetJob() *JobRef {
@@ -3470,7 +3682,7 @@ type JobRelease struct {
 
 func (x *JobRelease) Reset() {
 	*x = JobRelease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3694,7 @@ func (x *JobRelease) String() string {
 func (*JobRelease) ProtoMessage() {}
 
 func (x *JobRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3707,7 @@ func (x *JobRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRelease.ProtoReflect.Descriptor instead.
 func (*JobRelease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JobRelease) GetJob() *JobRef {
@@ -3527,7 +3739,7 @@ type BlockBatch struct {
 
 func (x *BlockBatch) Reset() {
 	*x = BlockBatch{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3539,7 +3751,7 @@ func (x *BlockBatch) String() string {
 func (*BlockBatch) ProtoMessage() {}
 
 func (x *BlockBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3552,7 +3764,7 @@ func (x *BlockBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockBatch.ProtoReflect.Descriptor instead.
 func (*BlockBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BlockBatch) GetBlocks() []string {
@@ -3598,7 +3810,7 @@ type CompactionJob struct {
 
 func (x *CompactionJob) Reset() {
 	*x = CompactionJob{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3610,7 +3822,7 @@ func (x *CompactionJob) String() string {
 func (*CompactionJob) ProtoMessage() {}
 
 func (x *CompactionJob) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3623,7 +3835,7 @@ func (x *CompactionJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionJob.ProtoReflect.Descriptor instead.
 func (*CompactionJob) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CompactionJob) GetName() string {
@@ -3693,7 +3905,7 @@ type JobState struct {
 
 func (x *JobState) Reset() {
 	*x = JobState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3705,7 +3917,7 @@ func (x *JobState) String() string {
 func (*JobState) ProtoMessage() {}
 
 func (x *JobState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3718,7 +3930,7 @@ func (x *JobState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobState.ProtoReflect.Descriptor instead.
 func (*JobState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JobState) GetJob() *CompactionJob {
@@ -3801,7 +4013,7 @@ type Tombstone struct {
 
 func (x *Tombstone) Reset() {
 	*x = Tombstone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +4025,7 @@ func (x *Tombstone) String() string {
 func (*Tombstone) ProtoMessage() {}
 
 func (x *Tombstone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +4038,7 @@ func (x *Tombstone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tombstone.ProtoReflect.Descriptor instead.
 func (*Tombstone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Tombstone) GetName() string {
@@ -3926,7 +4138,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4150,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4163,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Transfer) GetPrevious() uint64 {
@@ -4022,7 +4234,7 @@ type AcceptTransfers struct {
 
 func (x *AcceptTransfers) Reset() {
 	*x = AcceptTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4034,7 +4246,7 @@ func (x *AcceptTransfers) String() string {
 func (*AcceptTransfers) ProtoMessage() {}
 
 func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4047,7 +4259,7 @@ func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfers.ProtoReflect.Descriptor instead.
 func (*AcceptTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
@@ -4079,7 +4291,7 @@ type OutgoingTransfer struct {
 
 func (x *OutgoingTransfer) Reset() {
 	*x = OutgoingTransfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4303,7 @@ func (x *OutgoingTransfer) String() string {
 func (*OutgoingTransfer) ProtoMessage() {}
 
 func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4316,7 @@ func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutgoingTransfer.ProtoReflect.Descriptor instead.
 func (*OutgoingTransfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OutgoingTransfer) GetStream() uint32 {
@@ -4166,7 +4378,7 @@ type AcceptOutcomes struct {
 
 func (x *AcceptOutcomes) Reset() {
 	*x = AcceptOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4178,7 +4390,7 @@ func (x *AcceptOutcomes) String() string {
 func (*AcceptOutcomes) ProtoMessage() {}
 
 func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4191,7 +4403,7 @@ func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcomes.ProtoReflect.Descriptor instead.
 func (*AcceptOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
@@ -4215,7 +4427,7 @@ type AcceptOutcome struct {
 
 func (x *AcceptOutcome) Reset() {
 	*x = AcceptOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4227,7 +4439,7 @@ func (x *AcceptOutcome) String() string {
 func (*AcceptOutcome) ProtoMessage() {}
 
 func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4240,7 +4452,7 @@ func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcome.ProtoReflect.Descriptor instead.
 func (*AcceptOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AcceptOutcome) GetIncarnation() uint64 {
@@ -4268,7 +4480,7 @@ type AckTransfers struct {
 
 func (x *AckTransfers) Reset() {
 	*x = AckTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4492,7 @@ func (x *AckTransfers) String() string {
 func (*AckTransfers) ProtoMessage() {}
 
 func (x *AckTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4505,7 @@ func (x *AckTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckTransfers.ProtoReflect.Descriptor instead.
 func (*AckTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AckTransfers) GetAcks() []*TransferAck {
@@ -4316,7 +4528,7 @@ type TransferAck struct {
 
 func (x *TransferAck) Reset() {
 	*x = TransferAck{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4540,7 @@ func (x *TransferAck) String() string {
 func (*TransferAck) ProtoMessage() {}
 
 func (x *TransferAck) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4553,7 @@ func (x *TransferAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferAck.ProtoReflect.Descriptor instead.
 func (*TransferAck) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TransferAck) GetStream() uint32 {
@@ -4385,7 +4597,7 @@ type ImportTombstones struct {
 
 func (x *ImportTombstones) Reset() {
 	*x = ImportTombstones{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4397,7 +4609,7 @@ func (x *ImportTombstones) String() string {
 func (*ImportTombstones) ProtoMessage() {}
 
 func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4410,7 +4622,7 @@ func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstones.ProtoReflect.Descriptor instead.
 func (*ImportTombstones) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ImportTombstones) GetTombstones() []*Tombstone {
@@ -4430,7 +4642,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4442,7 +4654,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4455,7 +4667,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -4481,7 +4693,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4493,7 +4705,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4506,7 +4718,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -4544,7 +4756,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4556,7 +4768,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4569,7 +4781,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -4605,7 +4817,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4617,7 +4829,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4630,7 +4842,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -4665,7 +4877,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4677,7 +4889,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4902,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -4728,7 +4940,7 @@ type RetentionMark struct {
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4740,7 +4952,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4753,7 +4965,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -4787,7 +4999,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4799,7 +5011,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4812,7 +5024,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -4856,7 +5068,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +5080,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +5093,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -4908,7 +5120,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4920,7 +5132,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4933,7 +5145,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -4980,7 +5192,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5204,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5217,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5040,7 +5252,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5052,7 +5264,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5065,7 +5277,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5098,7 +5310,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5110,7 +5322,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5123,7 +5335,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5153,7 +5365,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5165,7 +5377,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5178,7 +5390,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5217,7 +5429,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5441,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5454,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5276,7 +5488,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5288,7 +5500,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5301,7 +5513,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5354,7 +5566,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5366,7 +5578,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5379,7 +5591,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -5420,7 +5632,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +5644,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +5657,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -5472,7 +5684,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5484,7 +5696,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5497,7 +5709,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -5539,7 +5751,7 @@ var File_raftlog_v1_command_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftlog/v1/command.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x18metastore/v1/types.proto\"\x83\x01\n" +
+	"\x18raftlog/v1/command.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x18metastore/v1/types.proto\"\x83\x01\n" +
 	"\x05Entry\x12\x1f\n" +
 	"\vproposed_at\x18\x01 \x01(\x06R\n" +
 	"proposedAt\x12!\n" +
@@ -5634,7 +5846,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05marks\x18\x02 \x01(\v2\x1c.skerry.raftlog.v1.MoveMarksR\x05marks\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x1a\n" +
 	"\bobstacle\x18\x04 \x01(\x04R\bobstacle\x12\x1a\n" +
-	"\breceived\x18\x05 \x01(\x04R\breceived\"\xfb\f\n" +
+	"\breceived\x18\x05 \x01(\x04R\breceived\"\xe0\x0f\n" +
 	"\x0fDirectoryChange\x120\n" +
 	"\x14expected_map_version\x18\x01 \x01(\x04R\x12expectedMapVersion\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -5669,8 +5881,25 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"leaveGroup\x12C\n" +
 	"\fremove_group\x18\x1d \x01(\v2\x1e.skerry.raftlog.v1.RemoveGroupH\x00R\vremoveGroup\x12G\n" +
 	"\x0fbegin_rebalance\x18\x1e \x01(\v2\x1c.skerry.cluster.v1.RebalanceH\x00R\x0ebeginRebalance\x12L\n" +
-	"\x0fsteer_rebalance\x18\x1f \x01(\v2!.skerry.raftlog.v1.SteerRebalanceH\x00R\x0esteerRebalanceB\b\n" +
-	"\x06change\"\xde\x01\n" +
+	"\x0fsteer_rebalance\x18\x1f \x01(\v2!.skerry.raftlog.v1.SteerRebalanceH\x00R\x0esteerRebalance\x12F\n" +
+	"\rrecord_backup\x18  \x01(\v2\x1f.skerry.cluster.v1.BackupRecordH\x00R\frecordBackup\x12I\n" +
+	"\x0erecover_groups\x18! \x01(\v2 .skerry.raftlog.v1.RecoverGroupsH\x00R\rrecoverGroups\x12Q\n" +
+	"\x13advance_restoration\x18\" \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\x12advanceRestoration\x12)\n" +
+	"\x0fask_comparisons\x18# \x01(\x04H\x00R\x0easkComparisons\x12R\n" +
+	"\x11record_comparison\x18$ \x01(\v2#.skerry.raftlog.v1.RecordComparisonH\x00R\x10recordComparisonB\b\n" +
+	"\x06change\"\xb0\x01\n" +
+	"\rRecoverGroups\x12@\n" +
+	"\vrestoration\x18\x01 \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12>\n" +
+	"\n" +
+	"successors\x18\x02 \x03(\v2\x1e.skerry.raftlog.v1.CreateGroupR\n" +
+	"successors\x12\x1d\n" +
+	"\n" +
+	"lost_nodes\x18\x03 \x03(\tR\tlostNodes\"l\n" +
+	"\x10RecordComparison\x12\x19\n" +
+	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12=\n" +
+	"\n" +
+	"comparison\x18\x02 \x01(\v2\x1d.skerry.cluster.v1.ComparisonR\n" +
+	"comparison\"\xde\x01\n" +
 	"\x0eSteerRebalance\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".skerry.cluster.v1.Rebalance.StateR\x05state\x124\n" +
@@ -5943,7 +6172,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\x03\x12\x10\n" +
 	"\fSTATUS_ROUTE\x10\x04\x12\x17\n" +
 	"\x13STATUS_STALE_LEADER\x10\x05\x12\x13\n" +
-	"\x0fSTATUS_CONFLICT\x10\x06*\xcb\x04\n" +
+	"\x0fSTATUS_CONFLICT\x10\x06*\x84\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -5967,7 +6196,10 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x14KIND_ACTIVATE_FORMAT\x10\x12\x12\x17\n" +
 	"\x13KIND_UNDO_RETENTION\x10\x13\x12!\n" +
 	"\x1dKIND_DECIDE_PACKED_COMPACTION\x10\x14\x12\x13\n" +
-	"\x0fKIND_MOVE_RANGE\x10\x15*{\n" +
+	"\x0fKIND_MOVE_RANGE\x10\x15\x12\x10\n" +
+	"\fKIND_RESTORE\x10\x16\x12\x16\n" +
+	"\x12KIND_FORGET_BLOCKS\x10\x17\x12\r\n" +
+	"\tKIND_MARK\x10\x18*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -5987,7 +6219,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6008,164 +6240,176 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*Move)(nil),                  // 16: skerry.raftlog.v1.Move
 	(*MoveOutcome)(nil),           // 17: skerry.raftlog.v1.MoveOutcome
 	(*DirectoryChange)(nil),       // 18: skerry.raftlog.v1.DirectoryChange
-	(*SteerRebalance)(nil),        // 19: skerry.raftlog.v1.SteerRebalance
-	(*RegisterNode)(nil),          // 20: skerry.raftlog.v1.RegisterNode
-	(*AdmitNode)(nil),             // 21: skerry.raftlog.v1.AdmitNode
-	(*NodeStart)(nil),             // 22: skerry.raftlog.v1.NodeStart
-	(*SetNodeState)(nil),          // 23: skerry.raftlog.v1.SetNodeState
-	(*CreateGroup)(nil),           // 24: skerry.raftlog.v1.CreateGroup
-	(*ActivateGroup)(nil),         // 25: skerry.raftlog.v1.ActivateGroup
-	(*AddReplica)(nil),            // 26: skerry.raftlog.v1.AddReplica
-	(*SetReplicaRole)(nil),        // 27: skerry.raftlog.v1.SetReplicaRole
-	(*RemoveReplica)(nil),         // 28: skerry.raftlog.v1.RemoveReplica
-	(*StartSplit)(nil),            // 29: skerry.raftlog.v1.StartSplit
-	(*StartMerge)(nil),            // 30: skerry.raftlog.v1.StartMerge
-	(*StartMove)(nil),             // 31: skerry.raftlog.v1.StartMove
-	(*DecideMove)(nil),            // 32: skerry.raftlog.v1.DecideMove
-	(*EndMove)(nil),               // 33: skerry.raftlog.v1.EndMove
-	(*PauseMove)(nil),             // 34: skerry.raftlog.v1.PauseMove
-	(*LeaveGroup)(nil),            // 35: skerry.raftlog.v1.LeaveGroup
-	(*RemoveGroup)(nil),           // 36: skerry.raftlog.v1.RemoveGroup
-	(*FinishOperation)(nil),       // 37: skerry.raftlog.v1.FinishOperation
-	(*ChangeSettings)(nil),        // 38: skerry.raftlog.v1.ChangeSettings
-	(*ActivateFormat)(nil),        // 39: skerry.raftlog.v1.ActivateFormat
-	(*TakeOver)(nil),              // 40: skerry.raftlog.v1.TakeOver
-	(*DirectoryOutcome)(nil),      // 41: skerry.raftlog.v1.DirectoryOutcome
-	(*CompactionDecision)(nil),    // 42: skerry.raftlog.v1.CompactionDecision
-	(*JobRef)(nil),                // 43: skerry.raftlog.v1.JobRef
-	(*JobLease)(nil),              // 44: skerry.raftlog.v1.JobLease
-	(*JobCompletion)(nil),         // 45: skerry.raftlog.v1.JobCompletion
-	(*JobFailure)(nil),            // 46: skerry.raftlog.v1.JobFailure
-	(*JobRelease)(nil),            // 47: skerry.raftlog.v1.JobRelease
-	(*BlockBatch)(nil),            // 48: skerry.raftlog.v1.BlockBatch
-	(*CompactionJob)(nil),         // 49: skerry.raftlog.v1.CompactionJob
-	(*JobState)(nil),              // 50: skerry.raftlog.v1.JobState
-	(*Tombstone)(nil),             // 51: skerry.raftlog.v1.Tombstone
-	(*Transfer)(nil),              // 52: skerry.raftlog.v1.Transfer
-	(*AcceptTransfers)(nil),       // 53: skerry.raftlog.v1.AcceptTransfers
-	(*OutgoingTransfer)(nil),      // 54: skerry.raftlog.v1.OutgoingTransfer
-	(*AcceptOutcomes)(nil),        // 55: skerry.raftlog.v1.AcceptOutcomes
-	(*AcceptOutcome)(nil),         // 56: skerry.raftlog.v1.AcceptOutcome
-	(*AckTransfers)(nil),          // 57: skerry.raftlog.v1.AckTransfers
-	(*TransferAck)(nil),           // 58: skerry.raftlog.v1.TransferAck
-	(*ImportTombstones)(nil),      // 59: skerry.raftlog.v1.ImportTombstones
-	(*ImportOutcomes)(nil),        // 60: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 61: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 62: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 63: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 64: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 65: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 66: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 67: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 68: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 69: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 70: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 71: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 72: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 73: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 74: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 75: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 76: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 77: skerry.raftlog.v1.Result
-	(*v1.RangeRef)(nil),           // 78: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 79: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 80: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 81: skerry.cluster.v1.Rebalance
-	(v1.Rebalance_State)(0),       // 82: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 83: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 84: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 85: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 86: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 87: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 88: metastore.v1.BlockMeta
-	(*v1.RouteError)(nil),         // 89: skerry.cluster.v1.RouteError
+	(*RecoverGroups)(nil),         // 19: skerry.raftlog.v1.RecoverGroups
+	(*RecordComparison)(nil),      // 20: skerry.raftlog.v1.RecordComparison
+	(*SteerRebalance)(nil),        // 21: skerry.raftlog.v1.SteerRebalance
+	(*RegisterNode)(nil),          // 22: skerry.raftlog.v1.RegisterNode
+	(*AdmitNode)(nil),             // 23: skerry.raftlog.v1.AdmitNode
+	(*NodeStart)(nil),             // 24: skerry.raftlog.v1.NodeStart
+	(*SetNodeState)(nil),          // 25: skerry.raftlog.v1.SetNodeState
+	(*CreateGroup)(nil),           // 26: skerry.raftlog.v1.CreateGroup
+	(*ActivateGroup)(nil),         // 27: skerry.raftlog.v1.ActivateGroup
+	(*AddReplica)(nil),            // 28: skerry.raftlog.v1.AddReplica
+	(*SetReplicaRole)(nil),        // 29: skerry.raftlog.v1.SetReplicaRole
+	(*RemoveReplica)(nil),         // 30: skerry.raftlog.v1.RemoveReplica
+	(*StartSplit)(nil),            // 31: skerry.raftlog.v1.StartSplit
+	(*StartMerge)(nil),            // 32: skerry.raftlog.v1.StartMerge
+	(*StartMove)(nil),             // 33: skerry.raftlog.v1.StartMove
+	(*DecideMove)(nil),            // 34: skerry.raftlog.v1.DecideMove
+	(*EndMove)(nil),               // 35: skerry.raftlog.v1.EndMove
+	(*PauseMove)(nil),             // 36: skerry.raftlog.v1.PauseMove
+	(*LeaveGroup)(nil),            // 37: skerry.raftlog.v1.LeaveGroup
+	(*RemoveGroup)(nil),           // 38: skerry.raftlog.v1.RemoveGroup
+	(*FinishOperation)(nil),       // 39: skerry.raftlog.v1.FinishOperation
+	(*ChangeSettings)(nil),        // 40: skerry.raftlog.v1.ChangeSettings
+	(*ActivateFormat)(nil),        // 41: skerry.raftlog.v1.ActivateFormat
+	(*TakeOver)(nil),              // 42: skerry.raftlog.v1.TakeOver
+	(*DirectoryOutcome)(nil),      // 43: skerry.raftlog.v1.DirectoryOutcome
+	(*CompactionDecision)(nil),    // 44: skerry.raftlog.v1.CompactionDecision
+	(*JobRef)(nil),                // 45: skerry.raftlog.v1.JobRef
+	(*JobLease)(nil),              // 46: skerry.raftlog.v1.JobLease
+	(*JobCompletion)(nil),         // 47: skerry.raftlog.v1.JobCompletion
+	(*JobFailure)(nil),            // 48: skerry.raftlog.v1.JobFailure
+	(*JobRelease)(nil),            // 49: skerry.raftlog.v1.JobRelease
+	(*BlockBatch)(nil),            // 50: skerry.raftlog.v1.BlockBatch
+	(*CompactionJob)(nil),         // 51: skerry.raftlog.v1.CompactionJob
+	(*JobState)(nil),              // 52: skerry.raftlog.v1.JobState
+	(*Tombstone)(nil),             // 53: skerry.raftlog.v1.Tombstone
+	(*Transfer)(nil),              // 54: skerry.raftlog.v1.Transfer
+	(*AcceptTransfers)(nil),       // 55: skerry.raftlog.v1.AcceptTransfers
+	(*OutgoingTransfer)(nil),      // 56: skerry.raftlog.v1.OutgoingTransfer
+	(*AcceptOutcomes)(nil),        // 57: skerry.raftlog.v1.AcceptOutcomes
+	(*AcceptOutcome)(nil),         // 58: skerry.raftlog.v1.AcceptOutcome
+	(*AckTransfers)(nil),          // 59: skerry.raftlog.v1.AckTransfers
+	(*TransferAck)(nil),           // 60: skerry.raftlog.v1.TransferAck
+	(*ImportTombstones)(nil),      // 61: skerry.raftlog.v1.ImportTombstones
+	(*ImportOutcomes)(nil),        // 62: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 63: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 64: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 65: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 66: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 67: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 68: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 69: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 70: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 71: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 72: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 73: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 74: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 75: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 76: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 77: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 78: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 79: skerry.raftlog.v1.Result
+	(*v1.RangeRef)(nil),           // 80: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 81: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 82: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 83: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 84: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 85: skerry.cluster.v1.Restoration
+	(*v1.Comparison)(nil),         // 86: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 87: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 88: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 89: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 90: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 91: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 92: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 93: metastore.v1.BlockMeta
+	(*v1.RouteError)(nil),         // 94: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,  // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,  // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	78, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	79, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	80, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	79, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	79, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	80, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	81, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	82, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	81, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	81, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,  // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	79, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	79, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	79, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	81, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	81, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	81, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13, // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14, // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15, // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,  // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	79, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	79, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	81, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	81, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15, // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16, // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15, // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	20, // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
-	23, // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	24, // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
-	25, // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
-	26, // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
-	27, // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
-	28, // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
-	29, // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
-	30, // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
-	37, // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
-	38, // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	39, // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	21, // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
-	40, // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	31, // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
-	32, // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
-	33, // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
-	34, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
-	35, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
-	36, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	81, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
-	19, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	82, // 42: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	83, // 43: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	84, // 44: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	84, // 45: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
-	22, // 46: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	85, // 47: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	86, // 48: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	87, // 49: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	87, // 50: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
-	44, // 51: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
-	45, // 52: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
-	46, // 53: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
-	47, // 54: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
-	44, // 55: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
-	49, // 56: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
-	43, // 57: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
-	43, // 58: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	88, // 59: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
-	48, // 60: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
-	43, // 61: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
-	43, // 62: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
-	48, // 63: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
-	49, // 64: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	54, // 65: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	88, // 66: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	56, // 67: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	58, // 68: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	51, // 69: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
-	1,  // 70: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	74, // 71: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	63, // 72: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	65, // 73: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	65, // 74: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	69, // 75: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
-	4,  // 76: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	77, // 77: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
-	5,  // 78: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	89, // 79: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	80, // [80:80] is the sub-list for method output_type
-	80, // [80:80] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	22, // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
+	25, // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	26, // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
+	27, // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
+	28, // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
+	29, // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
+	30, // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
+	31, // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
+	32, // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
+	39, // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
+	40, // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	41, // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	23, // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
+	42, // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	33, // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
+	34, // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
+	35, // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
+	36, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
+	37, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
+	38, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
+	83, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	21, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
+	84, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	19, // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
+	85, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	20, // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
+	85, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	26, // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
+	86, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	87, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	88, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	89, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	89, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	24, // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
+	90, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	91, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	92, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	92, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	46, // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
+	47, // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
+	48, // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
+	49, // 61: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
+	46, // 62: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
+	51, // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
+	45, // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
+	45, // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
+	93, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	50, // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
+	45, // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
+	45, // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
+	50, // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
+	51, // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
+	56, // 72: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	93, // 73: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	58, // 74: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	60, // 75: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	53, // 76: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	1,  // 77: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	76, // 78: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	65, // 79: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	67, // 80: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	67, // 81: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	71, // 82: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	4,  // 83: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
+	79, // 84: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	5,  // 85: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
+	94, // 86: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -6196,6 +6440,11 @@ func file_raftlog_v1_command_proto_init() {
 		(*DirectoryChange_RemoveGroup)(nil),
 		(*DirectoryChange_BeginRebalance)(nil),
 		(*DirectoryChange_SteerRebalance)(nil),
+		(*DirectoryChange_RecordBackup)(nil),
+		(*DirectoryChange_RecoverGroups)(nil),
+		(*DirectoryChange_AdvanceRestoration)(nil),
+		(*DirectoryChange_AskComparisons)(nil),
+		(*DirectoryChange_RecordComparison)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -6203,7 +6452,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   72,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

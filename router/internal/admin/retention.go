@@ -4,10 +4,12 @@ import (
 	"context"
 	"unicode/utf8"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -27,7 +29,7 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
 		return nil, status.Error(codes.InvalidArgument, "an approval is for a period, and up to a moment")
 	}
-	if err := s.secondFormat(ctx, approveCall, "retention asks for approvals"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.SecondFormat, approveCall, "retention asks for approvals"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, approveCall, request.GetGroupIds(), 0,
@@ -49,7 +51,7 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	if request.GetSince() <= 0 {
 		return nil, status.Error(codes.InvalidArgument, "say since when removals are to be undone")
 	}
-	if err := s.secondFormat(ctx, undoCall, "removals can be undone"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.SecondFormat, undoCall, "removals can be undone"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, undoCall, request.GetGroupIds(), 0,
@@ -68,6 +70,17 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 
 // RemoveBlocks has the group that owns the blocks' point take them out of the index.
 func (s *Service) RemoveBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
+	return s.takeOut(ctx, request, clusterv1.SecondFormat, nodev1.NodeServiceClient.RemoveBlocks)
+}
+
+// ForgetBlocks leaves their objects alone.
+func (s *Service) ForgetBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
+	return s.takeOut(ctx, request, clusterv1.SixthFormat, nodev1.NodeServiceClient.ForgetBlocks)
+}
+
+func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequest, format uint32,
+	method func(nodev1.NodeServiceClient, context.Context, *nodev1.RemoveBlocksRequest, ...grpc.CallOption) (*nodev1.RemoveBlocksResponse, error),
+) (*adminv1.RemoveBlocksResponse, error) {
 	blocks := request.GetBlocks()
 	if n := len(blocks.GetBlocks()); n == 0 || n > removalMax {
 		return nil, status.Errorf(codes.InvalidArgument, "%d blocks, want 1 to %d", n, removalMax)
@@ -80,13 +93,13 @@ func (s *Service) RemoveBlocks(ctx context.Context, request *adminv1.RemoveBlock
 	if !utf8.ValidString(blocks.GetTenant()) {
 		return nil, status.Errorf(codes.InvalidArgument, "the tenant %.64q is not UTF-8", blocks.GetTenant())
 	}
-	if err := s.secondFormat(ctx, removeCall, "blocks can be removed"); err != nil {
+	if err := s.needsFormat(ctx, format, removeCall, "blocks can be removed"); err != nil {
 		return nil, err
 	}
 	response := &adminv1.RemoveBlocksResponse{}
 	err := s.fanout.Run(ctx, removeCall, s.options.LongBudget, []fanout.Span{fanout.PointSpan(blocks.GetTenant(), blocks.GetShard())},
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-			answer, err := node.RemoveBlocks(ctx, &nodev1.RemoveBlocksRequest{GroupId: p.Group, Range: p.Refs[0], Blocks: blocks})
+			answer, err := method(node, ctx, &nodev1.RemoveBlocksRequest{GroupId: p.Group, Range: p.Refs[0], Blocks: blocks})
 			return func() error { response.Outcome = answer.GetOutcome(); return nil }, err
 		})
 	if err != nil {

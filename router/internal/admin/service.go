@@ -224,14 +224,14 @@ func askGroups[A interface{ SizeVT() int }](ctx context.Context, s *Service, nam
 	return answers, nil
 }
 
-// secondFormat refuses what a cluster cannot do that older releases may belong to: they do
+// needsFormat refuses what a cluster cannot do that older releases may belong to: they do
 // not know the command. A map that says so may be late, and is read once more.
-func (s *Service) secondFormat(ctx context.Context, call, what string) error {
+func (s *Service) needsFormat(ctx context.Context, format uint32, call, what string) error {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
 	for attempt := range 2 {
 		m, err := s.fanout.Source.Await(inner)
-		if err == nil && m.Proto().GetCluster().FormatOrFirst() >= clusterv1.SecondFormat {
+		if err == nil && m.Proto().GetCluster().FormatOrFirst() >= format {
 			return nil
 		}
 		if err == nil && attempt == 0 {
@@ -243,5 +243,5 @@ func (s *Service) secondFormat(ctx context.Context, call, what string) error {
 	}
 	return status.Errorf(codes.FailedPrecondition,
 		"%s from data format %d on, the cluster uses %d: once all nodes run this release, say skerry upgrade finalize",
-		what, clusterv1.SecondFormat, clusterv1.FirstFormat)
+		what, format, s.fanout.Source.Map().Proto().GetCluster().FormatOrFirst())
 }

@@ -112,6 +112,30 @@ func (d direct) DeleteTenant(ctx context.Context, in *nodev1.DeleteTenantRequest
 	return call(ctx, in, d.server.DeleteTenant)
 }
 
+func (d direct) Pin(ctx context.Context, in *nodev1.PinRequest, _ ...grpc.CallOption) (*nodev1.PinResponse, error) {
+	return call(ctx, in, d.server.Pin)
+}
+
+func (d direct) ReadTable(ctx context.Context, in *nodev1.ReadTableRequest, _ ...grpc.CallOption) (*nodev1.ReadTableResponse, error) {
+	return call(ctx, in, d.server.ReadTable)
+}
+
+func (d direct) RestoreGroup(ctx context.Context, in *nodev1.RestoreGroupRequest, _ ...grpc.CallOption) (*nodev1.RestoreGroupResponse, error) {
+	return call(ctx, in, d.server.RestoreGroup)
+}
+
+func (d direct) Retire(ctx context.Context, in *nodev1.RetireRequest, _ ...grpc.CallOption) (*nodev1.RetireResponse, error) {
+	return call(ctx, in, d.server.Retire)
+}
+
+func (d direct) DigestReplica(ctx context.Context, in *nodev1.DigestReplicaRequest, _ ...grpc.CallOption) (*nodev1.DigestReplicaResponse, error) {
+	return call(ctx, in, d.server.DigestReplica)
+}
+
+func (d direct) ForgetBlocks(ctx context.Context, in *nodev1.RemoveBlocksRequest, _ ...grpc.CallOption) (*nodev1.RemoveBlocksResponse, error) {
+	return call(ctx, in, d.server.ForgetBlocks)
+}
+
 func (d direct) Hello(ctx context.Context, in *nodev1.HelloRequest, _ ...grpc.CallOption) (*nodev1.HelloResponse, error) {
 	return call(ctx, in, d.server.Hello)
 }

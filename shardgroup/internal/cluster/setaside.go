@@ -17,7 +17,18 @@ const asidePrefix = "removed-"
 // SetAside makes room for a new node in the data directory of one that its cluster removed:
 // all that the old one left goes into a folder within, which it returns. Nothing is deleted.
 // After a crash it goes on where it was.
-func SetAside(dir string) (string, error) {
+func SetAside(dir string) (string, error) { return setAside(dir, "") }
+
+// Retire is SetAside, but the default folder of objects stays, and the new node founds no cluster by itself.
+func Retire(dir string) (string, error) {
+	aside, err := setAside(dir, "objects")
+	if err != nil {
+		return "", err
+	}
+	return aside, Waiting().write(dir)
+}
+
+func setAside(dir, stays string) (string, error) {
 	if _, err := os.Stat(filepath.Join(dir, identityFile)); err != nil {
 		return "", fmt.Errorf("%w: %w", fault.ErrDataDir, err)
 	}
@@ -33,7 +44,7 @@ func SetAside(dir string) (string, error) {
 	if err := os.MkdirAll(aside, 0o700); err != nil {
 		return "", fmt.Errorf("%w: %w", fault.ErrDataDir, err)
 	}
-	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return foreignTo(e.Name()) || e.Name() == identityFile })
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return foreignTo(e.Name()) || e.Name() == identityFile || e.Name() == stays })
 	for _, entry := range entries {
 		if err := os.Rename(filepath.Join(dir, entry.Name()), filepath.Join(aside, entry.Name())); err != nil {
 			return "", fmt.Errorf("%w: %w", fault.ErrDataDir, err)

@@ -53,6 +53,7 @@ type Node interface {
 	StepMove(context.Context, *nodev1.StepMoveRequest) (*nodev1.StepMoveResponse, error)
 	CopyRange(context.Context, *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error)
 	MeasureLoad(context.Context, *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error)
+	DigestReplica(context.Context, *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error)
 }
 
 // Options are what the controller looks at, and what it acts through.
@@ -146,6 +147,7 @@ func (c *Controller) Run(ctx context.Context) {
 	defer c.steps.Wait()
 	c.steps.Go(func() { c.balancer.run(ctx) })
 	c.steps.Go(func() { c.watchHealth(ctx) })
+	c.steps.Go(func() { c.compareReplicas(ctx) })
 	wait := controlInterval
 	for {
 		select {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -30,6 +31,10 @@ var (
 		"Voters that the group can lose and still serve. Below 1: restart none of its nodes.", []string{"group"}, nil)
 	blocksDesc = prometheus.NewDesc("skerry_cluster_group_blocks",
 		"Blocks in the group's index. Growth without end: compaction or retention is behind.", []string{"group"}, nil)
+	backupDesc = prometheus.NewDesc("skerry_cluster_backup_age_seconds",
+		"Age of the last backup; no series without one. The older it is, the more a rebuild has to read after a restore.", nil, nil)
+	comparedDesc = prometheus.NewDesc("skerry_cluster_group_comparison_age_seconds",
+		"Time since the group's replicas were compared. Far above compare-every: a replica is away or behind.", []string{"group"}, nil)
 	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",
 		"Raft entries that a living replica is behind its leader, by reports that are up to a second apart. Steady growth: the replica is stuck.", []string{"group", "node_id", "address"}, nil)
 )
@@ -42,7 +47,7 @@ type Health struct {
 
 // Describe implements prometheus.Collector.
 func (h *Health) Describe(to chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{findingsDesc, aliveDesc, ledDesc, spareDesc, blocksDesc, behindDesc} {
+	for _, desc := range []*prometheus.Desc{findingsDesc, aliveDesc, ledDesc, spareDesc, blocksDesc, behindDesc, backupDesc, comparedDesc} {
 		to <- desc
 	}
 }
@@ -66,6 +71,7 @@ func (c *Controller) watchHealth(ctx context.Context) {
 		if err == nil && !slices.ContainsFunc(picture.Map.GetNodes(), unheard) {
 			_, findings := c.diagnose(picture, c.ledger.tell(pausedWith(picture, operations)))
 			series = healthSeries(picture.Map.GetNodes(), placement.Judge(picture, c.placement()), findings)
+			series = append(series, ageSeries(picture)...)
 		}
 		c.options.Health.last.Store(&series)
 	}
@@ -118,6 +124,19 @@ func healthSeries(nodes []*clusterv1.Node, judged placement.Judgement, findings 
 		if newest != nil {
 			gauge(blocksDesc, float64(newest.GetBlocks()), group)
 		}
+	}
+	return series
+}
+
+func ageSeries(p placement.Picture) (series []prometheus.Metric) {
+	age := func(desc *prometheus.Desc, at int64, labels ...string) {
+		if at != 0 {
+			series = append(series, prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, max(0, time.Duration(int64(p.Now)-at).Seconds()), labels...))
+		}
+	}
+	age(backupDesc, p.Map.GetCluster().GetBackup().GetTakenAt())
+	for _, g := range p.Map.GetGroups() {
+		age(comparedDesc, g.GetComparison().GetAt(), strconv.FormatUint(g.GetGroupId(), 10))
 	}
 	return series
 }

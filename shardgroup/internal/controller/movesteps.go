@@ -97,6 +97,9 @@ func (m *mover) send(ctx context.Context, group uint64, step raftlogv1.MoveStep_
 	if err != nil {
 		return nil, err
 	}
+	if !slices.ContainsFunc(picture.Map.GetGroups(), func(g *clusterv1.Group) bool { return g.GetGroupId() == group }) {
+		return &raftlogv1.MoveOutcome{}, nil // it lost its majority, and its successor knows of no move
+	}
 	request := &nodev1.StepMoveRequest{GroupId: group, Step: &raftlogv1.MoveStep{
 		Step: step, OperationId: operation.GetOperationId(),
 		Before: one(operation.GetBefore()), After: one(operation.GetAfter()), Kept: one(operation.GetKept()),

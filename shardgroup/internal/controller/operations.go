@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -32,7 +34,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	judges := false // who lives decides
 	switch request.GetAction().(type) {
 	case *nodev1.OperateRequest_SetNodeState, *nodev1.OperateRequest_CreateGroups, *nodev1.OperateRequest_TransferLeader, *nodev1.OperateRequest_ActivateFormat,
-		*nodev1.OperateRequest_Move:
+		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups:
 		judges = true
 		c.awaitReports(ctx)
 	}
@@ -75,11 +77,13 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	case *nodev1.OperateRequest_TransferLeader:
 		return o.transferLeader(ctx, action.TransferLeader)
 	case *nodev1.OperateRequest_ChangeSettings:
-		if err := action.ChangeSettings.GetSettings().CheckRebalancing(o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
+		if err := action.ChangeSettings.GetSettings().Check(o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
 			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 		}
 		return o.change(ctx, settingsChanged(o.picture.Map.GetCluster().GetSettings(), action.ChangeSettings.GetSettings()),
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: action.ChangeSettings}})
+	case *nodev1.OperateRequest_RecordBackup, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_AdvanceRestoration, *nodev1.OperateRequest_AskComparisons:
+		return o.safeguard(ctx)
 	case *nodev1.OperateRequest_TakeOver:
 		return o.change(ctx, []string{"dead letters and placement rules in the bucket are this cluster's from now on: no other metastore may use them"},
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_TakeOver{TakeOver: action.TakeOver}})
@@ -314,8 +318,8 @@ func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *cl
 
 // settingsChanged tells what becomes different, with the names of skerry settings.
 func settingsChanged(before, after *clusterv1.Settings) []string {
-	repair := func(s *clusterv1.Settings) string {
-		if wait := s.RepairAfterOrDefault(); wait != math.MaxInt64 {
+	period := func(wait time.Duration) string {
+		if wait != math.MaxInt64 {
 			return wait.String()
 		}
 		return "never"
@@ -330,13 +334,17 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 	for _, setting := range []struct{ name, was, is string }{
 		{"replication-factor", strconv.Itoa(before.ReplicationFactorOrDefault()), strconv.Itoa(after.ReplicationFactorOrDefault())},
 		{"directory-replicas", strconv.Itoa(before.DirectoryReplicasOrDefault()), strconv.Itoa(after.DirectoryReplicasOrDefault())},
-		{"repair-after", repair(before), repair(after)},
+		{"repair-after", period(before.RepairAfterOrDefault()), period(after.RepairAfterOrDefault())},
 		{"leader-balance", balance(before), balance(after)},
 		{"rebalance", before.GetRebalance().Word(), after.GetRebalance().Word()},
 		{"rebalance-after", before.RebalanceAfterOrDefault().String(), after.RebalanceAfterOrDefault().String()},
 		{"rebalance-rate", rateText(before.RebalanceRateOrDefault()), rateText(after.RebalanceRateOrDefault())},
 		{"rebalance-moves", fmt.Sprint(before.RebalanceMovesOrDefault()), fmt.Sprint(after.RebalanceMovesOrDefault())},
 		{"group-adds", fmt.Sprint(before.GroupAddsOrDefault()), fmt.Sprint(after.GroupAddsOrDefault())},
+		{"backup-to", cmp.Or(before.GetBackupTo(), "off"), cmp.Or(after.GetBackupTo(), "off")},
+		{"backup-every", period(before.BackupEveryOrDefault()), period(after.BackupEveryOrDefault())},
+		{"backup-keep", fmt.Sprint(before.BackupKeepOrDefault()), fmt.Sprint(after.BackupKeepOrDefault())},
+		{"compare-every", period(before.CompareEveryOrDefault()), period(after.CompareEveryOrDefault())},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))

@@ -46,6 +46,8 @@ type Options struct {
 	RemoveBlocks func(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)
 	// Moving takes steps of moves in groups with a replica on this node.
 	Moving Moving
+	// Held tells whether a backup wants transfers to wait.
+	Held func() bool
 	// Reached is told how far a transfer is, by tests.
 	Reached func(step string)
 }

@@ -163,6 +163,11 @@ func (t *tenure) step() time.Duration {
 	var acks []ackGroup
 	now := time.Now()
 	err := t.group.Inspect(func(v statemachine.View) (err error) {
+		// Asked once the state is fixed: all that is sent was issued before a hold began.
+		if t.duties.options.Held() || len(v.Ranges) == 0 && m.Proto().GetCluster().GetRestoration().Loading() {
+			plan.Again = now.Add(10 * outboxPause)
+			return nil
+		}
 		view := NewOutboxView(t.ctx, v)
 		if plan, err = t.loop.Plan(now, view, t.hints.Route(m)); err == nil {
 			acks = view.ByRange(plan.Acks)

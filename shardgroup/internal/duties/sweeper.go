@@ -118,6 +118,9 @@ func (s *sweeper) sweep(ctx context.Context, epoch uint64, after retention.Place
 	var mark *raftlogv1.RetentionMark
 	var on judged
 	err = s.group.Inspect(func(v statemachine.View) (err error) {
+		if len(v.Ranges) == 0 {
+			return nil // whatever it has is on its way
+		}
 		config := s.config(v)
 		on = judged{asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision()}
 		plan, err = planRetention(ctx, v, config, s.periods, func() time.Time { return now }, after)

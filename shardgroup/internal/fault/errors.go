@@ -44,6 +44,8 @@ var (
 	ErrDataDir = errors.New("cannot use the data directory")
 	// ErrRefused means that a command contradicts what the group holds.
 	ErrRefused = errors.New("the group refused the command")
+	// ErrRetired means that an operator makes a new cluster of what is left of the node's.
+	ErrRetired = errors.New("the node leaves a cluster that has lost its majority")
 	// ErrAdaptiveOff means that the node takes no part in adaptive placement.
 	ErrAdaptiveOff = errors.New("adaptive placement is off on this node: give all nodes the bucket that Pyroscope uses")
 )

@@ -94,3 +94,10 @@ func (b *Brake) Look(moving bool) float64 {
 	}
 	return b.rest
 }
+
+// Rest returns what the last look did.
+func (b *Brake) Rest() float64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.rest
+}

@@ -89,9 +89,10 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 		return fmt.Errorf("%w: group %d has no identity yet", fault.ErrNotReady, g.GroupID)
 	}
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}
-	// A group that was made later begins without ranges.
-	for _, r := range h.options.Founding().GetRanges() {
-		if r.GetGroupId() == g.GroupID {
+	// A group that was made later begins without ranges, and one that is restored gets them after its data.
+	founding := h.options.Founding()
+	for _, r := range founding.GetRanges() {
+		if r.GetGroupId() == g.GroupID && founding.GetCluster().GetRestoration() == nil {
 			init.Ranges = append(init.Ranges, r)
 		}
 	}

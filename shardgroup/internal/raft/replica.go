@@ -397,6 +397,16 @@ func (g *Replica) Watch(of *clusterv1.Range, operation uint64) (*statemachine.Wa
 	return machine.Watch(of, operation), nil
 }
 
+// AwaitMark is that of the replica's state machine.
+func (g *Replica) AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) error {
+	machine := g.machine.Load()
+	if machine == nil {
+		return fmt.Errorf("group %d: %w", g.GroupID, fault.ErrNotReady)
+	}
+	machine.AwaitMark(mark, reached)
+	return nil
+}
+
 // Queried counts what a query of the group cost.
 func (g *Replica) Queried(cost *nodev1.QueryCost) { g.metrics.queried(cost) }
 

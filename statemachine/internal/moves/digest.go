@@ -16,8 +16,13 @@ func (d *Digest) Add(row Row) {
 	case tagDeletions, tagCompacted, tagBuried:
 		return
 	}
+	d.Count(row.Name, row.Value)
+}
+
+// Count counts a row, whatever its name means.
+func (d *Digest) Count(name, value []byte) {
 	hash := sha256.New()
-	for _, field := range [][]byte{row.Name, row.Value} {
+	for _, field := range [][]byte{name, value} {
 		var length [8]byte
 		binary.BigEndian.PutUint64(length[:], uint64(len(field)))
 		hash.Write(length[:])

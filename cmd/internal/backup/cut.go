@@ -1,0 +1,222 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	pinTimeout = 5 * time.Second
+	// Nodes end a session after two minutes.
+	sessionRenewal = 30 * time.Second
+)
+
+// errAgain is wrapped by what another cut may not meet.
+var errAgain = errors.New("not complete")
+
+// Cut is one state of each group, kept by the nodes until Close.
+type Cut struct {
+	Map *clusterv1.RangeMap
+	// Groups of which the furthest replica counts, whatever it lacks.
+	Lost []uint64
+	At   time.Time
+	// By group. A lost one may have none.
+	States map[uint64]*nodev1.PinnedGroup
+	// Points of lost groups that no state has.
+	Missing []*clusterv1.RangeRef
+
+	// By group: the points that its state answers for, and those of them that are saved.
+	owned, saved map[uint64][]*clusterv1.RangeRef
+
+	reach    Reach
+	session  string
+	nodes    []string
+	stop     context.CancelFunc
+	renewing sync.WaitGroup
+}
+
+// NewCut pins all data groups while no node delivers transfers. If some are lost, only their ranges are saved.
+func NewCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint64) (*Cut, error) {
+	c := &Cut{Map: m, Lost: lost, At: time.Now(), States: map[uint64]*nodev1.PinnedGroup{}, reach: reach, session: rand.Text()}
+	ctx, c.stop = context.WithCancel(ctx)
+	for _, node := range m.GetNodes() {
+		if !node.Gone() {
+			c.nodes = append(c.nodes, node.GetNodeId())
+		}
+	}
+	_, away := c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true} })
+	c.nodes = slices.DeleteFunc(c.nodes, func(node string) bool { return away[node] != nil })
+	err := c.pinLiving(ctx, away)
+	if err == nil && len(lost) > 0 {
+		err = c.pinLost(ctx)
+	}
+	if err == nil {
+		err = c.tile()
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	c.renewing.Go(func() {
+		for ; ctx.Err() == nil; _ = pause(ctx, sessionRenewal) {
+			c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{} }) // the first one ends the hold
+		}
+	})
+	return c, nil
+}
+
+// Close lets the nodes give their states up.
+func (c *Cut) Close() {
+	c.stop()
+	c.renewing.Wait()
+	c.tell(context.Background(), func(string) *nodev1.PinRequest { return &nodev1.PinRequest{End: true} })
+}
+
+// tell asks all nodes at once. It returns their states, and why nodes did not answer.
+func (c *Cut) tell(ctx context.Context, request func(node string) *nodev1.PinRequest) (states []*nodev1.PinnedGroup, faults map[string]error) {
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	faults = map[string]error{}
+	for _, node := range c.nodes {
+		r := request(node)
+		r.NodeId, r.Session = node, c.session
+		asking.Go(func() {
+			answer, err := call(ctx, c.reach, pinTimeout, Node.Pin, r)
+			mu.Lock()
+			defer mu.Unlock()
+			if states = append(states, answer.GetGroups()...); err != nil {
+				faults[node] = err
+			}
+		})
+	}
+	asking.Wait()
+	return states, faults
+}
+
+// suspect tells whether a node's replica was found to differ from a majority.
+func suspect(g *clusterv1.Group, node string) bool {
+	return g.GetComparison().GetMajority() && slices.ContainsFunc(g.Differing(), func(d *clusterv1.Difference) bool { return d.GetNodeId() == node })
+}
+
+// pinLiving asks one voter of each group that is not lost, and the next one if that fails.
+func (c *Cut) pinLiving(ctx context.Context, away map[string]error) error {
+	why := map[uint64]string{}
+	for round := 0; ; round++ {
+		wanted := map[string][]uint64{}
+		for _, g := range c.Map.GetGroups() {
+			id := g.GetGroupId()
+			if id == clusterv1.DirectoryGroup || c.States[id] != nil || slices.Contains(c.Lost, id) {
+				continue
+			}
+			var nodes []string
+			for _, voter := range g.Voters() {
+				if node := voter.GetNodeId(); away[node] != nil {
+					why[id] = cmp.Or(why[id], away[node].Error())
+				} else if slices.Contains(c.nodes, node) && !suspect(g, node) {
+					nodes = append(nodes, node)
+				}
+			}
+			if round < len(nodes) {
+				node := nodes[(int(id)+round)%len(nodes)]
+				wanted[node] = append(wanted[node], id)
+			} else if slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id }) {
+				return &unreadError{id, cmp.Or(why[id], "none of its nodes answers")}
+			}
+		}
+		if len(wanted) == 0 {
+			return nil
+		}
+		states, _ := c.tell(ctx, func(node string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, GroupIds: wanted[node]} })
+		for _, state := range states {
+			if why[state.GetGroupId()] = state.GetError(); state.GetError() == "" {
+				c.States[state.GetGroupId()] = state
+			}
+		}
+	}
+}
+
+// unreadError is about a group that should serve, and does not. It may be electing a leader.
+type unreadError struct {
+	group uint64
+	why   string
+}
+
+func (e *unreadError) Error() string {
+	return fmt.Sprintf("group %d cannot be read: %s; see: skerry doctor", e.group, e.why)
+}
+
+func (e *unreadError) Unwrap() error { return errAgain }
+
+// pinLost takes the furthest replica of each lost group. All that a replica has applied was committed.
+func (c *Cut) pinLost(ctx context.Context) error {
+	states, faults := c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
+	if len(c.nodes) == 0 {
+		return errors.New("no node answers, or none runs a release with backups")
+	}
+	for _, state := range states {
+		if state.GetApplied() > c.States[state.GetGroupId()].GetApplied() {
+			c.States[state.GetGroupId()] = state
+		}
+	}
+	return errors.Join(slices.Collect(maps.Values(faults))...)
+}
+
+// tile gives each point to the state that has it at the highest epoch: two have it if it moved between their pins.
+func (c *Cut) tile() error {
+	m, err := clusterv1.NewMap(c.Map)
+	if err != nil {
+		return err
+	}
+	c.owned, c.saved = map[uint64][]*clusterv1.RangeRef{}, map[uint64][]*clusterv1.RangeRef{}
+	for _, keyspace := range []clusterv1.Keyspace{ofTenants, ofStreams} {
+		starts, owners := c.claims(keyspace, m.Ranges(keyspace))
+		for i, owner := range owners {
+			span := &clusterv1.RangeRef{Keyspace: keyspace, Lo: starts[i], Hi: starts[(i+1)%len(starts)]}
+			group, named := owner.GetGroupId(), m.Lookup(keyspace, starts[i]).GetGroupId()
+			switch lost := slices.Contains(c.Lost, named); {
+			case owner == nil && lost:
+				c.Missing = append(c.Missing, span)
+				continue
+			case owner == nil:
+				return &unreadError{named, "it does not have all of its ranges at the moment"}
+			case lost || len(c.Lost) == 0:
+				c.saved[group] = append(c.saved[group], span)
+			}
+			c.owned[group] = append(c.owned[group], span)
+		}
+	}
+	return nil
+}
+
+// claims divides a keyspace at each border that the map or a state has. Of each piece it returns the first point, and
+// the newest range that a state has there; nil for none.
+func (c *Cut) claims(keyspace clusterv1.Keyspace, named []*clusterv1.Range) (starts []uint64, owners []*clusterv1.Range) {
+	var held []*clusterv1.Range
+	for _, state := range c.States {
+		held = append(held, state.GetRanges()...)
+	}
+	held = slices.DeleteFunc(held, func(r *clusterv1.Range) bool { return r.GetKeyspace() != keyspace })
+	for _, r := range slices.Concat(named, held) {
+		starts = append(starts, r.GetLo(), r.GetHi())
+	}
+	starts = slices.Compact(slices.Sorted(slices.Values(starts)))
+	owners = make([]*clusterv1.Range, len(starts))
+	for _, r := range held {
+		for i, _ := slices.BinarySearch(starts, r.GetLo()); i < len(starts) && r.Contains(starts[i]); i++ {
+			if r.GetEpoch() > owners[i].GetEpoch() {
+				owners[i] = r
+			}
+		}
+	}
+	return starts, owners
+}

@@ -1,0 +1,83 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Whole refuses a backup of which no cluster can be made.
+func (b Backup) Whole() error {
+	if b.GetKind() == nodev1.Manifest_KIND_GROUPS {
+		return fmt.Errorf("backup %s has only what skerry recover saved of some groups: name another one; see: skerry backup list %s", b.GetId(), b.Store.Place)
+	}
+	if format := b.GetMap().GetCluster().FormatOrFirst(); format > clusterv1.MaxFormat {
+		return fmt.Errorf("backup %s has data format %d, this release works with up to %d: use release %s, or a newer one", b.GetId(), format, clusterv1.MaxFormat, b.GetVersion())
+	}
+	return nil
+}
+
+// Groups returns how many data groups the cluster had, and how many of them had streams.
+func (b Backup) Groups() (groups, ofStream int) {
+	streams := map[uint64]bool{}
+	for _, r := range b.GetMap().GetRanges() {
+		if r.GetKeyspace() == ofStreams {
+			streams[r.GetGroupId()] = true
+		}
+	}
+	return len(b.GetMap().GetGroups()) - 1, len(streams)
+}
+
+// Prepare makes the first map of a new cluster one whose groups wait for the backup. The old cluster's settings hold,
+// but for the replication factor.
+func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
+	cluster, old := first.GetCluster(), b.GetMap().GetCluster()
+	if needed := max(clusterv1.SixthFormat, old.FormatOrFirst()); cluster.FormatOrFirst() < needed {
+		return fmt.Errorf("the restore takes data format %d, some nodes work with up to %d: upgrade them", needed, cluster.FormatOrFirst())
+	}
+	var groups []uint64
+	for _, g := range first.GetGroups()[1:] {
+		groups = append(groups, g.GetGroupId())
+	}
+	settings := proto.CloneOf(cmp.Or(old.GetSettings(), &clusterv1.Settings{}))
+	settings.ReplicationFactor = cluster.GetSettings().GetReplicationFactor()
+	cluster.Settings, cluster.Restoration = settings, b.Restoration(groups, reason)
+	return b.Whole()
+}
+
+// Advance asks for the next state of the restoration from a backup.
+func Advance(id string, to clusterv1.Restoration_State) *nodev1.OperateRequest {
+	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_AdvanceRestoration{
+		AdvanceRestoration: &clusterv1.Restoration{BackupId: id, State: to},
+	}}
+}
+
+// Recording asks the directory to keep a record.
+func Recording(record *clusterv1.BackupRecord) *nodev1.OperateRequest {
+	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_RecordBackup{RecordBackup: record}}
+}
+
+func requestID() []byte { return []byte(rand.Text()[:16]) }
+
+// Fill is Load for a cluster that was founded after Prepare, through its founders, by their ids.
+func (b Backup) Fill(ctx context.Context, founders map[string]nodev1.NodeServiceClient, first *clusterv1.RangeMap, progress Progress) error {
+	if err := b.Load(ctx, func(id string) (Node, error) { return founders[id], nil }, first, progress); err != nil {
+		return err
+	}
+	return Insist(ctx, stepPatience, func() (err error) {
+		for _, node := range founders { // one of them leads the directory
+			ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+			_, err = node.Operate(ctx, Advance(b.GetId(), clusterv1.Restoration_STATE_LOADED))
+			if cancel(); err == nil {
+				break
+			}
+		}
+		return err
+	})
+}

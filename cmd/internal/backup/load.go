@@ -1,0 +1,197 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+const (
+	// Of one step, and of the next steps of all groups together. An item costs as much as so many bytes beside its own.
+	stepBytes, stepsBytes, itemBytes = 1 << 20, 64 << 20, 256
+	// What one replica may take for a step, and a group.
+	stepTimeout, stepPatience = 10 * time.Second, time.Minute
+	// Tokens move on by more than the old cluster can have handed out after the backup.
+	tokenLeap = 1 << 40
+	// A block's id may be so much older than its object.
+	idMargin = 48 * time.Hour
+)
+
+// Restoration describes the restore of some groups, for the directory.
+func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restoration {
+	r := &clusterv1.Restoration{
+		State: clusterv1.Restoration_STATE_LOADING, BackupId: b.GetId(), Place: b.Store.Place, ClusterId: b.Cluster(),
+		TakenAt: b.GetTakenAt(), GroupIds: groups, Reason: reason,
+	}
+	for _, part := range b.GetParts() {
+		r.Paused = r.Paused || part.GetGroup().GetPaused()
+		if b.GetKind() == nodev1.Manifest_KIND_REMAINS || b.GetKind() == nodev1.Manifest_KIND_GROUPS {
+			r.TakenAt = min(r.TakenAt, part.GetGroup().GetMarks().GetLogTime()) // the replica may have been behind
+		}
+	}
+	since := time.Unix(0, r.TakenAt).UnixMilli()
+	for _, t := range b.Tables() {
+		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
+	}
+	if len(b.GetMissing()) == 0 {
+		r.Since = max(0, time.UnixMilli(since).Add(-idMargin).UnixNano())
+	}
+	if last := b.GetMap().GetCluster().GetRestoration(); last.Open() { // what that left to do is still to be done
+		r.TakenAt, r.Since, r.Paused = min(r.TakenAt, last.GetTakenAt()), min(r.Since, last.GetSince()), last.GetPaused()
+	}
+	return r
+}
+
+// Load fills the groups that the map's restoration names, and makes them serve. Each group gets the same items in the
+// same order whenever this is done, so a repeat leaves out those that it has.
+func (b Backup) Load(ctx context.Context, reach Reach, target *clusterv1.RangeMap, progress Progress) error {
+	m, err := clusterv1.NewMap(target)
+	if err != nil {
+		return err
+	}
+	l := &loader{Backup: b, reach: reach, target: m, feeds: map[uint64]*feed{}}
+	working, ctx := errgroup.WithContext(ctx)
+	for _, id := range target.GetCluster().GetRestoration().GetGroupIds() {
+		f := &feed{group: m.Group(id), steps: make(chan *raftlogv1.RestoreStep, 1)}
+		l.feeds[id] = f
+		working.Go(func() error { return l.send(ctx, f) })
+	}
+	working.Go(func() error { return l.distribute(ctx, progress) })
+	return working.Wait()
+}
+
+type loader struct {
+	Backup
+	reach  Reach
+	target *clusterv1.Map
+	feeds  map[uint64]*feed
+}
+
+// feed is the way into one group.
+type feed struct {
+	group *clusterv1.Group
+	steps chan *raftlogv1.RestoreStep
+	// The next step.
+	items []*raftlogv1.Saved
+	bytes int
+	// Items before it, and blocks with it.
+	position, blocks uint64
+}
+
+// feedOf returns nil for an item of a group that is not restored.
+func (l *loader) feedOf(item *raftlogv1.Saved) *feed {
+	return l.feeds[l.target.Lookup(item.GetKeyspace(), item.Point()).GetGroupId()]
+}
+
+func (l *loader) distribute(ctx context.Context, progress Progress) error {
+	found, err := l.marks(ctx)
+	if err != nil {
+		return err
+	}
+	for _, item := range found.renewed(func(item *raftlogv1.Saved) bool { return l.feedOf(item) != nil }) {
+		l.add(ctx, l.feedOf(item), item)
+	}
+	all, _ := Sum(l.Tables())
+	loaded := uint64(0)
+	err = l.each(ctx, l.Tables(), func(t *nodev1.Table, items []*raftlogv1.Saved) error {
+		for _, item := range items {
+			switch transfer := item.GetTransfer(); {
+			case item.GetMark() != nil, transfer != nil && (len(transfer.GetBlocks()) == 0 || found.delivered(transfer)):
+			case item.GetDeletedUntil() > 0:
+				for _, f := range l.feeds {
+					l.add(ctx, f, item)
+				}
+			default:
+				l.add(ctx, l.feedOf(item), item)
+			}
+		}
+		loaded += t.GetBlocks()
+		progress("restoring", loaded, all)
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	for _, f := range l.feeds {
+		f.flush(ctx, nil)
+		f.flush(ctx, l.end(f))
+	}
+	return ctx.Err()
+}
+
+func (l *loader) add(ctx context.Context, f *feed, item *raftlogv1.Saved) {
+	if f == nil {
+		return
+	}
+	f.items, f.blocks = append(f.items, item), f.blocks+item.GetRows().GetBlocks()
+	if f.bytes += item.SizeVT() + itemBytes; f.bytes >= min(stepBytes, stepsBytes/len(l.feeds)) {
+		f.flush(ctx, nil)
+	}
+}
+
+func (f *feed) flush(ctx context.Context, end *raftlogv1.RestoreEnd) {
+	select {
+	case f.steps <- &raftlogv1.RestoreStep{Position: f.position, Items: f.items, End: end}:
+	case <-ctx.Done():
+	}
+	f.position, f.items, f.bytes = f.position+uint64(len(f.items)), nil, 0
+}
+
+func (l *loader) end(f *feed) *raftlogv1.RestoreEnd {
+	end := &raftlogv1.RestoreEnd{Blocks: f.blocks, Marks: &raftlogv1.MoveMarks{}}
+	for _, r := range l.target.Proto().GetRanges() {
+		if r.GetGroupId() == f.group.GetGroupId() {
+			end.Ranges = append(end.Ranges, &clusterv1.Range{RangeId: r.GetRangeId(), Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), GroupId: r.GetGroupId(), Epoch: r.GetEpoch()})
+		}
+	}
+	for _, part := range l.GetParts() {
+		m, saved := end.Marks, part.GetGroup().GetMarks()
+		m.LastToken, m.LogTime, m.Undone = max(m.LastToken, saved.GetLastToken()), max(m.LogTime, saved.GetLogTime()), max(m.Undone, saved.GetUndone())
+		if at := saved.GetRetainedAt(); at != 0 {
+			m.RetainedAt = min(cmp.Or(m.RetainedAt, at), at)
+		}
+	}
+	end.Marks.LastToken += tokenLeap
+	return end
+}
+
+// send takes a group's steps one after the other, through any of its replicas.
+func (l *loader) send(ctx context.Context, f *feed) error {
+	id, voters, turn := f.group.GetGroupId(), f.group.Voters(), 0
+	var has *raftlogv1.RestoreProgress
+	for {
+		var step *raftlogv1.RestoreStep
+		select {
+		case step = <-f.steps:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		step.BackupId = l.GetId()
+		for end := step.GetPosition() + uint64(len(step.GetItems())); has.GetPosition() < end || step.GetEnd() != nil && !has.GetEnded(); {
+			if has.GetPosition() < step.GetPosition() || has.GetPosition() > end || has.GetEnded() {
+				return cmp.Or(ctx.Err(), fmt.Errorf("group %d was filled with other items: go on with the release that began the restore", id))
+			}
+			step.Position, step.Items = has.GetPosition(), step.GetItems()[has.GetPosition()-step.GetPosition():]
+			if err := Insist(ctx, stepPatience, func() error {
+				request := &nodev1.RestoreGroupRequest{NodeId: voters[turn%len(voters)].GetNodeId(), GroupId: id, Step: step}
+				answer, err := call(ctx, l.reach, stepTimeout, Node.RestoreGroup, request)
+				if has = answer.GetProgress(); err != nil {
+					turn++
+				}
+				return err
+			}); err != nil {
+				return fmt.Errorf("group %d: %w", id, err)
+			}
+		}
+		if step.GetEnd() != nil {
+			return nil
+		}
+	}
+}

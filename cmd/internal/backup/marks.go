@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+const (
+	ofTenants = clusterv1.Keyspace_KEYSPACE_TENANT
+	ofStreams = clusterv1.Keyspace_KEYSPACE_STREAM
+)
+
+// pair is what transfers are numbered for.
+type pair struct {
+	stream uint32
+	tenant string
+}
+
+// mark is the number of a transfer.
+type mark struct{ incarnation, number uint64 }
+
+func (m mark) less(other mark) bool {
+	return cmp.Or(cmp.Compare(m.incarnation, other.incarnation), cmp.Compare(m.number, other.number)) < 0
+}
+
+// sides is what stream and tenant know of their transfers.
+type sides struct {
+	finished, accepted, issued mark
+	deletedUntil               uint64
+}
+
+// marks are those of a backup, some 150 bytes of memory for each pair.
+type marks map[pair]sides
+
+func (b Backup) marks(ctx context.Context) (marks, error) {
+	var tables []*nodev1.Table
+	for _, part := range b.GetParts() {
+		tables = append(tables, part.GetMarks()...)
+	}
+	found := marks{}
+	return found, b.each(ctx, tables, func(_ *nodev1.Table, items []*raftlogv1.Saved) error {
+		for _, item := range items {
+			of, saved := pair{item.GetShard(), string(item.GetTenant())}, item.GetMark()
+			s, at := found[of], mark{saved.GetIncarnation(), saved.GetNumber()}
+			if item.GetKeyspace() == ofTenants {
+				s.accepted, s.deletedUntil = at, saved.GetDeletedUntil()
+			} else if s.issued = at; saved.GetFinished() > 0 {
+				s.finished = mark{at.incarnation, saved.GetFinished()}
+			}
+			found[of] = s
+		}
+		return nil
+	})
+}
+
+// consistent demands finished ≤ accepted ≤ issued. Below, blocks are on neither side; above, also in their segments.
+func (m marks) consistent() error {
+	for of, s := range m {
+		if s.accepted.less(s.finished) || s.issued.less(s.accepted) {
+			return fmt.Errorf("%w: transfers of stream %d to tenant %.128q went on while groups were pinned: all nodes must answer, and run a release with backups",
+				errAgain, of.stream, of.tenant)
+		}
+	}
+	return nil
+}
+
+// delivered tells whether the tenant's side has what a transfer brings.
+func (m marks) delivered(t *raftlogv1.OutgoingTransfer) bool {
+	return !m[pair{t.GetStream(), t.GetTenant()}].accepted.less(mark{t.GetIncarnation(), t.GetNumber()})
+}
+
+// renewed returns the marks of both sides after a restore, in one order. A stream that is restored begins its next
+// incarnation. Of one that goes on, tenants count as accepted what it does not hold any more.
+func (m marks) renewed(restored func(*raftlogv1.Saved) bool) (items []*raftlogv1.Saved) {
+	next := map[uint32]uint64{}
+	for of, s := range m {
+		next[of.stream] = max(next[of.stream], s.issued.incarnation+1, s.accepted.incarnation+1)
+	}
+	for _, of := range slices.SortedFunc(maps.Keys(m), func(a, b pair) int { return cmp.Or(cmp.Compare(a.stream, b.stream), cmp.Compare(a.tenant, b.tenant)) }) {
+		side := func(keyspace clusterv1.Keyspace, at *raftlogv1.SavedMark) *raftlogv1.Saved {
+			return &raftlogv1.Saved{Keyspace: keyspace, Tenant: []byte(of.tenant), Shard: of.stream, Item: &raftlogv1.Saved_Mark{Mark: at}}
+		}
+		s := m[of]
+		if stream := side(ofStreams, &raftlogv1.SavedMark{Incarnation: next[of.stream]}); restored(stream) {
+			items, s.accepted = append(items, stream), mark{next[of.stream], 0}
+		} else if s.accepted.less(s.finished) {
+			s.accepted = s.finished
+		}
+		if s.accepted != (mark{}) {
+			items = append(items, side(ofTenants, &raftlogv1.SavedMark{Incarnation: s.accepted.incarnation, Number: s.accepted.number, DeletedUntil: s.deletedUntil}))
+		}
+	}
+	return items
+}

@@ -1,0 +1,73 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Node is the client of a node, or of a router that passes calls on.
+type Node interface {
+	Pin(context.Context, *nodev1.PinRequest, ...grpc.CallOption) (*nodev1.PinResponse, error)
+	ReadTable(context.Context, *nodev1.ReadTableRequest, ...grpc.CallOption) (*nodev1.ReadTableResponse, error)
+	RestoreGroup(context.Context, *nodev1.RestoreGroupRequest, ...grpc.CallOption) (*nodev1.RestoreGroupResponse, error)
+}
+
+// Reach returns the way to a node. It is called concurrently.
+type Reach func(nodeID string) (Node, error)
+
+// Through reaches all nodes by one client.
+func Through(router Node) Reach { return func(string) (Node, error) { return router, nil } }
+
+// nodeError is a call that failed.
+type nodeError struct {
+	node   string
+	status *status.Status
+}
+
+func (e *nodeError) Error() string {
+	if e.status.Code() == codes.Unimplemented {
+		return fmt.Sprintf("node %s, or the router, runs a release without backups: upgrade it", e.node)
+	}
+	return fmt.Sprintf("node %s: %s", e.node, e.status.Message())
+}
+
+// GRPCStatus is for status.Code.
+func (e *nodeError) GRPCStatus() *status.Status { return e.status }
+
+func call[Q interface{ GetNodeId() string }, A any](ctx context.Context, reach Reach, within time.Duration,
+	method func(Node, context.Context, Q, ...grpc.CallOption) (*A, error), request Q,
+) (*A, error) {
+	node, err := reach(request.GetNodeId())
+	if err != nil {
+		return nil, &nodeError{request.GetNodeId(), status.New(codes.Unavailable, err.Error())}
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	answer, err := method(node, ctx, request)
+	if err != nil {
+		return nil, &nodeError{request.GetNodeId(), status.Convert(err)}
+	}
+	return answer, nil
+}
+
+// Insist repeats an attempt while it fails as calls do when leaders change or nodes start, for some time.
+func Insist(ctx context.Context, patience time.Duration, attempt func() error) error {
+	began := time.Now()
+	for wait := 20 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+		switch err := attempt(); status.Code(err) {
+		case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.ResourceExhausted:
+			if time.Since(began) > patience || pause(ctx, wait) != nil {
+				return err
+			}
+		default:
+			return err
+		}
+	}
+}

@@ -1,0 +1,200 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// Cuts that a backup tries. Each finds the tables that those before have written.
+	attempts = 5
+	// Nodes that are read from at a time.
+	nodesAtOnce = 4
+	readTimeout = time.Minute
+)
+
+// Options say what to back up.
+type Options struct {
+	Reach Reach
+	// Map returns the cluster's, which may be late.
+	Map  func(context.Context) (*clusterv1.RangeMap, error)
+	Kind nodev1.Manifest_Kind
+	// See Cut and nodev1.Manifest.
+	Lost      []uint64
+	Survivors []*clusterv1.Node
+	Version   string
+	Progress  Progress
+}
+
+// Take makes a backup. It is listed only after each of its tables was read back.
+func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
+	m, err := o.Map(ctx)
+	if err != nil {
+		return b, err
+	}
+	err = s.locked(ctx, m.GetCluster().GetClusterId(), o.Progress, func(ctx context.Context) error {
+		w := &writer{Options: o}
+		if w.stored, err = s.below(ctx, tablesOf(m.GetCluster().GetClusterId())); err != nil {
+			return err
+		}
+		for attempt := 1; ; attempt++ {
+			if b, err = w.attempt(ctx, s); !errors.Is(err, errAgain) || attempt == attempts {
+				return err
+			}
+			o.Progress("trying again: "+err.Error(), 0, 0)
+			if err := pause(ctx, time.Duration(attempt)*200*time.Millisecond); err != nil {
+				return err
+			}
+		}
+	})
+	return b, err
+}
+
+// writer is one backup under way.
+type writer struct {
+	Options
+
+	mu sync.Mutex
+	// Tables that the store has, as far as is known.
+	stored map[string]objects.Entry
+	// Compressed bytes of all attempts.
+	written uint64
+	// Of the attempt.
+	blocks, all uint64
+	damaged     error
+}
+
+func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
+	m, err := w.Map(ctx)
+	if err != nil {
+		return Backup{}, err
+	}
+	cut, err := NewCut(ctx, w.Reach, m, w.Lost)
+	if err != nil {
+		return Backup{}, err
+	}
+	defer cut.Close()
+	b := Backup{&nodev1.Manifest{
+		Id: cut.At.UTC().Format(idLayout), TakenAt: cut.At.UnixNano(), Version: w.Version, Kind: w.Kind, Map: m, Missing: cut.Missing, Survivors: w.Survivors,
+	}, s}
+	w.blocks, w.all, w.damaged = 0, 0, nil
+	for _, group := range slices.Sorted(maps.Keys(cut.owned)) {
+		if b.Parts = append(b.Parts, &nodev1.BackupPart{Group: cut.States[group]}); cut.saved[group] != nil {
+			w.all += cut.States[group].GetBlocks()
+		}
+	}
+	if err := w.copy(ctx, cut, b, true); err != nil {
+		return b, err
+	}
+	if len(w.Lost) == 0 {
+		found, err := b.marks(ctx)
+		if err = cmp.Or(err, found.consistent()); err != nil {
+			return b, err
+		}
+	}
+	if err := w.copy(ctx, cut, b, false); err != nil {
+		return b, err
+	}
+	for _, t := range b.Tables() {
+		b.StoredBytes += uint64(w.stored[t.GetName()].Size)
+	}
+	b.NewBytes = min(w.written, b.StoredBytes)
+	return b, b.publish(ctx)
+}
+
+// copy fills in the marks of all parts, or their other tables. A node reads one group at a time.
+func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error {
+	byNode := map[string][]*nodev1.BackupPart{}
+	for _, part := range b.GetParts() {
+		byNode[part.GetGroup().GetNodeId()] = append(byNode[part.GetGroup().GetNodeId()], part)
+	}
+	storing, storingCtx := errgroup.WithContext(ctx)
+	storing.SetLimit(tablesAtOnce)
+	reading, readingCtx := errgroup.WithContext(storingCtx)
+	reading.SetLimit(nodesAtOnce)
+	for node, parts := range byNode {
+		reading.Go(func() error {
+			for _, part := range parts {
+				group := part.GetGroup().GetGroupId()
+				request, into := &nodev1.ReadTableRequest{NodeId: node, Session: cut.session, GroupId: group, Spans: cut.saved[group]}, &part.Tables
+				if marks {
+					request.Marks, request.Spans, into = true, cut.owned[group], &part.Marks
+				}
+				if err := w.read(readingCtx, request, func(answer *nodev1.ReadTableResponse) {
+					*into = append(*into, answer.GetTable())
+					storing.Go(func() error { return w.store(storingCtx, b, answer) })
+				}); err != nil {
+					return fmt.Errorf("%w: group %d: %w", errAgain, group, err)
+				}
+			}
+			return nil
+		})
+	}
+	err := reading.Wait()
+	stored := storing.Wait()
+	return cmp.Or(stored, err, w.damaged)
+}
+
+// read gets all tables of a group, with the content of those that the store lacks.
+func (w *writer) read(ctx context.Context, request *nodev1.ReadTableRequest, take func(*nodev1.ReadTableResponse)) error {
+	for len(request.GetSpans()) > 0 {
+		var answer *nodev1.ReadTableResponse
+		if err := Insist(ctx, pinTimeout, func() (err error) {
+			answer, err = call(ctx, w.Reach, readTimeout, Node.ReadTable, request)
+			return err
+		}); err != nil || answer.GetTable() == nil {
+			return err
+		}
+		w.mu.Lock()
+		_, known := w.stored[answer.GetTable().GetName()]
+		w.mu.Unlock()
+		if request.Content = !known && !request.Content; !request.Content {
+			take(answer)
+			request.Number++
+		}
+	}
+	return nil
+}
+
+// store writes a table if it has content, and reads it back in any case. The next attempt writes one anew that is
+// damaged, which mends older backups, too.
+func (w *writer) store(ctx context.Context, b Backup, answer *nodev1.ReadTableResponse) error {
+	t, content := answer.GetTable(), answer.GetContent()
+	if len(content) > 0 {
+		if err := b.Store.Bucket.Put(ctx, tablesOf(b.Cluster())+t.GetName(), content); err != nil {
+			return fmt.Errorf("write to %s: %w", b.Store.Place, err)
+		}
+	}
+	_, err := b.read(ctx, t)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case errors.Is(err, ErrDamaged):
+		delete(w.stored, t.GetName())
+		w.damaged = fmt.Errorf("%w: %w", errAgain, err)
+	case err != nil:
+		return fmt.Errorf("read back from %s: %w", b.Store.Place, err)
+	case len(content) > 0:
+		w.stored[t.GetName()], w.written = objects.Entry{Size: int64(len(content))}, w.written+uint64(len(content))
+	}
+	w.blocks += t.GetBlocks()
+	w.Progress("saving", w.blocks, w.all)
+	return nil
+}
+
+// Record is what the directory keeps of the backup.
+func (b Backup) Record() *clusterv1.BackupRecord {
+	return &clusterv1.BackupRecord{Id: b.GetId(), Place: b.Store.Place, TakenAt: b.GetTakenAt()}
+}

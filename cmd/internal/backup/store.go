@@ -1,0 +1,252 @@
+// Package backup copies the index of a running cluster into a folder or a bucket, and fills new groups from there.
+// It works through the nodes' API, so a command and a node's schedule do the same. See DESIGN.md.
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/klauspost/compress/zstd"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// format is that of manifests and tables.
+	format   = 1
+	idLayout = "20060102T150405.000Z"
+	// Of a manifest, and of a table with or without compression.
+	objectMax = 256 << 20
+)
+
+// ErrDamaged is wrapped by errors about what is missing or has changed in a backup.
+var ErrDamaged = errors.New("the backup is damaged")
+
+// Store is a place with backups, of any number of clusters:
+//
+//	CLUSTER/backups/ID     a manifest; written last
+//	CLUSTER/tables/SHA256  shared by the cluster's backups
+//	CLUSTER/locks/NAME     somebody writes or removes
+type Store struct {
+	Bucket objects.Bucket
+	// Place is how users name it.
+	Place string
+}
+
+// Backup is one of a store.
+type Backup struct {
+	*nodev1.Manifest
+	Store Store
+}
+
+// Cluster returns the id of the cluster that it is of.
+func (b Backup) Cluster() string { return b.GetMap().GetCluster().GetClusterId() }
+
+// Name is how users name it.
+func (b Backup) Name() string { return strings.TrimSuffix(b.Store.Place, "/") + "/" + b.GetId() }
+
+// Tables returns all that it consists of.
+func (b Backup) Tables() (all []*nodev1.Table) {
+	for _, part := range b.GetParts() {
+		all = append(append(all, part.GetMarks()...), part.GetTables()...)
+	}
+	return all
+}
+
+// Sum adds tables up.
+func Sum(tables []*nodev1.Table) (blocks, bytes uint64) {
+	for _, t := range tables {
+		blocks, bytes = blocks+t.GetBlocks(), bytes+t.GetBytes()
+	}
+	return blocks, bytes
+}
+
+// SplitName divides a backup's name into place and id. The id is empty if the name is only a place.
+func SplitName(name string) (place, id string) {
+	if place, id = path.Split(strings.TrimSuffix(name, "/")); place != "" && isID(id) {
+		return cmp.Or(strings.TrimSuffix(place, "/"), "/"), id
+	}
+	return name, ""
+}
+
+func isID(text string) bool {
+	_, err := time.Parse(idLayout, text)
+	return err == nil
+}
+
+// Entry names a manifest.
+type Entry struct{ Cluster, ID string }
+
+func (e Entry) name() string { return e.Cluster + "/backups/" + e.ID }
+
+func tablesOf(cluster string) string { return cluster + "/tables/" }
+
+// below returns what is directly below a prefix, by the rest of its name.
+func (s Store) below(ctx context.Context, prefix string) (map[string]objects.Entry, error) {
+	found := map[string]objects.Entry{}
+	for entry, err := range s.Bucket.List(ctx, objects.ListOptions{Prefix: prefix, Delimited: true}) {
+		if err != nil {
+			return nil, fmt.Errorf("list %s: %w", s.Place, err)
+		}
+		found[path.Base(entry.Name)] = entry
+	}
+	return found, nil
+}
+
+// List returns the backups of all clusters, the oldest first.
+func (s Store) List(ctx context.Context) (all []Entry, err error) {
+	clusters, err := s.below(ctx, "")
+	for cluster, entry := range clusters {
+		if !entry.Prefix || uuid.Validate(cluster) != nil {
+			continue
+		}
+		manifests, err := s.below(ctx, Entry{Cluster: cluster}.name())
+		if err != nil {
+			return nil, err
+		}
+		for id := range manifests {
+			if isID(id) {
+				all = append(all, Entry{cluster, id})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Cluster, b.Cluster)) })
+	return all, err
+}
+
+// Find returns the backup of an id; without one the newest, if all are of one cluster.
+func (s Store) Find(ctx context.Context, id string) (Entry, error) {
+	all, err := s.List(ctx)
+	switch {
+	case err != nil:
+		return Entry{}, err
+	case len(all) == 0:
+		return Entry{}, fmt.Errorf("there is no backup in %s: name the place that skerry backup -to was given", s.Place)
+	}
+	if all = slices.DeleteFunc(all, func(e Entry) bool { return id != "" && e.ID != id }); len(all) == 0 {
+		return Entry{}, fmt.Errorf("there is no backup %s: see: skerry backup list %s", id, s.Place)
+	}
+	newest := all[len(all)-1]
+	if slices.ContainsFunc(all, func(e Entry) bool { return e.Cluster != newest.Cluster }) {
+		return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: skerry backup list %[1]s", s.Place, newest.ID)
+	}
+	return newest, nil
+}
+
+// A manifest's first line has its format and the SHA-256 of the rest, which is JSON.
+const firstLine = "skerry-backup %d %x"
+
+// Open reads a manifest.
+func (s Store) Open(ctx context.Context, e Entry) (Backup, error) {
+	b := Backup{&nodev1.Manifest{}, s}
+	content, err := s.Bucket.Get(ctx, e.name(), objectMax)
+	if err != nil {
+		return b, fmt.Errorf("read backup %s: %w", e.ID, err)
+	}
+	line, rest, _ := bytes.Cut(content, []byte("\n"))
+	written, sum := 0, sha256.Sum256(rest)
+	var said []byte
+	switch _, err := fmt.Sscanf(string(line), firstLine, &written, &said); {
+	case written > format:
+		return b, fmt.Errorf("backup %s has format %d, this release reads up to %d: use the release that wrote it, or a newer one", e.ID, written, format)
+	case err != nil || !bytes.Equal(said, sum[:]) || protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(rest, b.Manifest) != nil:
+		return b, fmt.Errorf("%w: %s is cut short, was changed, or is no manifest: use another backup", ErrDamaged, e.name())
+	case b.GetId() != e.ID || b.Cluster() != e.Cluster:
+		return b, fmt.Errorf("%w: %s belongs to %s: copy a cluster's folder as a whole", ErrDamaged, e.name(), Entry{b.Cluster(), b.GetId()}.name())
+	}
+	return b, nil
+}
+
+// publish writes the manifest, and reads it back.
+func (b Backup) publish(ctx context.Context) error {
+	content, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(b.Manifest)
+	if err != nil {
+		return err
+	}
+	e := Entry{b.Cluster(), b.GetId()}
+	if err := b.Store.Bucket.Put(ctx, e.name(), fmt.Appendf(nil, firstLine+"\n%s", format, sha256.Sum256(content), content)); err != nil {
+		return err
+	}
+	if _, err = b.Store.Open(ctx, e); errors.Is(err, ErrDamaged) {
+		return errors.Join(err, b.Store.Bucket.Delete(ctx, e.name()))
+	}
+	return err
+}
+
+var decompressor = sync.OnceValue(func() *zstd.Decoder {
+	decoder, _ := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(objectMax)) // the options are valid
+	return decoder
+})
+
+// read returns an encoded table that is as it was made.
+func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
+	name := tablesOf(b.Cluster()) + t.GetName()
+	content, err := b.Store.Bucket.Get(ctx, name, objectMax)
+	switch {
+	case errors.Is(err, objects.ErrNotFound):
+		return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, name)
+	case err != nil:
+		return nil, err
+	}
+	encoded, err := decompressor().DecodeAll(content, nil)
+	if err != nil || fmt.Sprintf("%x", sha256.Sum256(encoded)) != t.GetName() {
+		return nil, fmt.Errorf("%w: %s is cut short or was changed", ErrDamaged, name)
+	}
+	return encoded, nil
+}
+
+// tablesAtOnce bounds the tables that are read or written at a time.
+const tablesAtOnce = 8
+
+// each calls a function with the items of each table, in order, and reads ahead.
+func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nodev1.Table, []*raftlogv1.Saved) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var ahead []func() (*raftlogv1.SavedTable, error)
+	for i, t := range tables {
+		for _, next := range tables[i+len(ahead) : min(i+tablesAtOnce, len(tables))] {
+			read := sync.OnceValues(func() (*raftlogv1.SavedTable, error) {
+				encoded, err := b.read(ctx, next)
+				content := &raftlogv1.SavedTable{}
+				return content, cmp.Or(err, content.UnmarshalVT(encoded))
+			})
+			go read()
+			ahead = append(ahead, read)
+		}
+		content, err := ahead[0]()
+		if ahead = ahead[1:]; err == nil {
+			err = take(t, content.GetItems())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Progress is told what is being done, and with how many of about how many blocks; one call at a time.
+type Progress func(what string, blocks, of uint64)
+
+// Verify reads all of the backup.
+func (b Backup) Verify(ctx context.Context, progress Progress) error {
+	all, _ := Sum(b.Tables())
+	read := uint64(0)
+	return b.each(ctx, b.Tables(), func(t *nodev1.Table, _ []*raftlogv1.Saved) error {
+		read += t.GetBlocks()
+		progress("verifying", read, all)
+		return nil
+	})
+}

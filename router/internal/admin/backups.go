@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Pin is passed on to the node that the request names.
+func (s *Service) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
+	return passOn(ctx, s, "Pin", request, nodev1.NodeServiceClient.Pin)
+}
+
+// ReadTable is passed on to the node that the request names.
+func (s *Service) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
+	return passOn(ctx, s, "ReadTable", request, nodev1.NodeServiceClient.ReadTable)
+}
+
+// RestoreGroup is passed on to the node that the request names.
+func (s *Service) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest) (*nodev1.RestoreGroupResponse, error) {
+	return passOn(ctx, s, "RestoreGroup", request, nodev1.NodeServiceClient.RestoreGroup)
+}
+
+// passOn makes one attempt: the caller knows which other nodes there are.
+func passOn[Q interface{ GetNodeId() string }, A any](ctx context.Context, s *Service, name string, request Q,
+	method func(nodev1.NodeServiceClient, context.Context, Q, ...grpc.CallOption) (*A, error),
+) (*A, error) {
+	m, err := s.currentMap(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	node := m.Node(request.GetNodeId())
+	if node == nil || node.Gone() {
+		return nil, status.Errorf(codes.Unavailable, "the router knows no node %.64q", request.GetNodeId())
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.options.LongBudget)
+	defer cancel()
+	return askNode(ctx, s, node, name, func(ctx context.Context, client nodev1.NodeServiceClient) (*A, error) {
+		return method(client, ctx, request)
+	})
+}

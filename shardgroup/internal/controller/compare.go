@@ -1,0 +1,134 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+const (
+	// A replica whose digest has not got on for so many heartbeats is given up: a snapshot may have passed the mark.
+	digestBeats = 30
+	// Heartbeats after which a comparison that failed is tried again.
+	compareAgainBeats = 30
+)
+
+// compareReplicas compares the groups that are due, one after the other, until the tenure ends.
+func (c *Controller) compareReplicas(ctx context.Context) {
+	notBefore := map[uint64]time.Time{}
+	for ctx.Err() == nil {
+		picture, group := c.nextComparison(ctx, notBefore)
+		if group == nil {
+			loops.Pause(ctx, c.options.HeartbeatInterval)
+			continue
+		}
+		id := group.GetGroupId()
+		err := c.compare(ctx, group, picture.Map.GetCluster().GetComparisons())
+		if ctx.Err() == nil && !c.count("compare replicas", fmt.Sprint(id), fmt.Sprintf("compare the replicas of group %d", id), err) {
+			notBefore[id] = time.Now().Add(compareAgainBeats * c.options.HeartbeatInterval)
+		}
+	}
+}
+
+// nextComparison returns the complete group that has been due longest, or nil. Replacing a replica comes first.
+func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]time.Time) (p placement.Picture, next *clusterv1.Group) {
+	p, _, err := c.picture()
+	if err != nil {
+		return p, nil
+	}
+	if action, due := placement.Replacement(p, c.placement()); due {
+		_, err := c.act(ctx, p, action, p.Map.GetCluster().GetMapVersion())
+		c.taken(action, err)
+		return p, nil
+	}
+	due := map[uint64]*clusterv1.Group{}
+	for _, g := range p.Map.GetGroups() {
+		if placement.ComparisonDue(p, g) && time.Now().After(notBefore[g.GetGroupId()]) {
+			due[g.GetGroupId()] = g
+		}
+	}
+	if len(due) == 0 {
+		return p, nil
+	}
+	for _, health := range placement.Judge(p, c.placement()).Groups {
+		if g := due[health.ID]; g != nil && health.Complete() && (next == nil || g.GetComparison().GetAt() < next.GetComparison().GetAt()) {
+			next = g
+		}
+	}
+	return p, next
+}
+
+// compare records whether the voters of a group hold the same after one entry of their log.
+func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round uint64) error {
+	answers, err := c.digests(ctx, group)
+	if err != nil {
+		return err
+	}
+	record := &clusterv1.Comparison{Round: round, Index: answers[0].GetIndex(), Replicas: uint32(len(answers))}
+	var digests []map[string][]byte
+	for _, answer := range answers {
+		if answer.GetIndex() != record.Index {
+			return fmt.Errorf("replicas met the mark at entries %d and %d", record.Index, answer.GetIndex())
+		}
+		record.Bytes, record.Work, digests = max(record.Bytes, answer.GetBytes()), max(record.Work, answer.GetWork()), append(digests, answer.GetTables())
+	}
+	if record.Differences, record.Majority = placement.Differences(group.Voters(), digests); len(record.Differences) > 0 {
+		c.log.Error("replicas differ", zap.Uint64("group", group.GetGroupId()), zap.Uint64("entry", record.Index),
+			zap.String("where", clusterv1.DescribeDifferences(record.Differences)), zap.Bool("majority_agrees", record.Majority))
+	}
+	if len(group.Differing()) == 0 {
+		record.Replaced = group.GetComparison().GetDifferences()
+	}
+	_, _, err = Change(ctx, c.group, raft.NewRequestID(), &raftlogv1.DirectoryChange{Actor: "controller", Change: &raftlogv1.DirectoryChange_RecordComparison{
+		RecordComparison: &raftlogv1.RecordComparison{GroupId: group.GetGroupId(), Comparison: record},
+	}})
+	return err
+}
+
+// digests has all voters wait for a mark, and the last one propose it. It then asks them until all are done.
+func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*nodev1.DigestReplicaResponse, error) {
+	voters, mark := group.Voters(), raft.NewRequestID()
+	answers, advanced := make([]*nodev1.DigestReplicaResponse, len(voters)), make([]time.Time, len(voters))
+	for pause := 10 * time.Millisecond; ctx.Err() == nil; pause = min(2*pause, c.options.HeartbeatInterval) {
+		for i, voter := range voters {
+			if answers[i].GetDone() {
+				continue
+			}
+			first := answers[i] == nil
+			answer, err := c.digest(ctx, voter.GetNodeId(), &nodev1.DigestReplicaRequest{GroupId: group.GetGroupId(), Mark: mark, Propose: first && i == len(voters)-1})
+			switch {
+			case err != nil && first:
+				return nil, fmt.Errorf("node %s: %w", voter.GetNodeId(), err)
+			case err == nil && (first || answer.GetDone() || answer.GetBytes() > answers[i].GetBytes()):
+				answers[i], advanced[i] = answer, time.Now()
+			case time.Since(advanced[i]) > digestBeats*c.options.HeartbeatInterval:
+				return nil, fmt.Errorf("the digest of node %s does not get on", voter.GetNodeId())
+			}
+		}
+		if !slices.ContainsFunc(answers, func(a *nodev1.DigestReplicaResponse) bool { return !a.GetDone() }) {
+			return answers, nil
+		}
+		loops.Pause(ctx, pause)
+	}
+	return nil, ctx.Err()
+}
+
+func (c *Controller) digest(ctx context.Context, nodeID string, request *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {
+	node, err := c.options.Node(nodeID)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, raft.ProposalTimeout)
+	defer cancel()
+	return node.DigestReplica(ctx, request)
+}

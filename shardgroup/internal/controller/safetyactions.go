@@ -1,0 +1,96 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+)
+
+// safeguard carries out the actions about backups, restores and comparisons.
+func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, error) {
+	if err := clusterv1.NeedsFormat("this", clusterv1.SixthFormat, o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+	}
+	change := &raftlogv1.DirectoryChange{}
+	switch action := o.request.GetAction().(type) {
+	case *nodev1.OperateRequest_RecoverGroups:
+		return o.recoverGroups(ctx, action.RecoverGroups)
+	case *nodev1.OperateRequest_RecordBackup:
+		change.Change = &raftlogv1.DirectoryChange_RecordBackup{RecordBackup: action.RecordBackup}
+	case *nodev1.OperateRequest_AdvanceRestoration:
+		change.Change = &raftlogv1.DirectoryChange_AdvanceRestoration{AdvanceRestoration: action.AdvanceRestoration}
+	case *nodev1.OperateRequest_AskComparisons:
+		change.Change = &raftlogv1.DirectoryChange_AskComparisons{AskComparisons: action.AskComparisons}
+	}
+	return o.change(ctx, nil, change)
+}
+
+// recoverGroups finds successors for groups that cannot serve any more.
+func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restoration) (*nodev1.OperateResponse, error) {
+	cluster := o.picture.Map.GetCluster()
+	if last := cluster.GetRestoration(); last != nil && last.GetBackupId() == want.GetBackupId() {
+		return &nodev1.OperateResponse{MapVersion: cluster.GetMapVersion()}, nil
+	}
+	recovery := &raftlogv1.RecoverGroups{Restoration: want}
+	var steps []string
+	for _, id := range want.GetGroupIds() {
+		silent, err := o.beyondRepair(id)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+		}
+		nodes, err := placement.ChooseNodes(o.picture, o.placement())
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+		}
+		recovery.Successors, recovery.LostNodes = append(recovery.Successors, &raftlogv1.CreateGroup{NodeIds: nodes}), append(recovery.LostNodes, silent...)
+		steps = append(steps, fmt.Sprintf("group %d is removed; its ranges go to a new group on nodes %s", id, strings.Join(nodes, ", ")))
+	}
+	recovery.LostNodes = slices.Compact(slices.Sorted(slices.Values(recovery.LostNodes)))
+	for _, node := range recovery.LostNodes {
+		steps = append(steps, fmt.Sprintf("node %s is LOST, and is never let in again", node))
+	}
+	return o.change(ctx, steps, &raftlogv1.DirectoryChange{
+		ExpectedMapVersion: cluster.GetMapVersion(), Change: &raftlogv1.DirectoryChange_RecoverGroups{RecoverGroups: recovery},
+	})
+}
+
+// beyondRepair demands a group without a majority, and returns the nodes of its voters that are silent. A group whose
+// restore was given up may be replaced by force.
+func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
+	group := o.findGroup(id)
+	if group == nil || id == clusterv1.DirectoryGroup {
+		return nil, fmt.Errorf("there is no data group %d: see skerry groups", id)
+	}
+	working, serves := 0, false
+	for _, voter := range group.Voters() {
+		view, heard := o.picture.Nodes[voter.GetNodeId()]
+		if !heard || o.picture.Now.Sub(view.LastHeard) > o.placement().AliveWithin {
+			silent = append(silent, voter.GetNodeId())
+			continue
+		}
+		working++
+		for _, replica := range view.Report.GetReplicas() {
+			if replica.GetGroupId() != id {
+				continue
+			}
+			if serves = serves || len(replica.GetRanges()) > 0; replica.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED {
+				working--
+			}
+		}
+	}
+	r := o.picture.Map.GetCluster().GetRestoration()
+	switch {
+	case 2*working <= len(group.Voters()):
+		return silent, nil
+	case o.request.GetForce() && r.Loading() && slices.Contains(r.GetGroupIds(), id) && !serves:
+		return nil, nil
+	}
+	return nil, fmt.Errorf("group %d has a majority, %d of %d voters: it needs no recovery; see skerry doctor", id, working, len(group.Voters()))
+}

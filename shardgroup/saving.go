@@ -1,0 +1,109 @@
+package shardgroup
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+const (
+	// What groups may take to confirm their leaders, and how many do at a time.
+	pinTimeout = 3 * time.Second
+	pinsAtOnce = 64
+)
+
+// Pin tells in its answer which groups could not be pinned: other nodes may have them.
+func (s service) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
+	if request.GetEnd() {
+		s.node.scans.End(request.GetSession())
+		return &nodev1.PinResponse{}, nil
+	}
+	if err := s.node.scans.Keep(request.GetSession(), request.GetHold()); err != nil {
+		return nil, fault.ToStatus(err, 0)
+	}
+	recorded, err := s.node.host.Recorded()
+	if err != nil {
+		return nil, fault.ToStatus(err, 0)
+	}
+	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
+	defer cancel()
+	response := &nodev1.PinResponse{Groups: make([]*nodev1.PinnedGroup, len(request.GetGroupIds()))}
+	var pinning errgroup.Group
+	pinning.SetLimit(pinsAtOnce)
+	for i, id := range request.GetGroupIds() {
+		pinning.Go(func() error {
+			pinned, err := s.pin(ctx, request, id, recorded[id])
+			if err != nil {
+				pinned = &nodev1.PinnedGroup{Error: fault.Reportable(err.Error())}
+			}
+			pinned.GroupId, pinned.NodeId, response.Groups[i] = id, s.node.ID(), pinned
+			return nil
+		})
+	}
+	return response, pinning.Wait()
+}
+
+func (s service) pin(ctx context.Context, request *nodev1.PinRequest, group, replica uint64) (*nodev1.PinnedGroup, error) {
+	if replica == 0 {
+		return nil, fault.ErrNotHere
+	}
+	if !request.GetStale() {
+		g, err := s.group(group)
+		if err == nil {
+			_, err = g.Await(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	db, err := s.node.engine.DB(group)
+	if err != nil {
+		return nil, err
+	}
+	pinned, err := s.node.scans.Pin(request.GetSession(), group, db)
+	if log := s.node.host.Log(); err == nil && log != nil && request.GetStale() {
+		last, _ := log.Last(group, replica) // the state is of use without a log, too
+		pinned.Unapplied = last - min(last, pinned.GetApplied())
+	}
+	return pinned, err
+}
+
+// ReadTable does not count as a question: it rests by itself.
+func (s service) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
+	if err := checkRanges(request.GetSpans()); err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	response, err := s.node.scans.Read(ctx, request)
+	return response, fault.ToStatus(err, request.GetGroupId())
+}
+
+func (s service) DigestReplica(ctx context.Context, request *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {
+	response, err := s.digestReplica(ctx, request)
+	return response, fault.ToStatus(err, request.GetGroupId())
+}
+
+func (s service) digestReplica(ctx context.Context, request *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {
+	if len(request.GetMark()) != raft.RequestIDBytes {
+		return nil, fmt.Errorf("%w: the mark has %d bytes, want %d", fault.ErrBadRequest, len(request.GetMark()), raft.RequestIDBytes)
+	}
+	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.SixthFormat, s.node.cluster.DataFormat()); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
+	}
+	g, err := s.group(request.GetGroupId())
+	if err != nil {
+		return nil, err
+	}
+	response, err := s.node.scans.Digest(g, request.GetMark())
+	if err == nil && request.GetPropose() {
+		_, err = g.Propose(ctx, &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_MARK, RequestId: request.GetMark()})
+	}
+	return response, err
+}

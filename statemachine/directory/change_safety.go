@@ -1,0 +1,191 @@
+package directory
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// recordBackup notes a backup, or a failure after the last one.
+func (c *change) recordBackup(p *clusterv1.BackupRecord) (step, error) {
+	if (p.GetId() == "") == (p.GetError() == "") {
+		return badChange("the record of a backup has an id or an error")
+	}
+	last, success := c.cluster.GetBackup(), p
+	if p.GetId() == "" {
+		success = last
+	}
+	record := &clusterv1.BackupRecord{Id: text(success.GetId()), Place: text(success.GetPlace()), TakenAt: success.GetTakenAt(), Error: text(p.GetError())}
+	if proto.Equal(record, last) {
+		return step{}, nil
+	}
+	return step{apply: func() error {
+		c.cluster.Backup = record
+		return nil
+	}}, nil
+}
+
+func (c *change) askComparisons(round uint64) (step, error) {
+	if round <= c.cluster.GetComparisons() {
+		return step{}, nil
+	}
+	return step{apply: func() error {
+		c.cluster.Comparisons = round
+		return nil
+	}}, nil
+}
+
+func (c *change) recordComparison(p *raftlogv1.RecordComparison) (step, error) {
+	group, err := c.group(p.GetGroupId())
+	switch {
+	case err != nil:
+		return step{}, err
+	case group == nil:
+		return refuse("there is no group %d", p.GetGroupId())
+	case p.GetComparison().GetIndex() <= group.GetComparison().GetIndex():
+		return step{}, nil
+	}
+	return step{apply: func() error {
+		group.Comparison = p.GetComparison()
+		group.Comparison.At = c.now
+		return c.w.PutGroup(group)
+	}}, nil
+}
+
+// advanceRestoration takes the restoration to its next state. Replicas are compared once they are filled.
+func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
+	r := c.cluster.GetRestoration()
+	switch {
+	case r == nil || r.GetBackupId() != p.GetBackupId():
+		return refuse("the cluster is not restored from backup %q", text(p.GetBackupId()))
+	case p.GetState() <= r.GetState():
+		return step{}, nil
+	case p.GetState() != r.GetState()+1 || !r.Open():
+		return refuse("a restore is loaded first, and then done: repeat the command that began it")
+	}
+	return step{apply: func() error {
+		if r.Loading() {
+			c.cluster.Comparisons++
+		}
+		r.State = p.GetState()
+		return nil
+	}}, nil
+}
+
+// changesRanges tells whether the change must wait while groups are filled: they are told their ranges at the end.
+func (c *change) changesRanges() bool {
+	return c.GetStartSplit() != nil || c.GetStartMerge() != nil || c.GetStartMove() != nil || c.GetLeaveGroup() != nil || c.GetBeginRebalance() != nil
+}
+
+// recoverGroups puts new groups in the place of some that have lost their majority.
+func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
+	r := p.GetRestoration()
+	old := r.GetGroupIds()
+	switch {
+	case r.GetBackupId() == "" || !fits(r.GetBackupId(), r.GetPlace(), r.GetClusterId()) || len(old) != len(p.GetSuccessors()) || !distinct(old, maxGroups):
+		return badChange("a recovery names its backup, and groups, each once and with a successor")
+	case r.GetBackupId() == c.cluster.GetRestoration().GetBackupId():
+		return step{}, nil
+	}
+	for i, id := range old {
+		nodes := p.GetSuccessors()[i].GetNodeIds()
+		switch group, err := c.w.Group(id); {
+		case err != nil:
+			return step{}, err
+		case group == nil || id == clusterv1.DirectoryGroup:
+			return refuse("there is no data group %d: skerry groups lists those that there are", id)
+		case !distinct(nodes, clusterv1.MaxReplicas) || slices.ContainsFunc(nodes, func(n string) bool { return slices.Contains(p.GetLostNodes(), n) }):
+			return badChange(fmt.Sprintf("a group has 1 to %d replicas, on as many nodes that are not lost", clusterv1.MaxReplicas))
+		}
+		for _, node := range nodes {
+			if refusal, err := c.takesReplicas(node); refusal != nil || err != nil {
+				return step{refusal: refusal}, err
+			}
+		}
+	}
+	return step{apply: func() error {
+		for _, node := range p.GetLostNodes() {
+			if err := within(c.setNodeState(&raftlogv1.SetNodeState{NodeId: node, State: clusterv1.NodeState_NODE_STATE_LOST})); err != nil {
+				return err
+			}
+		}
+		r.State, r.Reason, r.GroupIds = clusterv1.Restoration_STATE_LOADING, c.why(), nil
+		for i, id := range old {
+			r.GroupIds = append(r.GroupIds, allocate(&c.cluster.NextGroupId))
+			if err := c.succeed(id, r.GroupIds[i], p.GetSuccessors()[i].GetNodeIds()); err != nil {
+				return err
+			}
+		}
+		c.cluster.Restoration = r
+		return nil
+	}}, nil
+}
+
+// distinct tells whether there are some, up to so many, and each once.
+func distinct[T cmp.Ordered](all []T, most int) bool {
+	return len(all) > 0 && len(all) <= most && len(slices.Compact(slices.Sorted(slices.Values(all)))) == len(all)
+}
+
+// within takes a step as a part of another change, if there is anything to do.
+func within(s step, err error) error {
+	if err != nil || s.apply == nil {
+		return err
+	}
+	return s.apply()
+}
+
+// succeed gives the ranges of a group to a new one. They keep their ids, which moves that have to end still name.
+func (c *change) succeed(old, id uint64, nodes []string) error {
+	if err := c.giveUpOperations(old); err != nil {
+		return err
+	}
+	group := &clusterv1.Group{GroupId: id, State: active}
+	for _, node := range nodes {
+		group.Replicas = append(group.Replicas, &clusterv1.Replica{ReplicaId: allocate(&c.cluster.NextReplicaId), NodeId: node, Role: voter})
+	}
+	group.Founders = group.Replicas
+	rows, err := all[clusterv1.Range](c.w.ranges)
+	if err != nil {
+		return err
+	}
+	// The old group may have applied a split or merge that the directory has not heard of, and have told routers.
+	epoch := uint64(0)
+	for _, row := range rows {
+		epoch = max(epoch, row.GetEpoch()+2)
+	}
+	for _, row := range rows {
+		if row.GetGroupId() != old {
+			continue
+		}
+		row.GroupId, row.Epoch = id, epoch
+		if err := c.w.PutRange(row); err != nil {
+			return err
+		}
+	}
+	if err := c.w.PutGroup(group); err != nil {
+		return err
+	}
+	return c.w.DeleteGroup(old)
+}
+
+func (c *change) giveUpOperations(group uint64) error {
+	known, err := c.w.Operations()
+	why := fmt.Sprintf("group %d lost its majority", group)
+	for _, op := range known {
+		switch id := op.GetOperationId(); {
+		case err != nil:
+			return err
+		case op.GetState() != running || op.GetGroupId() != group && op.GetAfter()[0].GetGroupId() != group:
+		case op.GetKind() == clusterv1.Operation_KIND_MOVE:
+			err = within(c.decideMove(&raftlogv1.DecideMove{OperationId: id, Error: why}))
+		default:
+			err = within(c.finishOperation(&raftlogv1.FinishOperation{OperationId: id, Error: why}))
+		}
+	}
+	return err
+}

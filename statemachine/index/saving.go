@@ -1,0 +1,130 @@
+package index
+
+import (
+	"bytes"
+	"errors"
+	"iter"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// A backup has index shards row by row, as a move sends them.
+
+// savedBytes is about the most that one item holds.
+const savedBytes = 128 << 10
+
+func (k ShardKey) saved() *raftlogv1.Saved {
+	return &raftlogv1.Saved{Keyspace: k.Keyspace, Tenant: []byte(k.Tenant), Shard: k.Shard}
+}
+
+// Save yields the index shards at some points, the oldest partition first, and then their timeline. What waits in
+// an outbox is left out.
+func (r Reader) Save(at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlogv1.Saved, error] {
+	return func(yield func(*raftlogv1.Saved, error) bool) {
+		more := true
+		err := r.Partitions(ShardKey{}, func(shard ShardInfo) (bool, error) {
+			more = !at(shard.Keyspace, shard.Point) || r.saveShard(shard, yield)
+			return more, nil
+		})
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
+			more = more && r.saveTimeline(keyspace, at, yield)
+		}
+	}
+}
+
+func (r Reader) saveShard(shard ShardInfo, yield func(*raftlogv1.Saved, error) bool) bool {
+	cursor := r.tx.BucketAt(rootName(shard.Keyspace), shard.ShardKey.encode()).Cursor()
+	defer cursor.Release()
+	for k, v := cursor.First(); k != nil; {
+		rows := &raftlogv1.SavedRows{Partition: shard.Partition}
+		for size := 0; k != nil && size < savedBytes; k, v = cursor.Next() {
+			if IsRecord(k) {
+				shard.Born, shard.Revision = 0, 0
+				v = shard.Record.encode()
+			}
+			rows.Keys, rows.Values, size = append(rows.Keys, k), append(rows.Values, v), size+len(k)+len(v)
+		}
+		if k == nil {
+			rows.Blocks = shard.Blocks
+		}
+		item := shard.saved()
+		if item.Item = (&raftlogv1.Saved_Rows{Rows: rows}); !yield(item, nil) {
+			return false
+		}
+	}
+	return true
+}
+
+func (r Reader) saveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keyspace, uint64) bool, yield func(*raftlogv1.Saved, error) bool) bool {
+	rows := r.tx.Bucket(timelineName(keyspace))
+	if rows == nil {
+		return true
+	}
+	cursor := rows.LendingCursor()
+	defer cursor.Release()
+	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
+		row, err := decodeTimelineKey(keyspace, k)
+		if err == nil && (row.shard.Outbox() || !at(keyspace, row.shard.Point)) {
+			continue
+		}
+		item := row.shard.saved()
+		if item.Item = (&raftlogv1.Saved_Timeline{Timeline: bytes.Clone(k)}); !yield(item, err) || err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+var errSaved = errors.New("index: malformed saved rows")
+
+// CheckSaved refuses an item of Save at which Restore would fail.
+func CheckSaved(item *raftlogv1.Saved) error {
+	rows := item.GetRows()
+	if rows == nil {
+		if len(item.GetTimeline()) > kv.MaxKeySize {
+			return errSaved
+		}
+		_, err := decodeTimelineKey(item.GetKeyspace(), item.GetTimeline())
+		return err
+	}
+	if keyspace, _ := clusterv1.BlockPoint(string(item.GetTenant()), item.GetShard()); keyspace != item.GetKeyspace() || len(rows.GetKeys()) != len(rows.GetValues()) {
+		return errSaved
+	}
+	for i, key := range rows.GetKeys() {
+		if len(key) == 0 || len(key) > kv.MaxKeySize {
+			return errSaved
+		}
+		if !IsRecord(key) {
+			continue
+		}
+		if _, err := DecodeRecord(rows.GetValues()[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Restore puts an item of Save in place; see Install.
+func Restore(tx *kv.Tx, item *raftlogv1.Saved, entry uint64, sums *Sums) error {
+	rows := item.GetRows()
+	if rows == nil {
+		timeline, err := tx.CreateBucketIfNotExists(timelineName(item.GetKeyspace()))
+		if err != nil {
+			return err
+		}
+		return timeline.Put(item.GetTimeline(), nil)
+	}
+	shard := ShardKey{item.GetKeyspace(), item.Point(), rows.GetPartition(), item.GetShard(), string(item.GetTenant())}.encode()
+	for i, key := range rows.GetKeys() {
+		if err := Install(tx, item.GetKeyspace(), shard, key, rows.GetValues()[i], entry, sums); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,217 @@
+package statemachine
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/statemachine/deletions"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/statemachine/jobs"
+	"github.com/skerrydb/skerry/statemachine/outbox"
+	"github.com/skerrydb/skerry/statemachine/queue"
+	"github.com/skerrydb/skerry/statemachine/tombstones"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+const (
+	ofTenants = clusterv1.Keyspace_KEYSPACE_TENANT
+	ofStreams = clusterv1.Keyspace_KEYSPACE_STREAM
+)
+
+// Pinned is one state of a group, read for a backup. It is for one goroutine at a time.
+type Pinned struct{ *view }
+
+// Pin reads the state of a transaction, which must outlive it and all that it yields.
+func Pin(tx *kv.Tx) (Pinned, error) {
+	v, err := newView(tx, index.NewCache(0).Group())
+	return Pinned{v}, err
+}
+
+// Describe tells which state it is.
+func (p Pinned) Describe() (*nodev1.PinnedGroup, error) {
+	h := p.header
+	record, err := loadRetention(p.tx)
+	return &nodev1.PinnedGroup{
+		GroupId: h.groupID, Applied: h.applied, Blocks: h.blocks, Ranges: p.ranges.Rows(), Paused: h.paused,
+		Marks: &raftlogv1.MoveMarks{LastToken: h.lastToken, LogTime: h.logTime, RetainedAt: record.GetMark().GetAt(), Undone: record.GetUndone()},
+	}, err
+}
+
+// Marks yields how far transfers are, on the sides that lie in the spans.
+func (p Pinned) Marks(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
+	return p.save(spans, (*saving).issued, (*saving).accepted)
+}
+
+// Items yields all else that the group has in the spans, in the order in which it is restored.
+func (p Pinned) Items(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
+	return p.save(spans, (*saving).shards, (*saving).deletions, (*saving).queue, (*saving).jobs, (*saving).tombstones, (*saving).transfers)
+}
+
+func (p Pinned) save(spans []*clusterv1.RangeRef, tables ...func(*saving) error) iter.Seq2[*raftlogv1.Saved, error] {
+	return func(yield func(*raftlogv1.Saved, error) bool) {
+		s := &saving{view: p.view, in: points.Of(spans), yield: yield}
+		for _, table := range tables {
+			if err := table(s); s.stopped {
+				return
+			} else if err != nil {
+				yield(nil, err)
+				return
+			}
+		}
+	}
+}
+
+// saving is one walk through a state.
+type saving struct {
+	*view
+	in      points.Set
+	yield   func(*raftlogv1.Saved, error) bool
+	stopped bool
+}
+
+// give yields an item, and reports whether more are wanted.
+func (s *saving) give(item *raftlogv1.Saved) bool {
+	s.stopped = s.stopped || !s.yield(item, nil)
+	return !s.stopped
+}
+
+// offer gives an item an owner, and gives it if that lies in the spans.
+func (s *saving) offer(keyspace clusterv1.Keyspace, tenant string, shard uint32, item *raftlogv1.Saved) bool {
+	item.Keyspace, item.Tenant, item.Shard = keyspace, []byte(tenant), shard
+	return !s.in.Has(keyspace, item.Point()) || s.give(item)
+}
+
+func (s *saving) issued() error {
+	for w, err := range outbox.NewView(s.tx).AllWatermarks() {
+		mark := &raftlogv1.SavedMark{Incarnation: w.Incarnation, Number: w.Issued, Finished: w.Finished}
+		if err != nil || !s.offer(ofStreams, w.Tenant, w.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Mark{Mark: mark}}) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *saving) accepted() error {
+	for a, err := range accepted.All(s.tx) {
+		mark := &raftlogv1.SavedMark{Incarnation: a.Incarnation, Number: a.Number, DeletedUntil: a.DeletedUntil}
+		if err != nil || !s.offer(ofTenants, a.Tenant, a.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Mark{Mark: mark}}) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *saving) shards() error {
+	for item, err := range s.index.Save(s.in.Has) {
+		if err != nil || !s.give(item) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *saving) deletions() error {
+	known, err := deletions.Load(s.tx)
+	for _, keyspace := range slices.Sorted(maps.Keys(known)) {
+		for _, tenant := range slices.Sorted(maps.Keys(known[keyspace])) {
+			s.give(&raftlogv1.Saved{Keyspace: keyspace, Tenant: []byte(tenant), Item: &raftlogv1.Saved_DeletedUntil{DeletedUntil: known[keyspace][tenant]}})
+		}
+	}
+	return err
+}
+
+// savedQueue bounds the blocks of one item.
+const savedQueue = 1000
+
+func (s *saving) waiting(key queue.Key, blocks []string, since []int64) bool {
+	keyspace, _ := clusterv1.BlockPoint(key.Tenant, key.Shard)
+	item := &raftlogv1.Saved_Queue{Queue: &raftlogv1.SavedQueue{Level: key.Level, Blocks: blocks, Since: since}}
+	return len(blocks) == 0 || s.offer(keyspace, key.Tenant, key.Shard, &raftlogv1.Saved{Item: item})
+}
+
+func (s *saving) queue() error {
+	table := queue.NewView(s.tx)
+	for level := range uint32(queue.Levels) {
+		for key, err := range table.Oldest(level) {
+			if err == nil {
+				err = s.queued(table, key.Key)
+			}
+			if err != nil || s.stopped {
+				return err
+			}
+		}
+		for batch, err := range table.Returned(level) {
+			if err != nil || !s.waiting(batch.Key, batch.GetBlocks(), slices.Repeat([]int64{batch.GetNotBefore()}, len(batch.GetBlocks()))) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s *saving) queued(table queue.View, key queue.Key) error {
+	var blocks []string
+	var since []int64
+	for place, err := range table.Blocks(key, queue.Place{}) {
+		if err != nil || s.stopped {
+			return err
+		}
+		if blocks, since = append(blocks, place.ID.String()), append(since, place.At); len(blocks) == savedQueue {
+			s.waiting(key, blocks, since)
+			blocks, since = nil, nil
+		}
+	}
+	s.waiting(key, blocks, since)
+	return nil
+}
+
+// jobs are taken apart: what their workers report is of another life.
+func (s *saving) jobs() error {
+	return jobs.NewView(s.tx).All(func(state *raftlogv1.JobState) error {
+		job := state.GetJob()
+		s.waiting(keyOf(job), job.GetSources(), slices.Repeat([]int64{state.GetCreatedAt()}, len(job.GetSources())))
+		return nil
+	})
+}
+
+// tombstones leaves out those that yield: after the backup they may give way to a block, whose object they would
+// delete after a restore.
+func (s *saving) tombstones() error {
+	return tombstones.NewView(s.tx).All(func(t *raftlogv1.Tombstone) bool {
+		keyspace, point := tombstones.Of(t)
+		if !s.in.Has(keyspace, point) && tombstones.MadeAnywhere(t.GetName()) {
+			keyspace = ofStreams // a job of the stream left it
+		}
+		// Such names may hold numbers of entries and operations, which begin anew.
+		if strings.HasPrefix(t.GetName(), tombstones.Deleted) || strings.HasPrefix(t.GetName(), tombstones.Late) {
+			t.Name += " restored"
+		}
+		t.Job = ""
+		return t.GetYields() || s.offer(keyspace, t.GetTenant(), t.GetShard(), &raftlogv1.Saved{Item: &raftlogv1.Saved_Tombstone{Tombstone: t}})
+	})
+}
+
+func (s *saving) transfers() error {
+	table := outbox.NewView(s.tx)
+	for at, err := range table.After(outbox.Position{}) {
+		if err != nil {
+			return err
+		}
+		if !s.in.Has(ofStreams, clusterv1.StreamPoint(at.Stream)) {
+			continue // it may be a part of a move
+		}
+		one, err := PendingTransfers{Context: context.Background()}.one(s.view, table, at)
+		if err != nil || !s.offer(ofStreams, at.Tenant, at.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Transfer{Transfer: one.Transfer}}) {
+			return err
+		}
+	}
+	return nil
+}
