@@ -20,6 +20,9 @@ func (s service) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroupR
 }
 
 func (s service) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest, progress *raftlogv1.RestoreProgress) error {
+	if s.node.disk.roomForBlocks() != nil { // a step through another replica would fill it, too
+		return fmt.Errorf("%w: the disk is almost full: make room, or take a larger one", fault.ErrUnwanted)
+	}
 	g, err := s.dataGroup(request.GetGroupId())
 	if err != nil {
 		return err
@@ -27,9 +30,6 @@ func (s service) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupR
 	r := s.node.cluster.Map().Proto().GetCluster().GetRestoration()
 	if r.GetBackupId() != request.GetStep().GetBackupId() || !slices.Contains(r.GetGroupIds(), g.GroupID) {
 		return fmt.Errorf("%w: group %d is not restored from backup %.64q", fault.ErrUnwanted, g.GroupID, request.GetStep().GetBackupId())
-	}
-	if err := s.node.disk.roomForBlocks(); err != nil {
-		return fmt.Errorf("%w: %v", fault.ErrUnwanted, err) // another replica would fill this disk, too
 	}
 	payload, err := request.GetStep().MarshalVT()
 	if err != nil {

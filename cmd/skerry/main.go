@@ -18,6 +18,7 @@ import (
 	"syscall"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/commands/backups"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bench"
 	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
@@ -85,5 +86,5 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 // commands is the table, in the order of help.
 func commands() []cli.Command {
 	return slices.Concat(serverCommands(), []cli.Command{founding.Command()}, blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
-		compaction.Commands(), bucket.Commands(), []cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
+		compaction.Commands(), bucket.Commands(), backups.Commands(), []cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/access"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -56,8 +57,14 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Audited == nil {
 		o.Audited = func(method string) bool {
+			switch method {
+			case nodev1.NodeService_Found_FullMethodName, nodev1.NodeService_Operate_FullMethodName, nodev1.NodeService_Retire_FullMethodName:
+				return true
+			case adminv1.AdminService_ReadTable_FullMethodName:
+				return false // there is one for each megabyte of a backup, and Pin comes first
+			}
 			role, ok := access.MethodRole(method)
-			return ok && role == access.Operate || method == nodev1.NodeService_Found_FullMethodName || method == nodev1.NodeService_Operate_FullMethodName
+			return ok && role == access.Operate
 		}
 	}
 	return o

@@ -21,7 +21,8 @@ var Sections = []section{
 	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations pause", "operations resume", "operations cancel", "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
 	{"Look after what goes on by itself", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
-	{"Move data and bring it back", []string{"import", "rebuild", "check objects"}},
+	{"Keep data safe", []string{"backup", "backup list", "backup show", "backup verify", "backup remove", "check replicas"}},
+	{"Move data and bring it back", []string{"import", "restore", "restore finish", "recover", "rebuild", "check objects"}},
 	{"Measure and examine", []string{"bench", "inspect"}},
 	{"This program", []string{"completion", "version"}},
 }

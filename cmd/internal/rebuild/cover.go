@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"iter"
 	"sort"
 	"time"
 
@@ -56,19 +57,28 @@ func (c cover) covers(o *object) bool {
 }
 
 func (c cover) coversDataset(o *object, dataset *metastorev1.Dataset) bool {
-	made := o.location.ID.Time()
-	spans := c.spans[datasetOf(o.block, dataset)]
-	// From the youngest that is not younger, back.
-	for i := sort.Search(len(spans), func(i int) bool { return spans[i].made > made }) - 1; i >= 0; i-- {
-		s := spans[i]
-		if made-s.made > uint64(coverMargin/time.Millisecond) {
-			return false
-		}
-		if s.level > o.block.CompactionLevel && s.from <= dataset.MinTime && s.to >= dataset.MaxTime {
-			return true
-		}
+	for range c.over(o, dataset) {
+		return true
 	}
 	return false
+}
+
+// over yields what covers a dataset of a block.
+func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
+	return func(yield func(span) bool) {
+		made := o.location.ID.Time()
+		spans := c.spans[datasetOf(o.block, dataset)]
+		// From the youngest that is not younger, back.
+		for i := sort.Search(len(spans), func(i int) bool { return spans[i].made > made }) - 1; i >= 0; i-- {
+			s := spans[i]
+			if made-s.made > uint64(coverMargin/time.Millisecond) {
+				return
+			}
+			if s.level > o.block.CompactionLevel && s.from <= dataset.MinTime && s.to >= dataset.MaxTime && !yield(s) {
+				return
+			}
+		}
+	}
 }
 
 // sourceOf returns the block that a block was made of, if it is among these: the

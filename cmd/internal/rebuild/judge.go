@@ -26,9 +26,10 @@ func (r *run) judge(all []*object) []*judged {
 	}))
 	// What is half done covers nothing.
 	var rest []*object
+	byTimes := !r.options.Doubtful && r.options.Restored == nil
 	verdicts := map[*object]Verdict{}
 	for _, o := range all {
-		if !r.options.Doubtful && !o.indexed && indexed.sourceOf(o) != nil {
+		if o.unfinished || byTimes && !o.indexed && indexed.sourceOf(o) != nil {
 			verdicts[o] = Unfinished
 			continue
 		}
@@ -50,7 +51,7 @@ func (r *run) judge(all []*object) []*judged {
 			j.verdict, j.detail = Resized, fmt.Sprintf("it has %d bytes, the index says %d", o.entry.Size, o.block.Size)
 		case o.indexed:
 			j.verdict = Indexed
-		case !r.options.Doubtful && cover.covers(o):
+		case o.heirs != nil || byTimes && cover.covers(o):
 			j.verdict = Compacted
 		case r.young(o):
 			j.verdict = Young
@@ -62,7 +63,7 @@ func (r *run) judge(all []*object) []*judged {
 }
 
 func (r *run) young(o *object) bool {
-	return r.options.Now.Sub(o.entry.Modified) < r.options.MinAge
+	return r.options.Restored == nil && r.options.Now.Sub(o.entry.Modified) < r.options.MinAge
 }
 
 // ofTenant tells whether there is data in it of the tenant that is asked for.

@@ -48,6 +48,8 @@ type Options struct {
 	Doubtful bool
 	// Tombstones are the cluster's, as far as they are known.
 	Tombstones Tombstones
+	// Restored is set if the index comes from a backup. No object is too young then.
+	Restored *Restored
 	// DryRun adds nothing.
 	DryRun bool
 	// Concurrency bounds footers read, and blocks added, at a time.
@@ -124,6 +126,13 @@ const (
 	Doubled Verdict = "doubled"
 	// Removed ones were doubled.
 	Removed Verdict = "removed"
+
+	// Replaced ones were in a restored index, and gave way to what was made of them.
+	Replaced Verdict = "replaced"
+	// Dropped ones were Absent.
+	Dropped Verdict = "dropped"
+	// Busy ones could not be taken out.
+	Busy Verdict = "busy"
 )
 
 // Finding is an object and what it is to the index.
@@ -141,6 +150,8 @@ type Counts struct {
 	Footers uint64 `json:"footers_read"`
 	// Datasets whose profiles were looked at, to compare them.
 	Compared uint64 `json:"datasets_compared"`
+	// Of a restored index.
+	Entries uint64 `json:"entries_read,omitempty"`
 	// By verdict.
 	Verdicts map[Verdict]uint64 `json:"verdicts"`
 	// Shards that were dealt with, and all that there are.
@@ -170,6 +181,9 @@ func Run(ctx context.Context, bucket objects.Bucket, index Index, options Option
 
 // all deals with one shard after the other: what belongs together is in one.
 func (r *run) all(ctx context.Context) error {
+	if err := r.listEntries(ctx); err != nil {
+		return err
+	}
 	shards, err := r.shards(ctx)
 	if err != nil {
 		return err
@@ -180,7 +194,7 @@ func (r *run) all(ctx context.Context) error {
 			if err := r.shard(ctx, shard); err != nil {
 				return fmt.Errorf("shard %d: %w", shard, err)
 			}
-			if r.options.Finished != nil {
+			if left := r.counted().Verdicts; r.options.Finished != nil && left[Absent]+left[Busy] == 0 {
 				if err := r.options.Finished(shard); err != nil {
 					return err
 				}
@@ -198,4 +212,7 @@ type object struct {
 	// What the index has of it, or else what its footer says; nil if it has none.
 	block   *metastorev1.BlockMeta
 	indexed bool
+	// After a restore: the blocks that it went into, and whether its job was cut off.
+	heirs      []*object
+	unfinished bool
 }

@@ -245,12 +245,12 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 func compareIDs(a, b profileids.ID) int { return bytes.Compare(a[:], b[:]) }
 
 // profiles returns the ids of a dataset's profiles, ascending, each once.
-func (c *comparison) profiles(ctx context.Context, o *object, dataset *metastorev1.Dataset) ([]profileids.ID, error) {
-	if err := c.pace.wait(ctx); err != nil {
+func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Dataset) ([]profileids.ID, error) {
+	if err := r.pace.wait(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := profileids.Read(ctx, c.bucket, o.entry.Name, dataset)
-	c.update(func(counts *Counts) { counts.Compared++ })
+	ids, err := profileids.Read(ctx, r.bucket, o.entry.Name, dataset)
+	r.update(func(counts *Counts) { counts.Compared++ })
 	slices.SortFunc(ids, compareIDs)
 	return slices.Compact(ids), err
 }

@@ -21,6 +21,8 @@ type run struct {
 	index   Index
 	options Options
 	pace    *pace
+	// Of a restored index, by shard.
+	entries map[uint32]map[blockobject.Location]string
 
 	mu sync.Mutex
 	// What was listed, if that is asked for.
@@ -62,9 +64,12 @@ func (r *run) found(verdict Verdict, name, detail string) {
 	}
 }
 
-// shards lists the shards that have objects.
+// shards lists the shards that have objects, or should.
 func (r *run) shards(ctx context.Context) ([]uint32, error) {
 	all := map[uint32]bool{}
+	for shard := range r.entries {
+		all[shard] = true
+	}
 	for _, prefix := range []string{blockobject.BlockPrefix, blockobject.SegmentPrefix} {
 		directories, err := r.directories(ctx, prefix)
 		if err != nil {

@@ -28,6 +28,28 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	if err != nil {
 		return err
 	}
+	if r.options.Restored == nil {
+		return r.bringBack(ctx, shard, all)
+	}
+	if err := r.succeed(ctx, all); err != nil {
+		return err
+	}
+	var sources, others []*object
+	for _, o := range all {
+		if o.indexed && o.heirs != nil {
+			sources = append(sources, o)
+		} else {
+			others = append(others, o)
+		}
+	}
+	if err := r.bringBack(ctx, shard, others); err != nil {
+		return err
+	}
+	return r.giveWay(ctx, shard, all, sources)
+}
+
+// bringBack judges objects, and adds those that are missing. They count as indexed afterwards, also in a dry run.
+func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error {
 	found := r.judge(all)
 	if !r.options.Doubtful {
 		if err := r.compare(ctx, all, found); err != nil {
@@ -40,6 +62,7 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 			lacking = append(lacking, j.object)
 			continue
 		}
+		j.indexed = j.indexed || j.verdict == Missing
 		r.found(j.verdict, j.entry.Name, j.detail)
 	}
 	if r.options.DryRun {

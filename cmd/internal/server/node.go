@@ -56,6 +56,8 @@ func (s *server) startNode(ctx context.Context) error {
 	if err := node.RecoverDeadLetters(s.objects, s.settings.DeadLetters.Interval); err != nil {
 		return err
 	}
+	backups := &schedule{node: node, pool: s.pool, places: s.settings.Place, log: s.log.Named("backup")}
+	s.background.Go(func() { backups.run(s.streams) })
 	if !s.settings.SpreadsDatasets() {
 		return nil
 	}

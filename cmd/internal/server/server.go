@@ -17,6 +17,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -76,6 +77,8 @@ type server struct {
 	// Ends the streams that would not end by themselves.
 	streams    context.Context
 	endStreams context.CancelFunc
+	// What ends with them, and needs the node.
+	background sync.WaitGroup
 }
 
 // Run serves until the context ends, then stops in order. It writes what the
@@ -83,6 +86,14 @@ type server struct {
 // nothing was stopped in order.
 func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap.Logger) error {
 	err := run(ctx, settings, stdout, log)
+	if errors.Is(err, shardgroup.ErrRetired) {
+		aside, fault := shardgroup.Retire(settings.DataDir)
+		if fault != nil {
+			return fault
+		}
+		log.Warn("this node's data is set aside, and it waits for a new cluster. Delete the folder once that works", zap.String("cause", err.Error()), zap.String("folder", aside))
+		return Run(ctx, settings, stdout, log)
+	}
 	if !errors.Is(err, shardgroup.ErrRemoved) {
 		return err
 	}
@@ -90,7 +101,7 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		if fault != nil {
 			return fault
 		}
-		return run(ctx, settings, stdout, log)
+		return Run(ctx, settings, stdout, log)
 	}
 	// No error: whoever starts it again and again may stop.
 	log.Warn("there is nothing to do for this node: the process ends", zap.String("cause", err.Error()))
@@ -202,6 +213,9 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 			if errors.Is(err, shardgroup.ErrRemoved) {
 				s.log.Info("this node's work is done: the process ends", zap.String("cause", err.Error()))
 				return nil
+			}
+			if errors.Is(err, shardgroup.ErrRetired) {
+				return err
 			}
 			s.setPhase("a fault ends the process")
 			s.log.Error("a fault ends the process", zap.Error(err))

@@ -34,6 +34,7 @@ func (s *server) stop() error {
 	s.endStreams()
 	s.health.Shutdown()
 	s.stopAPIs(s.settings.ShutdownTimeout / 4)
+	s.background.Wait()
 	if s.router != nil {
 		s.router.Close()
 	}

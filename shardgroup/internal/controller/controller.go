@@ -339,7 +339,7 @@ func (c *Controller) step(ctx context.Context) bool {
 		switch {
 		case ctx.Err() != nil:
 			return done
-		case c.settling(picture, action):
+		case c.settling(picture, action), staysForRestore(picture.Map.GetCluster(), action):
 		case directoryChange(action) == nil:
 			c.launch(ctx, brief, work{group: action.Group}, leaderOf(picture, action.Group), func(ctx context.Context) bool {
 				_, err := c.act(ctx, picture, action, 0)

@@ -94,3 +94,10 @@ func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 	}
 	return nil, fmt.Errorf("group %d has a majority, %d of %d voters: it needs no recovery; see skerry doctor", id, working, len(group.Voters()))
 }
+
+// staysForRestore tells whether a step has to wait: who fills groups calls the replicas that they began with, and in a
+// new cluster those of the directory.
+func staysForRestore(cluster *clusterv1.Cluster, a placement.Action) bool {
+	r := cluster.GetRestoration()
+	return r.Loading() && a.Kind != placement.TransferLeader && (r.GetClusterId() != cluster.GetClusterId() || slices.Contains(r.GetGroupIds(), a.Group))
+}

@@ -39,7 +39,7 @@ and gives each object of a block a verdict:
   damaged     it has no footer, or another block's
   resized     the index says another size
   refused     the index will never take it
-  absent      the index has it, the bucket does not (check only)
+  absent      the index has it, the bucket does not (check, and after a restore)
   doubled     the index has it, and all of its profiles in other blocks: they count twice
               (check only)
 
@@ -68,6 +68,11 @@ nothing else.
 
 What a cluster deleted is missing, too, as long as its objects are there. Where there was
 no loss look with -dry-run first.
+
+After skerry restore, init -restore or recover the index also has blocks that were compacted
+in the meantime. They are replaced: what was made of them is added, and they are taken out.
+-since then reaches back as far as that needs, and -min-age does not count. No object is
+deleted. At the end compaction goes on. This takes the role operate.
 `,
 			Setup: setUpRebuild,
 		},
@@ -174,6 +179,7 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 	s := objectScanFlags(set)
 	dryRun := set.Bool("dry-run", false, "only say what would be added")
 	doubtful := set.Bool("doubtful", false, "add also what is compacted, unfinished, repeated or overlapping: data may count twice")
+	dropAbsent := set.Bool("drop-absent", false, "after a restore: take out all blocks whose objects are gone, such as those that expired")
 	resume := set.String("resume", "", "`FILE` note there which shards are done, and go on behind them; removed at the end")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if *dryRun && *resume != "" {
@@ -181,21 +187,28 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 		}
 		return s.start(ctx, std, args, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 			options.DryRun, options.Doubtful = *dryRun, *doubtful
+			restored, err := index.afterRestore(ctx, &options, *dropAbsent)
+			if err != nil {
+				return err
+			}
 			var notes *ResumeNotes
 			if *resume != "" {
-				var err error
 				if notes, err = openNotes(*resume, bucket.String(), s.client.Addr, options); err != nil {
 					return err
 				}
 				report.Resumed = len(notes.Shards)
 				options.Since, options.Done, options.Finished = notes.Since, notes.done, notes.finished
 			}
-			var err error
 			if report.Counts, err = rebuild.Run(ctx, bucket, index, options); err != nil {
 				return err
 			}
 			if notes != nil {
 				if err := notes.remove(); err != nil {
+					return err
+				}
+			}
+			if restored != nil && !*dryRun {
+				if err := index.endRestore(ctx, restored, report); err != nil {
 					return err
 				}
 			}

@@ -23,6 +23,8 @@ type ScanReport struct {
 	rebuild.Counts
 	// Doubled blocks that -repair removes, or has removed.
 	Removable int `json:"removable"`
+	// What became of a restore that waited for the command.
+	Restore string `json:"restore,omitempty"`
 	// What the command could not find out.
 	Warnings []string `json:"warnings"`
 	// The first of each verdict, without those that are in order.
@@ -62,6 +64,9 @@ func (r *ScanReport) progress(counts rebuild.Counts) {
 	r.shown = now
 	line := fmt.Sprintf("%d of %d shards, %s, %s read (%s/s), %d added", counts.Shards, counts.ShardsAll,
 		output.Plural(counts.Objects, "object"), output.Plural(counts.Footers, "footer"), r.rate(counts.Footers, now), counts.Verdicts[rebuild.Added])
+	if counts.ShardsAll == 0 {
+		line = "reading the index: " + output.Plural(counts.Entries, "block")
+	}
 	if r.std.Terminal {
 		fmt.Fprint(r.std.Err, output.ClearLine, line)
 	} else {
@@ -109,7 +114,7 @@ func (r *ScanReport) write(w io.Writer) error {
 	for _, verdict := range []rebuild.Verdict{
 		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
 		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
-		rebuild.Doubled, rebuild.Removed,
+		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy,
 	} {
 		if n := r.Verdicts[verdict]; n > 0 {
 			counts.Row(string(verdict), n)
@@ -120,13 +125,16 @@ func (r *ScanReport) write(w io.Writer) error {
 		return cmp.Or(strings.Compare(string(a.Verdict), string(b.Verdict)), strings.Compare(a.Object, b.Object))
 	})
 	for _, finding := range r.Findings {
-		if finding.Verdict != rebuild.Added {
+		if finding.Verdict != rebuild.Added && finding.Verdict != rebuild.Replaced {
 			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
 		}
 	}
 	err := output.WriteAll(w, output.Titled("verdicts", counts), output.Titled("the first of each verdict", named))
 	if left := r.Removable - int(r.Verdicts[rebuild.Removed]); err == nil && left > 0 {
 		_, err = fmt.Fprintf(w, "\n%d of the doubled blocks can be removed: skerry check objects -repair\n", left)
+	}
+	if err == nil && r.Restore != "" {
+		_, err = fmt.Fprintf(w, "\n%s\n", r.Restore)
 	}
 	return err
 }

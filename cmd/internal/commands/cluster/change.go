@@ -8,8 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"os"
-	"os/user"
 	"time"
 
 	"google.golang.org/grpc"
@@ -175,22 +173,11 @@ func (ch *change) operate(ask *Asker, w *Wish) (*nodev1.OperateResponse, error) 
 	request := &nodev1.OperateRequest{DryRun: ch.dryRun, Actor: ch.actor, Reason: ch.reason, Force: ch.force, RequestId: make([]byte, 16)}
 	rand.Read(request.RequestId) // never fails
 	if request.Actor == "" {
-		request.Actor = defaultActor()
+		request.Actor = client.Actor()
 	}
 	w.Action(request)
 	answer, err := client.Call(ask.Context, ch.client, adminv1.NewAdminServiceClient(ask.Conn).Operate, &adminv1.OperateRequest{Operation: request})
 	return answer.GetOutcome(), err
-}
-
-func defaultActor() string {
-	name, host := "unknown", "unknown"
-	if current, err := user.Current(); err == nil {
-		name = current.Username
-	}
-	if known, err := os.Hostname(); err == nil {
-		host = known
-	}
-	return name + "@" + host
 }
 
 func (ch *change) writeSteps(std cli.Streams, view changeView) error {
@@ -228,11 +215,11 @@ const (
 func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.OperateResponse) error {
 	limited, cancel := context.WithTimeout(ask.Context, ch.waitTimeout)
 	defer cancel()
-	progress := progressLine{std: std, told: time.Now()}
+	progress := cli.ProgressLine{Std: std, Told: time.Now()}
 	if w.long {
-		progress.lines = ch.lines
+		progress.Lines = ch.lines
 	}
-	defer progress.clear()
+	defer progress.Clear()
 	left, again := "not looked at yet", cmp.Or(w.again, "the same command")
 	answered, told := time.Now(), false
 	for pause := firstLook; ; pause = min(pause*3/2, slowestLook) {
@@ -241,7 +228,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 			answered = time.Now()
 		} else if !told {
 			told = true
-			progress.clear()
+			progress.Clear()
 			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; trying on for %s\n", ch.client.Addr, output.OneLine(err.Error()), ch.patience)
 		}
 		switch {
@@ -261,7 +248,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 		case limited.Err() == nil:
 			left = "cannot tell how far it is: " + err.Error()
 		}
-		progress.write(left)
+		progress.Write(left)
 		select {
 		case <-limited.Done():
 			if ask.Context.Err() != nil {
@@ -290,30 +277,4 @@ func passes(err error) bool {
 		return true
 	}
 	return false
-}
-
-// progressLine is a line of the terminal that is written again and again.
-type progressLine struct {
-	std     cli.Streams
-	written bool
-	// How often a line is written if there is no terminal; 0 for never.
-	lines time.Duration
-	told  time.Time
-}
-
-func (p *progressLine) write(text string) {
-	switch {
-	case p.std.Terminal:
-		p.written = true
-		fmt.Fprint(p.std.Err, output.ClearLine, output.OneLine(text))
-	case p.lines > 0 && time.Since(p.told) >= p.lines:
-		p.told = time.Now()
-		fmt.Fprintln(p.std.Err, output.OneLine(text))
-	}
-}
-
-func (p *progressLine) clear() {
-	if p.written {
-		fmt.Fprint(p.std.Err, output.ClearLine)
-	}
 }

@@ -45,6 +45,7 @@ func Commands() []cli.Command {
 		upgradeStatusCommand(),
 		upgradeFinalizeCommand(),
 		auditCommand(),
+		checkReplicasCommand(),
 	})
 }
 

@@ -71,8 +71,8 @@ func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 
 // askPlan asks until the load is measured.
 func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev1.RebalancePlan, error) {
-	progress := progressLine{std: std, told: time.Now(), lines: output.ImportLineInterval}
-	defer progress.clear()
+	progress := cli.ProgressLine{Std: std, Told: time.Now(), Lines: output.ImportLineInterval}
+	defer progress.Clear()
 	for began, pause := time.Now(), firstLook; ; pause = min(2*pause, slowestLook) {
 		answer, err := client.Call(ask.Context, ask.Client, adminv1.NewAdminServiceClient(ask.Conn).PlanRebalance, &nodev1.PlanRebalanceRequest{Goal: goal})
 		if err != nil || answer.GetPlan() != nil {
@@ -81,7 +81,7 @@ func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev
 		if time.Since(began) > measurePatience {
 			return nil, fmt.Errorf("the load was not measured within %s: %s; see: skerry doctor", measurePatience, answer.GetWaits())
 		}
-		progress.write("measuring: " + answer.GetWaits())
+		progress.Write("measuring: " + answer.GetWaits())
 		select {
 		case <-ask.Context.Done():
 			return nil, client.ErrInterrupted

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -56,16 +57,7 @@ func ClusterSettings() []setting {
 		},
 		{
 			"repair-after", "silence after which a node's replicas are made anew elsewhere; or never", "5m0s",
-			func(s *clusterv1.Settings) string {
-				switch after := s.GetRepairAfter(); {
-				case after == 0:
-					return ""
-				case after < 0:
-					return "never"
-				default:
-					return time.Duration(after).String()
-				}
-			},
+			func(s *clusterv1.Settings) string { return periodText(s.GetRepairAfter()) },
 			setRepairAfter,
 			func(s *clusterv1.Settings) { s.RepairAfter = 0 },
 		},
@@ -134,7 +126,58 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings, value string) error { return setNumber(&s.GroupAdds, 1_000_000)(value) },
 			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
 		},
+		{
+			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder of all nodes, or off", "off",
+			(*clusterv1.Settings).GetBackupTo,
+			func(s *clusterv1.Settings, value string) error {
+				if s.BackupTo = ifSet(value != "off", value); value == "off" {
+					return nil
+				}
+				return config.CheckNodePlace(value)
+			},
+			func(s *clusterv1.Settings) { s.BackupTo = "" },
+		},
+		{
+			"backup-every", "time between these backups", unset.BackupEveryOrDefault().String(),
+			func(s *clusterv1.Settings) string { return periodText(s.GetBackupEvery()) },
+			func(s *clusterv1.Settings, value string) error { return setPeriod(&s.BackupEvery, value) },
+			func(s *clusterv1.Settings) { s.BackupEvery = 0 },
+		},
+		{
+			"backup-keep", "how many of them stay", unlessZero(unset.BackupKeepOrDefault()),
+			func(s *clusterv1.Settings) string { return unlessZero(s.GetBackupKeep()) },
+			func(s *clusterv1.Settings, value string) error {
+				return setNumber(&s.BackupKeep, clusterv1.MaxBackupsKept)(value)
+			},
+			func(s *clusterv1.Settings) { s.BackupKeep = 0 },
+		},
+		{
+			"compare-every", "time between comparisons of a group's replicas; or never", unset.CompareEveryOrDefault().String(),
+			func(s *clusterv1.Settings) string { return periodText(s.GetCompareEvery()) },
+			func(s *clusterv1.Settings, value string) error {
+				if s.CompareEvery = -1; value == "never" {
+					return nil
+				}
+				return setPeriod(&s.CompareEvery, value)
+			},
+			func(s *clusterv1.Settings) { s.CompareEvery = 0 },
+		},
 	}
+}
+
+func periodText(nanoseconds int64) string {
+	if nanoseconds < 0 {
+		return "never"
+	}
+	return ifSet(nanoseconds, time.Duration(nanoseconds).String())
+}
+
+func setPeriod(to *int64, value string) error {
+	period, err := time.ParseDuration(value)
+	if *to = int64(period); err != nil || period < clusterv1.MinPeriod || period > clusterv1.MaxPeriod {
+		return fmt.Errorf("want a duration such as 30m or 24h, from 1s to a year")
+	}
+	return nil
 }
 
 // ifSet returns the text of a value, unless that stands for the default.
@@ -267,7 +310,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 				return nil, err
 			}
 			// A leader of an older release would store what it does not know.
-			if err := settings.CheckRebalancing(state.GetMap().GetCluster().FormatOrFirst()); err != nil {
+			if err := settings.Check(state.GetMap().GetCluster().FormatOrFirst()); err != nil {
 				return nil, err
 			}
 			if proto.Equal(settings, before) {

@@ -16,8 +16,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -34,6 +36,10 @@ Where callers have roles it takes the role node, as nodes themselves do.
 
 With 1 node a cluster is as good as its disk. Nodes that come later join by
 themselves: skerry node -join.
+
+With -restore the cluster begins with what a backup holds, and with its settings. It has
+the old cluster's number of groups and replicas, unless flags say otherwise. The -storage
+flags are for a backup in a bucket; see: skerry backup -help
 `
 
 // Command is skerry init.
@@ -50,6 +56,8 @@ func Command() cli.Command {
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve")
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for that, and for each node to take its part")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
+			set.StringVar(&i.restore, "restore", "", "`BACKUP` fill the cluster from it: PLACE/ID, or a PLACE for its newest")
+			i.flags, i.places = set, config.PlaceFlags(set)
 			i.client.Security.Declare(set)
 			return i.run
 		},
@@ -64,6 +72,12 @@ type initialization struct {
 	wait                                    bool
 	waitTimeout                             time.Duration
 
+	// What to restore, as it was given, and once it is found; nil for nothing.
+	restore, reason string
+	flags           *flag.FlagSet
+	places          backup.Places
+	backup          *backup.Backup
+
 	now   func() time.Time
 	pause func(context.Context) error
 	look  func(ctx context.Context, network, host string) ([]netip.Addr, error)
@@ -77,6 +91,15 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 	if err := i.checkNames(ctx, addresses); err != nil {
 		return err
 	}
+	if i.restore != "" {
+		if err := i.open(ctx, std); err != nil {
+			return err
+		}
+	}
+	return i.establish(ctx, std, addresses)
+}
+
+func (i *initialization) establish(ctx context.Context, std cli.Streams, addresses []string) error {
 	peers, err := dialPeers(i.client, addresses)
 	if err != nil {
 		return err
@@ -90,7 +113,10 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 	if err != nil {
 		return err
 	}
-	if plan.again && len(plan.rest) == 0 {
+	if err := i.checkRestore(plan); err != nil {
+		return err
+	}
+	if plan.again && len(plan.rest) == 0 && i.backup == nil {
 		_, err := fmt.Fprintf(std.Out, "\nThese nodes are already cluster %s: nothing to do.\n", plan.clusterID)
 		return err
 	}
@@ -101,6 +127,9 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 		if err := i.awaitReady(ctx, std.Out, peers); err != nil {
 			return err
 		}
+	}
+	if i.backup != nil {
+		return i.fill(ctx, std, peers, nodes, plan)
 	}
 	return nextSteps(std.Out, nodes, i.client.Security.Given())
 }
@@ -169,10 +198,14 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 	if streams == 0 {
 		streams = clusterv1.DefaultStreamGroups(i.groups)
 	}
-	return layoutCluster(clusterv1.InitialLayout{
+	m, err := layoutCluster(clusterv1.InitialLayout{
 		ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:],
 		Groups: i.groups, StreamGroups: streams, CreatedAt: created,
 	}, i.replicationFactor)
+	if err == nil && i.backup != nil {
+		err = i.backup.Prepare(m, i.reason)
+	}
+	return m, err
 }
 
 // found tells each node, one after the other, what it is part of.

@@ -23,7 +23,7 @@ type peer struct {
 	address string
 	node    nodev1.NodeServiceClient
 	health  healthv1.HealthClient
-	close   func() error
+	conn    *grpc.ClientConn
 }
 
 type peers struct{ all []*peer }
@@ -44,12 +44,12 @@ func dialPeers(template client.Client, addresses []string) (*peers, error) {
 }
 
 func newPeer(address string, conn *grpc.ClientConn) *peer {
-	return &peer{address, nodev1.NamedClient(conn, nodev1.Names{}, false), healthv1.NewHealthClient(conn), conn.Close}
+	return &peer{address, nodev1.NamedClient(conn, nodev1.Names{}, false), healthv1.NewHealthClient(conn), conn}
 }
 
 func (p *peers) close() {
 	for _, peer := range p.all {
-		_ = peer.close()
+		_ = peer.conn.Close()
 	}
 }
 

@@ -1,0 +1,92 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Operator is a command's way to a router.
+type Operator struct {
+	Client *client.Client
+	Admin  adminv1.AdminServiceClient
+}
+
+// NewOperator calls over a connection of the client.
+func NewOperator(c *client.Client, conn grpc.ClientConnInterface) Operator {
+	return Operator{c, adminv1.NewAdminServiceClient(conn)}
+}
+
+// Map returns that of the directory's leader, or without one the router's.
+func (o Operator) Map(ctx context.Context) (*clusterv1.RangeMap, error) {
+	answer, err := client.Call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
+	return answer.GetState().GetMap(), err
+}
+
+// Operate asks for a change in the user's name.
+func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
+	request.Actor = client.Actor()
+	answer, err := client.Call(ctx, o.Client, o.Admin.Operate, &adminv1.OperateRequest{Operation: request})
+	return answer.GetOutcome(), err
+}
+
+// Compaction pauses or resumes that of some groups.
+func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, groups []uint64) error {
+	if len(groups) == 0 {
+		return nil
+	}
+	err := Insist(ctx, o.Client.Timeout, func() error {
+		answer, err := client.Call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
+		for _, g := range answer.GetGroups() {
+			if g.GetError() != "" {
+				return status.Errorf(codes.Unavailable, "group %d: %s", g.GetGroupId(), g.GetError())
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("pause or resume compaction: %s", status.Convert(err).Message())
+	}
+	return nil
+}
+
+// ErrLoading means that groups are still being filled.
+var ErrLoading = errors.New("the backup is not loaded completely: wait for the command that restores, or repeat it")
+
+// Finish lets compaction go on, ends a restoration, and says so.
+func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {
+	switch {
+	case r.Loading():
+		return "", ErrLoading
+	case !r.Open():
+		return "nothing to do: no restore is under way", nil
+	}
+	outcome := "compaction stays paused, as it was: skerry compaction resume"
+	if !r.GetPaused() {
+		m, err := o.Map(ctx)
+		if err != nil {
+			return "", err
+		}
+		var groups []uint64
+		for _, g := range m.GetGroups()[1:] {
+			groups = append(groups, g.GetGroupId())
+		}
+		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME, groups); err != nil {
+			return "", err
+		}
+		outcome = "compaction goes on"
+	}
+	if _, err := o.Operate(ctx, Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
+		return "", err
+	}
+	return "the restore is complete; " + outcome, nil
+}

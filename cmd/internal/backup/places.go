@@ -1,0 +1,77 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Places says how to open what users name.
+type Places func(place string) (objects.Options, error)
+
+// Create opens a place, and makes it if it is a folder.
+func (p Places) Create(place string) (Store, error) { return p.open(place, false) }
+
+// Existing opens a place that is there.
+func (p Places) Existing(place string) (Store, error) { return p.open(place, true) }
+
+func (p Places) open(place string, existing bool) (Store, error) {
+	options, err := p(place)
+	if err != nil {
+		return Store{}, err
+	}
+	options.Existing = existing
+	bucket, err := objects.Open(options, prometheus.NewRegistry())
+	if err != nil {
+		err = fmt.Errorf("open %s: %w", place, err)
+	}
+	return Store{bucket, place}, err
+}
+
+// Backup opens PLACE/ID, or the newest one of PLACE.
+func (p Places) Backup(ctx context.Context, name string) (Backup, error) {
+	place, id := SplitName(name)
+	store, err := p.Existing(place)
+	if err != nil {
+		return Backup{}, err
+	}
+	entry, err := store.Find(ctx, id)
+	if err != nil {
+		return Backup{}, err
+	}
+	return store.Open(ctx, entry)
+}
+
+// Shown has a command's user see the progress of some work.
+func Shown(std cli.Streams, work func(Progress) error) error {
+	line := cli.ProgressLine{Std: std, Lines: output.ImportLineInterval, Told: time.Now()}
+	defer line.Clear()
+	return work(func(what string, blocks, of uint64) {
+		if of > 0 {
+			what += fmt.Sprintf(": %s of %s blocks, %d %%", output.Thousands(blocks), output.Thousands(of), 100*blocks/of)
+		}
+		line.Write(what)
+	})
+}
+
+// Restored tells a command's user what there is, and what is left to do.
+func (b Backup) Restored() string {
+	r := b.Restoration(nil, "")
+	blocks, _ := Sum(b.Tables())
+	since := ""
+	if r.GetSince() > 0 {
+		since = " -since " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
+	}
+	return fmt.Sprintf(`restored %s from backup %s
+
+Compaction is paused until the index has caught up with the bucket. With -addr and the nodes' -storage settings, run:
+
+  skerry rebuild%s
+`, output.Plural(blocks, "block"), b.GetId(), since)
+}

@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/output"
+)
+
+// ProgressLine is a line of the terminal that is written again and again.
+type ProgressLine struct {
+	Std Streams
+	// How often a line is written if there is no terminal, 0 for never; and when the last one was.
+	Lines time.Duration
+	Told  time.Time
+
+	written bool
+}
+
+// Write shows a text in place of the last one.
+func (p *ProgressLine) Write(text string) {
+	switch {
+	case p.Std.Terminal:
+		p.written = true
+		fmt.Fprint(p.Std.Err, output.ClearLine, output.OneLine(text))
+	case p.Lines > 0 && time.Since(p.Told) >= p.Lines:
+		p.Told = time.Now()
+		fmt.Fprintln(p.Std.Err, output.OneLine(text))
+	}
+}
+
+// Clear takes the line away.
+func (p *ProgressLine) Clear() {
+	if p.written {
+		fmt.Fprint(p.Std.Err, output.ClearLine)
+	}
+}

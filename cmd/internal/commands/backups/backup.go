@@ -1,0 +1,109 @@
+// Package backups has the commands that make backups, and that bring a cluster back from one or from what is left of it.
+package backups
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/build"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+const placesHelp = `A PLACE is a folder, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://) with the
+endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or a PLACE for its newest.
+`
+
+// Commands are all of them.
+func Commands() []cli.Command {
+	return []cli.Command{
+		{Name: "backup", Summary: "save the index of a running cluster", Setup: setUpBackup, Detail: `The data goes through this command: a folder is one of this machine. Only tables that the
+place lacks are written, and all are read back. It takes the role operate.
+For a schedule: skerry settings set backup-to=PLACE
+
+` + placesHelp},
+		{Name: "backup list", Args: "PLACE", Summary: "list backups", Detail: placesHelp, Setup: looking("PLACE", list)},
+		{Name: "backup show", Args: "BACKUP", Summary: "show what a backup holds", Detail: placesHelp, Setup: looking("BACKUP", show)},
+		{Name: "backup verify", Args: "BACKUP", Summary: "read all of a backup, and compare it with its checksums", Detail: placesHelp, Setup: looking("BACKUP", verify)},
+		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and the tables that no other has", Detail: placesHelp, Setup: looking("PLACE/ID", remove)},
+		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
+		{Name: "restore finish", Summary: "go on after a restore without skerry rebuild", Detail: finishHelp, Setup: setUpFinish},
+		{Name: "recover", Args: "[GROUP...]", Summary: "bring back a cluster, or groups, after the loss of a majority", Detail: recoverHelp, Setup: setUpRecover},
+	}
+}
+
+func setUpBackup(set *flag.FlagSet) cli.Action {
+	c, places := client.Flags(set), backup.Places(config.PlaceFlags(set))
+	to := set.String("to", "", "`PLACE` where the backup goes")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) > 0 || *to == "" {
+			return flags.Usagef("want -to PLACE, and no argument")
+		}
+		return operating(ctx, c, func(o backup.Operator, m *clusterv1.RangeMap) error {
+			store, err := places.Create(*to)
+			if err != nil {
+				return err
+			}
+			began := time.Now()
+			b, err := take(ctx, std, store, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map})
+			if err != nil {
+				return err
+			}
+			if m.GetCluster().FormatOrFirst() >= clusterv1.SixthFormat {
+				if _, err := o.Operate(ctx, backup.Recording(b.Record())); err != nil {
+					fmt.Fprintln(std.Err, "note: the backup is complete, but the cluster has no record of it:", output.OneLine(err.Error()))
+				}
+			}
+			v := viewOf(b)
+			return client.Show(std, c, v, func(w io.Writer) error {
+				_, err := fmt.Fprintf(w, "%s: %s saved and read back in %s; %s stored, %s of it new\n", output.OneLine(b.Name()), output.Plural(v.Blocks, "block"),
+					output.Roughly(time.Since(began)), output.Size(v.StoredBytes), output.Size(v.NewBytes))
+				return err
+			}, nil)
+		})
+	}
+}
+
+// operating runs a function with a router that answers, and its map.
+func operating(ctx context.Context, c *client.Client, do func(backup.Operator, *clusterv1.RangeMap) error) error {
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	o := backup.NewOperator(c, conn)
+	m, err := o.Map(ctx)
+	if err != nil {
+		return err
+	}
+	return do(o, m)
+}
+
+func take(ctx context.Context, std cli.Streams, store backup.Store, options backup.Options) (b backup.Backup, err error) {
+	err = backup.Shown(std, func(progress backup.Progress) error {
+		options.Version, options.Progress = build.Read().Version, progress
+		b, err = store.Take(ctx, options)
+		return err
+	})
+	if err != nil {
+		return b, fmt.Errorf("no backup was made: %w; a repeat uses the tables that were written", interrupted(ctx, err))
+	}
+	return b, nil
+}
+
+// interrupted words the error of work that a signal ended.
+func interrupted(ctx context.Context, err error) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return client.ErrInterrupted
+	}
+	return err
+}

@@ -1,0 +1,216 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const recoverHelp = `For nodes that are lost for good. If they can come back, start them instead: then nothing
+is missing. Make sure that they do not run.
+
+  skerry recover -from NODE   the directory has no majority. The nodes that are left set their
+                              data aside, and become a new cluster. It takes the role node.
+  skerry recover GROUP...     the directory works, these groups have no majority. New groups
+                              take their place. It takes the role operate.
+
+Without -confirm it only tells what is left, how old that is, and what would happen. With it,
+it first saves the furthest replica of each group as a backup in -to, and then restores that.
+If it is interrupted, repeat it. Afterwards run skerry rebuild.
+`
+
+// recovery is one run of the command.
+type recovery struct {
+	client              *client.Client
+	places              backup.Places
+	std                 cli.Streams
+	to, confirm, reason string
+	dryRun, force       bool
+}
+
+func setUpRecover(set *flag.FlagSet) cli.Action {
+	r := &recovery{client: client.Flags(set), places: config.PlaceFlags(set)}
+	from := set.String("from", "", "`HOST:PORT,...` -node.address of a node that is left; others are found through it")
+	set.StringVar(&r.to, "to", "./recovered", "`PLACE` where what is left is saved first, as with skerry backup")
+	set.StringVar(&r.confirm, "confirm", "", "`ID` of the cluster, to show that it is meant")
+	set.StringVar(&r.reason, "reason", "", "`TEXT` why, for the audit log and for colleagues")
+	set.BoolVar(&r.dryRun, "dry-run", false, "only tell what would happen")
+	set.BoolVar(&r.force, "force", false, "give up a restore of the groups that cannot be completed: they begin empty")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		switch r.std = std; {
+		case (*from == "") == (len(args) == 0):
+			return flags.Usagef("want either -from NODE, for the whole cluster, or groups")
+		case r.client.Format.Value != client.FormatTable:
+			return flags.Usagef("-o: this command writes only text")
+		case *from != "":
+			return r.cluster(ctx, strings.Split(*from, ","))
+		}
+		var groups []uint64
+		for _, arg := range args {
+			id, err := strconv.ParseUint(arg, 10, 64)
+			if err != nil || id == clusterv1.DirectoryGroup {
+				return flags.Usagef("%q is not the number of a data group; for the directory use -from", arg)
+			}
+			groups = append(groups, id)
+		}
+		return operating(ctx, r.client, func(o backup.Operator, m *clusterv1.RangeMap) error {
+			return r.groups(ctx, o, m, slices.Compact(slices.Sorted(slices.Values(groups))))
+		})
+	}
+}
+
+func (r *recovery) say(format string, args ...any) {
+	fmt.Fprintln(r.std.Out, output.OneLine(fmt.Sprintf(format, args...)))
+}
+
+// errDryRun ends a recovery that was only to be looked at.
+var errDryRun = errors.New("dry run")
+
+func unlessDryRun(err error) error {
+	if errors.Is(err, errDryRun) {
+		return nil
+	}
+	return err
+}
+
+// save tells what is left and what will happen. If that is confirmed, it makes a backup of what is left.
+func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, steps []string) (b backup.Backup, err error) {
+	cut, err := backup.NewCut(ctx, options.Reach, m, options.Lost)
+	if err != nil {
+		return b, fmt.Errorf("%w; groups without a majority are recovered together; nothing was changed", err)
+	}
+	cut.Close()
+	if err := r.describe(cut); err != nil {
+		return b, err
+	}
+	r.say("what is left is saved in %s", r.to)
+	for _, step := range steps {
+		r.say("%s", step)
+	}
+	r.say("")
+	switch id := m.GetCluster().GetClusterId(); {
+	case r.dryRun:
+		r.say("dry run: nothing was changed; it takes -confirm %s", id)
+		return b, errDryRun
+	case r.confirm != id:
+		return b, flags.Usagef("nothing was changed: if the other nodes are lost for good, add -confirm %s", id)
+	}
+	store, err := r.places.Create(r.to)
+	if err != nil {
+		return b, err
+	}
+	if b, err = take(ctx, r.std, store, options); err != nil {
+		return b, err
+	}
+	// A node may have gone meanwhile. What it had would be given up without a word.
+	for _, part := range b.GetParts() {
+		if g := part.GetGroup(); g.GetApplied() < cut.States[g.GetGroupId()].GetApplied() && slices.Contains(cut.Lost, g.GetGroupId()) {
+			err = errLess
+		}
+	}
+	if err != nil || len(b.GetMissing()) > len(cut.Missing) {
+		return b, errLess
+	}
+	r.say("saved as %s", b.Name())
+	return b, nil
+}
+
+var errLess = errors.New("less was saved than is shown above: a node stopped answering; nothing was changed, repeat the command")
+
+func (r *recovery) describe(cut *backup.Cut) error {
+	rows := output.NewGrid("GROUP", "FURTHEST ON NODE", "LOG ENTRY", "WRITTEN", "AGE", "NOT APPLIED", "BLOCKS")
+	for _, id := range cut.Lost {
+		name, g := fmt.Sprint(id), cut.States[id]
+		if id == clusterv1.DirectoryGroup {
+			name += " (directory)"
+		}
+		if at := g.GetMarks().GetLogTime(); g == nil {
+			rows.Row(name, "none is left", "", "", "", "", "")
+		} else {
+			rows.Row(name, output.Short(g.GetNodeId()), g.GetApplied(), output.Moment(at), output.Span(time.Since(time.Unix(0, at))), g.GetUnapplied(), g.GetBlocks())
+		}
+	}
+	err := rows.Write(r.std.Out)
+	r.say("")
+	r.say("May be missing: what each group took after that entry. skerry rebuild brings blocks back; deletions of tenants must be repeated.")
+	if len(cut.Missing) > 0 {
+		r.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
+	}
+	if last := cut.Map.GetCluster().GetBackup(); last.GetId() != "" {
+		r.say("The last backup is %s/%s, %s old.", last.GetPlace(), last.GetId(), output.Span(time.Since(time.Unix(0, last.GetTakenAt()))))
+	}
+	r.say("")
+	return err
+}
+
+// groups puts new groups in the place of lost ones, or goes on with that.
+func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.RangeMap, lost []uint64) error {
+	begun := m.GetCluster().GetRestoration()
+	if begun.Loading() && !r.force && !r.dryRun {
+		b, err := r.places.Backup(ctx, r.to+"/"+begun.GetBackupId())
+		if err != nil {
+			return fmt.Errorf("%s: not restored completely from %s: %w; name that place with -to, or give up with these groups and -force",
+				nodev1.GroupNames(begun.GetGroupIds()), begun.GetPlace(), err)
+		}
+		return r.fill(ctx, o, b)
+	}
+	ask := func(want *clusterv1.Restoration, dryRun bool) (*nodev1.OperateResponse, error) {
+		return o.Operate(ctx, &nodev1.OperateRequest{DryRun: dryRun, Force: r.force, Reason: r.reason, Action: &nodev1.OperateRequest_RecoverGroups{RecoverGroups: want}})
+	}
+	plan, err := ask(&clusterv1.Restoration{GroupIds: lost}, true)
+	if err != nil {
+		return err
+	}
+	b, err := r.save(ctx, m, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map, Kind: nodev1.Manifest_KIND_GROUPS, Lost: lost}, plan.GetSteps())
+	if err != nil {
+		return unlessDryRun(err)
+	}
+	if _, err := ask(b.Restoration(lost, ""), false); err != nil {
+		return err
+	}
+	return r.fill(ctx, o, b)
+}
+
+func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup) error {
+	m, err := o.Map(ctx)
+	restored := m.GetCluster().GetRestoration()
+	if restored.GetBackupId() != b.GetId() {
+		err = cmp.Or(err, errors.New("the directory does not answer"))
+	}
+	// Other groups must not compact what a rebuild has to recognise.
+	var others []uint64
+	for _, owned := range m.GetRanges() {
+		if !slices.Contains(restored.GetGroupIds(), owned.GetGroupId()) {
+			others = append(others, owned.GetGroupId())
+		}
+	}
+	if err == nil {
+		err = o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, others)
+	}
+	if err == nil {
+		err = backup.Shown(r.std, func(progress backup.Progress) error { return b.Load(ctx, backup.Through(o.Admin), m, progress) })
+	}
+	if err == nil {
+		_, err = o.Operate(ctx, backup.Advance(b.GetId(), clusterv1.Restoration_STATE_LOADED))
+	}
+	if err != nil {
+		return fmt.Errorf("%w; the recovery is not complete: repeat this command", interrupted(ctx, err))
+	}
+	_, err = fmt.Fprintf(r.std.Out, "new: %s\n%s", nodev1.GroupNames(restored.GetGroupIds()), b.Restored())
+	return err
+}

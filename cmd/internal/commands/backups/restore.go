@@ -1,0 +1,108 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router"
+	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/disk"
+)
+
+const restoreHelp = `The directory must be new or empty. It gets a cluster of one node, with a new id. No server
+starts on it before it is complete. For several nodes: skerry init -restore
+
+`
+
+func setUpRestore(set *flag.FlagSet) cli.Action {
+	places := backup.Places(config.PlaceFlags(set))
+	from := set.String("from", "", "`BACKUP` what to restore")
+	dir := set.String("data-dir", "./data", "`DIR` the data directory to make")
+	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 is as many as the backup's cluster had")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) > 0 || *from == "" || *dir == "" {
+			return flags.Usagef("want -from BACKUP and -data-dir DIR, and no argument")
+		}
+		if *groups < 0 || *groups > 1024 {
+			return flags.Usagef("-groups is %d: want 1 to 1024", *groups)
+		}
+		b, err := places.Backup(ctx, *from)
+		if err = cmp.Or(err, b.Whole()); err != nil {
+			return err
+		}
+		if err := staged(*dir, func(stage string) error {
+			return backup.Shown(std, func(progress backup.Progress) error { return restoreAlone(ctx, b, stage, *groups, progress) })
+		}); err != nil {
+			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))
+		}
+		_, err = fmt.Fprintf(std.Out, "%s is ready for skerry serve -data-dir\n%s", output.OneLine(*dir), b.Restored())
+		return err
+	}
+}
+
+// restoreAlone runs a node that serves nobody, until it is filled.
+func restoreAlone(ctx context.Context, b backup.Backup, dir string, groups int, progress backup.Progress) error {
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // Raft wants a port
+	if err != nil {
+		return err
+	}
+	self := &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: listener.Addr().String(), MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat}
+	had, streams := b.Groups()
+	groups = cmp.Or(groups, had)
+	first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
+		ClusterID: uuid.NewString(), Nodes: []*clusterv1.Node{self}, Groups: groups, StreamGroups: min(streams, groups), CreatedAt: time.Now().UnixNano(),
+	})
+	if err = errors.Join(err, listener.Close()); err != nil {
+		return err
+	}
+	if err := b.Prepare(first, client.Actor()); err != nil {
+		return err
+	}
+	node, err := shardgroup.Open(ctx, shardgroup.Options{
+		DataDir: dir, RaftAddress: self.GetRaftAddress(), Founding: first, NodeID: self.GetNodeId(),
+		RetentionInterval: -1, Disk: disk.Options{Interval: 200 * time.Millisecond, StallAfter: time.Minute},
+	}, zap.NewNop(), prometheus.NewRegistry())
+	if err != nil {
+		return err
+	}
+	err = b.Fill(ctx, map[string]nodev1.NodeServiceClient{self.GetNodeId(): router.Direct(node.Service())}, first, progress)
+	return errors.Join(err, node.Close())
+}
+
+const finishHelp = `skerry rebuild ends a restore by itself. This is for when there is nothing to catch up with:
+the old cluster took no blocks and compacted none after the backup. Otherwise compaction
+meets sources whose objects are gone, and younger blocks stay missing.
+`
+
+func setUpFinish(set *flag.FlagSet) cli.Action {
+	c := client.Flags(set)
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) > 0 {
+			return flags.Usagef("unexpected argument %q", args[0])
+		}
+		return operating(ctx, c, func(o backup.Operator, m *clusterv1.RangeMap) error {
+			outcome, err := o.Finish(ctx, m.GetCluster().GetRestoration())
+			if err != nil {
+				return err
+			}
+			return look{std: std, format: c.Format}.say(map[string]string{"outcome": outcome}, "%s", outcome)
+		})
+	}
+}

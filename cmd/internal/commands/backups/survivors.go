@@ -1,0 +1,220 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// retirePatience is what a node may take to stop, and to start empty.
+const retirePatience = 2 * time.Minute
+
+// peer is a node that answered. Calls mean just that node of its cluster.
+type peer struct {
+	nodev1.NodeServiceClient
+	address, cluster string
+	hello            *nodev1.HelloResponse
+}
+
+// greet connects to a node, until the context ends.
+func (r *recovery) greet(ctx context.Context, address string) (*peer, error) {
+	c := *r.client
+	c.Addr = strings.TrimSpace(address)
+	conn, err := c.Dial()
+	if err != nil {
+		return nil, err
+	}
+	hello, err := client.Call(ctx, &c, nodev1.NamedClient(conn, nodev1.Names{}, false).Hello, &nodev1.HelloRequest{})
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	names := nodev1.Names{ClusterID: hello.GetClusterId(), NodeID: hello.GetNode().GetNodeId()}
+	return &peer{nodev1.NamedClient(conn, names, false), c.Addr, names.ClusterID, hello}, nil
+}
+
+// cluster makes a new cluster of the nodes that are left, or goes on with that.
+func (r *recovery) cluster(ctx context.Context, from []string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	b, begun := r.begun(ctx)
+	if !begun {
+		var err error
+		if b, err = r.saveRemains(ctx, from); err != nil {
+			return unlessDryRun(err)
+		}
+	}
+	why := strings.TrimSuffix(client.Actor()+": "+r.reason, ": ")
+	var addresses []string
+	var retiring errgroup.Group
+	for _, node := range b.GetSurvivors() {
+		addresses = append(addresses, node.GetApiAddress())
+		retiring.Go(func() error { return r.retire(ctx, node.GetApiAddress(), b, why) })
+	}
+	if err := retiring.Wait(); err != nil {
+		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s", interrupted(ctx, err), b.Name())
+	}
+	// Further ones find the cluster by their -join.
+	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why)
+}
+
+// begun returns the remains that were saved last, if a node has left the cluster since: it may have had the best replicas.
+func (r *recovery) begun(ctx context.Context) (backup.Backup, bool) {
+	store, err := r.places.Existing(r.to)
+	if err != nil || r.confirm == "" || r.dryRun {
+		return backup.Backup{}, false
+	}
+	entries, _ := store.List(ctx) // saving fails, too, and says why
+	for _, e := range slices.Backward(entries) {
+		if b, err := store.Open(ctx, e); err == nil && e.Cluster == r.confirm && b.GetKind() == nodev1.Manifest_KIND_REMAINS {
+			return b, slices.ContainsFunc(b.GetSurvivors(), func(node *clusterv1.Node) bool {
+				p, err := r.greet(ctx, node.GetApiAddress())
+				return err == nil && p.cluster != e.Cluster
+			})
+		}
+	}
+	return backup.Backup{}, false
+}
+
+func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backup, error) {
+	left, err := r.survivors(ctx, from)
+	if err != nil {
+		return backup.Backup{}, err
+	}
+	m, err := r.lastMap(ctx, left)
+	if err != nil {
+		return backup.Backup{}, err
+	}
+	options := backup.Options{
+		Kind: nodev1.Manifest_KIND_REMAINS, Map: func(context.Context) (*clusterv1.RangeMap, error) { return m, nil },
+		Reach: func(id string) (backup.Node, error) {
+			if left[id] == nil {
+				return nil, errors.New("it is lost")
+			}
+			return left[id], nil
+		},
+	}
+	for _, g := range m.GetGroups() {
+		options.Lost = append(options.Lost, g.GetGroupId())
+	}
+	r.say("cluster %s, as of map version %d:", m.GetCluster().GetClusterId(), m.GetCluster().GetMapVersion())
+	for _, node := range m.GetNodes() {
+		switch p := left[node.GetNodeId()]; {
+		case node.Gone():
+		case p == nil:
+			r.say("node %s at %s does not answer", node.GetNodeId(), node.GetApiAddress())
+		case !p.hello.GetNode().WorksWith(clusterv1.SixthFormat):
+			return backup.Backup{}, fmt.Errorf("the node at %s runs release %s: start it with this one; nothing was changed", p.address, p.hello.GetNode().GetVersion())
+		default:
+			r.say("node %s at %s is left", node.GetNodeId(), p.address)
+			options.Survivors = append(options.Survivors, &clusterv1.Node{NodeId: node.GetNodeId(), ApiAddress: p.address})
+		}
+	}
+	r.say("")
+	return r.save(ctx, m, options, []string{
+		"the nodes that are left set their data aside, found a cluster with a new id, and restore that: they need room for a second copy",
+		"the other nodes can only join with empty data directories, and routers must be restarted",
+	})
+}
+
+// survivors returns the nodes at some addresses, and those others of their cluster that answer, by id.
+func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*peer, error) {
+	left, others, cluster := map[string]*peer{}, map[string]bool{}, ""
+	for _, address := range from {
+		p, err := r.greet(ctx, address)
+		var failed *client.Error
+		switch {
+		case errors.As(err, &failed):
+			return nil, fmt.Errorf("no node answers at %s (%s): start one that is left, and give its -node.address", address, failed.Short())
+		case err != nil:
+			return nil, err
+		case p.cluster == "":
+			return nil, fmt.Errorf("the node at %s has no cluster: name one that has data; to go on with a recovery, give its -to and -confirm", address)
+		case cluster != "" && p.cluster != cluster:
+			return nil, fmt.Errorf("the nodes of -from belong to clusters %s and %s: name those of one", cluster, p.cluster)
+		}
+		left[p.hello.GetNode().GetNodeId()], cluster = p, p.cluster
+		for _, node := range p.hello.GetNodes() {
+			others[node.GetApiAddress()] = true
+		}
+	}
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	for address := range others {
+		asking.Go(func() {
+			p, err := r.greet(ctx, address)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil && p.cluster == cluster && left[p.hello.GetNode().GetNodeId()] == nil {
+				left[p.hello.GetNode().GetNodeId()] = p
+			}
+		})
+	}
+	asking.Wait()
+	return left, nil
+}
+
+// lastMap returns the newest map that is left, if the directory has no majority.
+func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*clusterv1.RangeMap, error) {
+	best := slices.MaxFunc(slices.Collect(maps.Values(left)), func(a, b *peer) int { return int(a.hello.GetMapVersion()) - int(b.hello.GetMapVersion()) })
+	ctx, cancel := context.WithTimeout(ctx, r.client.Timeout)
+	defer cancel()
+	var update *clusterv1.MapUpdate
+	watch, err := best.WatchMap(ctx, &nodev1.WatchMapRequest{})
+	if err == nil {
+		update, err = watch.Recv()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the node at %s does not tell its map: %s", best.address, status.Convert(err).Message())
+	}
+	m, err := clusterv1.NewMap(update.GetSnapshot())
+	if err != nil {
+		return nil, err
+	}
+	voters := m.Group(clusterv1.DirectoryGroup).Voters()
+	there := slices.DeleteFunc(slices.Clone(voters), func(v *clusterv1.Replica) bool { return left[v.GetNodeId()] == nil })
+	if 2*len(there) > len(voters) {
+		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; for a data group without one: skerry recover GROUP", len(there), len(voters))
+	}
+	return m.Proto(), nil
+}
+
+// retire returns once the node at an address is not of the old cluster any more.
+func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, why string) error {
+	accepted := false
+	err := backup.Insist(ctx, retirePatience, func() error {
+		ctx, cancel := context.WithTimeout(ctx, retirePatience)
+		defer cancel()
+		switch p, err := r.greet(ctx, address); {
+		case err != nil:
+			return status.Error(codes.Unavailable, "it does not answer")
+		case p.cluster != b.Cluster():
+			return nil
+		case !accepted:
+			if _, err := p.Retire(ctx, &nodev1.RetireRequest{ClusterId: b.Cluster(), Reason: why + "; saved as " + b.Name()}); err != nil {
+				return err
+			}
+			accepted = true
+		}
+		return status.Error(codes.Unavailable, "it has not left its cluster yet")
+	})
+	if err != nil {
+		return fmt.Errorf("the node at %s: %s", address, status.Convert(err).Message())
+	}
+	return nil
+}

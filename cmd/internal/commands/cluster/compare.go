@@ -1,0 +1,118 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+func checkReplicasCommand() cli.Command {
+	return cli.Command{
+		Name: "check replicas", Summary: "compare the replicas of each group, row by row", Setup: setUpCheckReplicas,
+		Detail: `The cluster does this by itself (skerry settings: compare-every), and replaces a replica that
+differs from a majority. This command has it done at once, and waits. A group waits until it
+has all its replicas. The exit code is 1 if replicas differ, 3 after -wait-timeout.
+`,
+	}
+}
+
+// comparisonView is a group's last comparison, in the order of fields that JSON output promises.
+type comparisonView struct {
+	Group       uint64                  `json:"group_id"`
+	At          time.Time               `json:"at,omitzero"`
+	Entry       uint64                  `json:"log_entry"`
+	Replicas    uint32                  `json:"replicas"`
+	Bytes       uint64                  `json:"bytes"`
+	WorkSeconds float64                 `json:"work_seconds"`
+	Majority    bool                    `json:"majority_agrees"`
+	Differences []*clusterv1.Difference `json:"differences,omitempty"`
+	Replaced    []*clusterv1.Difference `json:"replaced,omitempty"`
+}
+
+func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
+	ch := &change{client: client.Flags(set), patience: routerPatience, lines: output.ImportLineInterval}
+	last := set.Bool("last", false, "only show the last comparisons")
+	set.DurationVar(&ch.waitTimeout, "wait-timeout", time.Hour, "`DURATION` how long to wait")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) > 0 {
+			return flags.Usagef("unexpected argument %q", args[0])
+		}
+		conn, err := ch.client.Dial()
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		state, err := Ask(ctx, ch.client, conn)
+		if err == nil && !*last {
+			state, err = ch.compare(&Asker{ctx, ch.client, conn}, std, state)
+		}
+		if err != nil {
+			return err
+		}
+		return writeComparisons(std, ch.client, state.GetMap().GetGroups())
+	}
+}
+
+// compare returns the state once all groups were compared anew.
+func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, error) {
+	cluster := state.GetMap().GetCluster()
+	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.SixthFormat, cluster.FormatOrFirst()); err != nil {
+		return state, err
+	}
+	round := cluster.GetComparisons() + 1
+	w := &Wish{
+		watch: "skerry check replicas -last", long: true,
+		Action: func(r *nodev1.OperateRequest) {
+			r.Action = &nodev1.OperateRequest_AskComparisons{AskComparisons: round}
+		},
+		left: func(now State, _ *nodev1.OperateResponse) (string, error) {
+			var left []uint64
+			for _, g := range now.GetMap().GetGroups() {
+				if g.GetComparison().GetRound() < round {
+					left = append(left, g.GetGroupId())
+				}
+			}
+			state = now
+			return ifSet(len(left), "to be compared, with all replicas: "+nodev1.GroupNames(left)), nil
+		},
+	}
+	answer, err := ch.operate(ask, w)
+	if err == nil {
+		err = ch.await(ask, std, w, answer)
+	}
+	return state, err
+}
+
+func writeComparisons(std cli.Streams, c *client.Client, groups []*clusterv1.Group) error {
+	var views []comparisonView
+	var fault error
+	rows := output.NewGrid("GROUP", "AGE", "LOG ENTRY", "REPLICAS", "EACH READ", "WORK", "RESULT")
+	for _, g := range groups {
+		last := g.GetComparison()
+		if last == nil {
+			views = append(views, comparisonView{Group: g.GetGroupId()})
+			rows.Row(g.GetGroupId(), "", "", "", "", "", "never compared")
+			continue
+		}
+		at, work, result := time.Unix(0, last.GetAt()).UTC(), time.Duration(last.GetWork()), "agree"
+		if len(last.GetDifferences()) > 0 {
+			result, fault = "DIFFER: "+clusterv1.DescribeDifferences(last.GetDifferences()), errors.New("replicas differ: see: skerry doctor")
+		} else if len(last.GetReplaced()) > 0 {
+			result = fmt.Sprint("agree; replaced: ", clusterv1.DescribeDifferences(last.GetReplaced()))
+		}
+		views = append(views, comparisonView{
+			g.GetGroupId(), at, last.GetIndex(), last.GetReplicas(), last.GetBytes(), work.Seconds(), last.GetMajority(), last.GetDifferences(), last.GetReplaced(),
+		})
+		rows.Row(g.GetGroupId(), output.Span(time.Since(at)), last.GetIndex(), last.GetReplicas(), output.Size(last.GetBytes()), work.Round(time.Millisecond), result)
+	}
+	return client.Show(std, c, views, rows.Write, fault)
+}

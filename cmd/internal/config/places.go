@@ -1,0 +1,88 @@
+package config
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// A place for backups is a folder, or BACKEND://BUCKET/PREFIX. Endpoint and credentials are those of the storage settings.
+
+// bucketSettings name the bucket, by backend.
+var bucketSettings = map[string]string{
+	"s3": "storage.s3.bucket-name", "gcs": "storage.gcs.bucket-name", "azure": "storage.azure.container-name",
+	"swift": "storage.swift.container-name", "cos": "storage.cos.bucket",
+}
+
+// placeSettings returns the storage settings that a place stands for; none for a folder.
+func placeSettings(place string) (map[string]string, error) {
+	backend, rest, remote := strings.Cut(place, "://")
+	bucket, prefix, _ := strings.Cut(rest, "/")
+	if backend == "gs" {
+		backend = "gcs"
+	}
+	switch {
+	case !remote && place != "":
+		return nil, nil
+	case bucketSettings[backend] == "" || bucket == "" || strings.ContainsAny(bucket, "@:?"):
+		return nil, errors.New("want a folder, or s3://BUCKET/PREFIX; also gcs://, azure://, swift://, cos://")
+	}
+	return map[string]string{"storage.backend": backend, bucketSettings[backend]: bucket, "storage.prefix": prefix}, optional(&prefix, cleanPath)()
+}
+
+// CheckNodePlace demands a place that means the same to each node.
+func CheckNodePlace(place string) error {
+	remote, err := placeSettings(place)
+	if err == nil && remote == nil && !filepath.IsAbs(place) {
+		return errors.New("want a folder's absolute path, or s3://BUCKET/PREFIX")
+	}
+	return err
+}
+
+// Place says how the node opens a place.
+func (n Node) Place(place string) (objects.Options, error) {
+	remote, _ := placeSettings(place)
+	if err := CheckNodePlace(place); err != nil || remote == nil {
+		return objects.Options{Folder: place}, err
+	}
+	all, set := n.Objects.settings(), flags.New("")
+	all.register(set)
+	if err := errors.Join(setAll(set, remote), joinFaults(all.validate())); err != nil {
+		return objects.Options{}, err
+	}
+	return n.ObjectStore(), nil
+}
+
+// PlaceFlags is ObjectFlags for a command that opens a place.
+func PlaceFlags(set *flag.FlagSet) func(place string) (objects.Options, error) {
+	store := ObjectFlags(set)
+	return func(place string) (objects.Options, error) {
+		remote, err := placeSettings(place)
+		if err == nil {
+			err = setAll(set, remote)
+		}
+		switch backend := set.Lookup("storage.backend").Value.String(); {
+		case err != nil:
+			return objects.Options{}, flags.Usagef("the place of backups: %w", err)
+		case remote != nil:
+			return store()
+		case backend != BackendFolder && !filepath.IsAbs(place) && !strings.HasPrefix(place, "."):
+			return objects.Options{}, flags.Usagef("write %[1]s://%[2]s for a bucket, or ./%[2]s for a folder", backend, place)
+		}
+		return objects.Options{Folder: place}, nil
+	}
+}
+
+func setAll(set *flag.FlagSet, values map[string]string) error {
+	for name, value := range values {
+		if err := set.Set(name, value); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return nil
+}

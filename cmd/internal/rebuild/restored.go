@@ -1,0 +1,129 @@
+package rebuild
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Restored says that the index was set back, and compacts nothing. It then has sources whose results it lacks. These
+// give way, but only once the index has what was made of them.
+type Restored struct {
+	Index interface {
+		Catalog
+		// Forget takes blocks out of the index, and deletes no object. It returns those that it took.
+		Forget(ctx context.Context, tenant string, shard uint32, ids []string) ([]string, error)
+	}
+	// At is the time that it was set back to.
+	At time.Time
+	// DropAbsent also forgets blocks whose objects are gone although nothing was made of them. All blocks look so in the
+	// wrong bucket.
+	DropAbsent bool
+}
+
+// listEntries notes where the index expects objects, and of which tenants. It comes before the bucket is listed, so
+// those are written by then.
+func (r *run) listEntries(ctx context.Context) error {
+	r.entries = map[uint32]map[blockobject.Location]string{}
+	if r.options.Restored == nil {
+		return nil
+	}
+	for block, err := range r.options.Restored.Index.Blocks(ctx) {
+		if err != nil {
+			return err
+		}
+		id, err := metastorev1.ParseID(block.Id)
+		if err != nil {
+			return err
+		}
+		r.update(func(c *Counts) { c.Entries++ })
+		if id.Timestamp().Before(r.options.Since) {
+			continue
+		}
+		if r.entries[block.Shard] == nil {
+			r.entries[block.Shard] = map[blockobject.Location]string{}
+		}
+		tenant := blockobject.Tenant(block)
+		r.entries[block.Shard][blockobject.Of(tenant, block.Shard, block.CompactionLevel, id)] = tenant
+	}
+	return nil
+}
+
+// giveWay forgets the sources of what the index has after the adds, and deals with entries without an object.
+func (r *run) giveWay(ctx context.Context, shard uint32, all, sources []*object) error {
+	stays := func(o *object) bool { return o.block != nil && o.indexed && o.heirs == nil }
+	c := newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !stays(o) }))
+	absent, err := r.withoutObjects(ctx, shard, all)
+	if err != nil {
+		return err
+	}
+	going := map[string][]judged{}
+	for _, o := range slices.Concat(sources, absent) {
+		switch tenant, gone := blockobject.Tenant(o.block), o.heirs == nil; {
+		case c.covers(o) && (gone || slices.ContainsFunc(o.heirs, stays)):
+			going[tenant] = append(going[tenant], judged{object: o, verdict: Replaced})
+		case !gone:
+			r.found(Indexed, o.entry.Name, "")
+		case r.options.Restored.DropAbsent:
+			going[tenant] = append(going[tenant], judged{object: o, verdict: Dropped})
+		default:
+			r.found(Absent, o.entry.Name, "nothing was made of it; if it expired or its tenant was deleted, -drop-absent takes it out")
+		}
+	}
+	for tenant, blocks := range going {
+		for some := range slices.Chunk(blocks, LookupMax) {
+			if err := r.forget(ctx, tenant, shard, some); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// withoutObjects returns the shard's entries whose objects were not listed.
+func (r *run) withoutObjects(ctx context.Context, shard uint32, listed []*object) (absent []*object, err error) {
+	for _, o := range listed {
+		delete(r.entries[shard], o.location)
+	}
+	byTenant := map[string][]*object{}
+	for location, tenant := range r.entries[shard] {
+		byTenant[tenant] = append(byTenant[tenant], &object{location: location, entry: objects.Entry{Name: location.Name()}})
+	}
+	delete(r.entries, shard)
+	for tenant, some := range byTenant {
+		if err := r.lookUp(ctx, tenant, shard, some); err != nil {
+			return nil, err
+		}
+		absent = append(absent, some...)
+	}
+	// A list does not lead to all names: a tenant's may have a slash.
+	err = each(ctx, r.options.Concurrency, absent, func(ctx context.Context, o *object) error {
+		gone, err := r.gone(ctx, o.entry.Name)
+		o.indexed = o.indexed && gone
+		return err
+	})
+	return slices.DeleteFunc(absent, func(o *object) bool { return !o.indexed }), err
+}
+
+func (r *run) forget(ctx context.Context, tenant string, shard uint32, blocks []judged) (err error) {
+	var ids []string
+	for _, j := range blocks {
+		ids = append(ids, j.block.Id)
+	}
+	if !r.options.DryRun {
+		if ids, err = r.options.Restored.Index.Forget(ctx, tenant, shard, ids); err != nil {
+			return err
+		}
+	}
+	for _, j := range blocks {
+		if !slices.Contains(ids, j.block.Id) {
+			j.verdict, j.detail = Busy, "it has to go, but a job or a transfer has it: repeat the command"
+		}
+		r.found(j.verdict, j.entry.Name, j.detail)
+	}
+	return nil
+}
