@@ -362,6 +362,8 @@ func TestRecordedLog(t *testing.T) {
 		"directory-v1": {statemachine.NewDirectory, directoryChanges},
 		"directory-v4": {statemachine.NewDirectory, moreDirectoryChanges},
 		"directory-v5": {statemachine.NewDirectory, rebalances},
+		"directory-v6": {statemachine.NewDirectory, safeguards},
+		"restore-v6":   {statemachine.NewData, restores},
 		"moves-v4":     {statemachine.NewData, moved},
 	} {
 		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log) })

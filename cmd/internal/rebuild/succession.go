@@ -24,45 +24,64 @@ type succession struct {
 func (r *run) succeed(ctx context.Context, all []*object) error {
 	s := &succession{run: r}
 	live := slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !o.indexed && r.options.Tombstones.cover(o.location) })
-	// A job of segments writes a block for each tenant. If it was cut off, its segments stay, and no result counts.
-	for cut := true; cut; {
-		cut = false
-		c := newCover(live)
-		halves := map[*object]bool{}
-		for _, o := range live {
-			if o.block.CompactionLevel > 0 || c.covers(o) {
-				continue
-			}
-			for _, dataset := range profileDatasets(o.block) {
-				holders, err := s.holders(ctx, c, o, dataset)
-				if err != nil {
-					return err
-				}
-				for _, holder := range holders {
-					halves[holder] = !holder.indexed && holder.block.CompactionLevel == 1
-				}
-			}
+	open := slices.DeleteFunc(slices.Clone(live), func(o *object) bool { return !r.asked(o) })
+	for len(open) > 0 {
+		if err := s.decide(ctx, newCover(live), open); err != nil {
+			return err
 		}
-		for o, may := range halves {
-			if !may {
-				continue
-			}
-			var err error
-			if o.unfinished, err = s.inSegments(ctx, c, o); err != nil {
-				return err
-			}
-			cut = cut || o.unfinished
-		}
-		live = slices.DeleteFunc(live, func(o *object) bool { return o.unfinished })
+		unfinished := func(o *object) bool { return o.unfinished }
+		live = slices.DeleteFunc(live, unfinished)
+		open = slices.DeleteFunc(slices.Clone(live), func(o *object) bool { return !slices.ContainsFunc(o.heirs, unfinished) })
 	}
-	c := newCover(live)
-	return each(ctx, min(r.options.Concurrency, comparedMax), live, func(ctx context.Context, o *object) (err error) {
-		// A job takes blocks as a whole, so one dataset tells.
-		if datasets := profileDatasets(o.block); r.asked(o) && len(datasets) > 0 && c.covers(o) {
-			o.heirs, err = s.holders(ctx, c, o, datasets[0])
+	return nil
+}
+
+// decide finds the heirs of some blocks. A job of segments writes a block for each tenant, and may have been cut off
+// between two. Then its segments stay, and what it wrote is unfinished.
+func (s *succession) decide(ctx context.Context, c cover, open []*object) error {
+	var mu sync.Mutex
+	halves := map[*object]bool{}
+	err := each(ctx, min(s.options.Concurrency, comparedMax), open, func(ctx context.Context, o *object) error {
+		holders, whole, err := s.heirs(ctx, c, o)
+		if o.heirs = holders; whole {
+			return err
+		}
+		o.heirs = nil
+		mu.Lock()
+		defer mu.Unlock()
+		for _, holder := range slices.DeleteFunc(holders, completed) {
+			halves[holder] = true
 		}
 		return err
 	})
+	for o := range halves {
+		if err == nil {
+			o.unfinished, err = s.inSegments(ctx, c, o)
+		}
+	}
+	return err
+}
+
+// completed tells whether the job that took a block's segments is known to have written all its results.
+func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
+
+// heirs returns the blocks that have profiles of one, and whether they have all. A job takes a block as a whole, so
+// one dataset of each tenant tells; and one of any tenant, if the job was completed.
+func (s *succession) heirs(ctx context.Context, c cover, o *object) (found []*object, whole bool, err error) {
+	whole = c.covers(o)
+	seen := map[string]bool{}
+	for _, dataset := range profileDatasets(o.block) {
+		tenant := text(o.block, dataset.Tenant)
+		if seen[tenant] || slices.ContainsFunc(found, completed) {
+			continue
+		}
+		holders, err := s.holders(ctx, c, o, dataset)
+		if err != nil {
+			return nil, false, err
+		}
+		seen[tenant], found, whole = true, append(found, holders...), whole && len(holders) > 0
+	}
+	return found, whole, nil
 }
 
 // inSegments tells whether the segments that a block was made of are all there.

@@ -1,0 +1,185 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+func wantExit(t *testing.T, code int, pattern string, args ...string) {
+	t.Helper()
+	if got, said := skerry(t, args...); got != code || !regexp.MustCompile(pattern).MatchString(said) {
+		t.Fatalf("skerry %s: exit %d, want %d and %q:\n%s", strings.Join(args, " "), got, code, pattern, said)
+	}
+}
+
+// moveOn has a cluster compact and delete what an older state of it knows, and leaves a job whose result is written but
+// not reported.
+func (s *site) moveOn() (late []*metastorev1.CompactionJobStatusUpdate) {
+	s.push(170)
+	s.compactAll()
+	s.deleteSources(func(i int) bool { return i%3 == 0 })
+	s.push(25)
+	soon(s.t, "a job is handed out", func() bool {
+		late, _ = s.poll(nil, 1)
+		return late != nil
+	})
+	s.wantAll()
+	return late
+}
+
+func TestDisasterOfAllDisks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3, "-groups", "2")
+	s.push(45)
+	s.compactAll()
+	s.push(22)
+	s.says(0, "saved and read back", "backup", "-to", s.path("backups"))
+	old := s.layout().GetCluster().GetClusterId()
+	wantExit(t, 1, "only into a new one", "init", "-nodes", s.addresses(), "-restore", s.path("backups"))
+	late := s.moveOn()
+	s.lose(0, 1, 2)
+	for _, n := range s.nodes {
+		n.start()
+	}
+	s.found("-restore", s.path("backups"), "-groups", "3")
+	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetGroups()) != 1+3 {
+		t.Fatalf("want a new cluster of 3 groups: %v", m)
+	}
+	for range 3 {
+		if jobs, _ := s.poll(late, 8); jobs != nil {
+			t.Fatalf("jobs before the rebuild: %v", jobs)
+		}
+	}
+	wantExit(t, 1, "compaction stays paused", "rebuild", "-addr", s.addr, "-storage.filesystem.dir", s.path("backups"))
+	if said := s.catchUp(); !strings.Contains(said, "replaced") || s.token < 1<<40 {
+		t.Errorf("want sources replaced, and tokens far beyond the old ones, got %d:\n%s", s.token, said)
+	}
+	s.poll(late, 0)
+	s.wantAll()
+	s.says(0, `(?s)(agree.*){4}`, "check", "replicas", "-last")
+	wantExit(t, 0, "loaded already", "init", "-nodes", s.addresses(), "-restore", s.path("backups"))
+}
+
+// The node that is left was away while the others went on.
+func TestDisasterOfTwoNodes(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3, "-groups", "2")
+	s.push(45)
+	s.compactAll()
+	s.push(22)
+	left, old := s.nodes[2], s.layout().GetCluster().GetClusterId()
+	recovery := []string{"recover", "-from", left.node, "-to", s.path("recovered"), "-reason", "a flood"}
+	wantExit(t, 1, "the directory has a majority", append(recovery, "-confirm", old)...)
+	left.kill()
+	s.moveOn()
+	s.nodes[0].kill()
+	s.lose(1)
+	left.start()
+	s.nodes[1].start()
+	s.says(2, `(?s)does not answer.*May be missing.*add -confirm `+old, recovery...)
+	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
+	wantExit(t, 0, "loaded already", append(recovery, "-confirm", old)...)
+	s.nodes[0].start() // of the old cluster
+	s.ask(left.grpc)
+	s.catchUp()
+	s.nodes[1].awaitReady()
+	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetNodes()) != 2 {
+		t.Errorf("want a new cluster of the node that was left, and the empty one: %v", m)
+	}
+	if audit, _ := os.ReadFile(s.path("audit2")); !regexp.MustCompile(`Retire.*a flood`).Match(audit) {
+		t.Errorf("the audit log has no recovery:\n%s", audit)
+	}
+	if aside, _ := filepath.Glob(s.path("2/removed-*/store")); len(aside) != 1 {
+		t.Errorf("the old data is in %v", aside)
+	}
+}
+
+// One side of transfers is set back, and the other goes on.
+func TestDisasterOfAGroup(t *testing.T) {
+	t.Parallel()
+	for side, tenant := range map[string]string{"stream": "", "tenant": "a"} {
+		t.Run(side, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, 5, "-groups", "2")
+			m, _ := clusterv1.NewMap(s.layout())
+			if m.Lookup(clusterv1.BlockPoint("", objectShard)).GetGroupId() == m.Lookup(clusterv1.BlockPoint("a", objectShard)).GetGroupId() {
+				t.Fatal("stream and tenant are in one group")
+			}
+			group := m.Lookup(clusterv1.BlockPoint(tenant, objectShard)).GetGroupId()
+			var lost []int
+			var left *process
+			for i, n := range s.nodes {
+				switch here, other := m.Group(group).ReplicaOn(n.nodeID()), m.Group(5-group).ReplicaOn(n.nodeID()); {
+				case here == nil:
+					s.ask(n.grpc)
+				case other == nil:
+					lost = append(lost, i)
+				default:
+					left = n
+				}
+			}
+			s.push(45)
+			s.compactAll()
+			s.push(22)
+			recovery := []string{"recover", fmt.Sprint(group), "-to", s.path("recovered")}
+			s.says(1, "has a majority", recovery...)
+			left.kill()
+			s.poll(s.moveOn(), 0)
+			s.awaitTransfers()
+			s.lose(lost...)
+			left.start()
+			s.says(2, `(?s)May be missing.*(is LOST.*){2}add -confirm`, recovery...)
+			s.says(0, "new: group 4", append(recovery, "-confirm", m.Proto().GetCluster().GetClusterId())...)
+			s.catchUp()
+		})
+	}
+}
+
+func TestReplicaThatDiffersIsReplaced(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3, "-groups", "1")
+	s.push(30)
+	spoil := func(node int, table string) {
+		s.nodes[node].stop()
+		engine, err := kv.OpenEngine(filepath.Join(s.path(node), "store"), kv.EngineOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		db, _ := engine.DB(2)
+		if err := db.Update(func(tx *kv.Tx) error {
+			first, _ := tx.Bucket([]byte(table)).Cursor().First()
+			return tx.Bucket([]byte(table)).Delete(first)
+		}); err != nil || engine.Close() != nil {
+			t.Fatal(err)
+		}
+		s.nodes[node].start()
+		s.nodes[node].awaitReady()
+	}
+	wantExit(t, 0, `(?s)agree.*agree`, "check", "replicas", "-addr", s.addr)
+	spoil(1, "stream-timeline")
+	where := "node " + s.nodes[1].nodeID() + " in table stream-timeline"
+	s.says(-1, `(?m)^ *2 .*`+where, "check", "replicas")
+	s.says(0, "agree; replaced: "+where, "check", "replicas", "-last")
+	s.ask(s.nodes[1].grpc)
+	s.wantAll()
+
+	before := s.layout().GetGroups()[1].GetReplicas()
+	spoil(0, "partitions")
+	spoil(2, "stream-timeline")
+	for range 2 { // a replacement would come between them
+		s.says(1, "DIFFER", "check", "replicas")
+	}
+	s.says(1, "no majority agrees", "doctor")
+	if after := s.layout().GetGroups()[1].Voters(); !slices.EqualFunc(before, after, func(a, b *clusterv1.Replica) bool { return a.GetReplicaId() == b.GetReplicaId() }) {
+		t.Errorf("replicas %v became %v without a majority", before, after)
+	}
+}

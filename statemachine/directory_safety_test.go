@@ -1,0 +1,73 @@
+package statemachine_test
+
+import (
+	"testing"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// safeguards has a directory take and refuse all that came with format 6, and returns its log.
+func safeguards(t *testing.T) []*raftlogv1.Entry {
+	recovery := func(group uint64, node string) *raftlogv1.RecoverGroups {
+		return &raftlogv1.RecoverGroups{
+			Restoration: &clusterv1.Restoration{BackupId: "x", GroupIds: []uint64{group}},
+			Successors:  []*raftlogv1.CreateGroup{{NodeIds: []string{node}}}, LostNodes: []string{"c"},
+		}
+	}
+	loaded, done := &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_LOADED}, &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_DONE}
+	compared := func(group, index uint64) *raftlogv1.RecordComparison {
+		return &raftlogv1.RecordComparison{GroupId: group, Comparison: &clusterv1.Comparison{Index: index}}
+	}
+	d := newDirectoryWith(t, clusterv1.SixthFormat)
+	d.run([]changeStep{
+		{0, &clusterv1.BackupRecord{}, "INVALID", "an id or an error"},
+		{0, &clusterv1.BackupRecord{Id: "x", TakenAt: 5}, "OK", "v"},
+		{0, &clusterv1.BackupRecord{Error: "away"}, "OK", "v"},
+		{0, &clusterv1.BackupRecord{Error: "away"}, "ALREADY", "v"},
+		{0, compared(9, 5), "CONFLICT", "no group 9"},
+		{0, compared(3, 5), "OK", "v"},
+		{0, compared(3, 4), "ALREADY", "v"},
+		// Group 2 splits a range, gives one away, and gets one.
+		{1, split(1, 1, 100), "OK", "op1"},
+		{2, move(3, 1, 3), "OK", "op2"},
+		{3, move(2, 1, 2), "OK", "op3"},
+		{0, decide(3, ""), "OK", "op3"},
+		{0, loaded, "CONFLICT", "not restored"},
+		{0, &raftlogv1.RecoverGroups{}, "INVALID", "names its backup"},
+		{0, recovery(1, "a"), "CONFLICT", "no data group 1"},
+		{0, recovery(2, "c"), "INVALID", "not lost"},
+		{0, recovery(2, "z"), "CONFLICT", "no node"},
+		{0, recovery(2, "a"), "OK", "v"},
+		{0, recovery(2, "a"), "ALREADY", "v"},
+		{0, finish(1, ""), "CONFLICT", "FAILED"},
+		{0, decide(2, ""), "CONFLICT", "decided otherwise"},
+		{0, endMove(2), "OK", "op2"},
+		{0, endMove(3), "OK", "op3"},
+		{4, split(1, 4, 100), "CONFLICT", "being restored"},
+		{0, done, "CONFLICT", "loaded first"},
+		{0, loaded, "OK", "v"},
+		{0, done, "OK", "v"},
+		{0, loaded, "ALREADY", "v"},
+	})
+	ask := command(raftlogv1.Kind_KIND_CHANGE_DIRECTORY, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_AskComparisons{AskComparisons: 1}})
+	wantStatus(t, d.apply(ask), raftlogv1.Result_STATUS_ALREADY) // the restore has asked
+	m := d.directory().Map
+	for _, r := range m.GetRanges() {
+		if r.GetGroupId() != 4 || r.GetEpoch() != 4 || r.GetOperationId() != 0 {
+			t.Errorf("range %v, want it free in group 4, at epoch 4", r)
+		}
+	}
+	if m.GetCluster().GetBackup().GetTakenAt() != 5 || !m.GetNodes()[2].Gone() || len(m.GetGroups()) != 3 {
+		t.Errorf("the directory has %v", m)
+	}
+	return d.recorded
+}
+
+func TestGroupsAreRecovered(t *testing.T) {
+	safeguards(t)
+	newDirectoryWith(t, clusterv1.FifthFormat).run([]changeStep{
+		{0, &clusterv1.BackupRecord{Id: "x"}, "CONFLICT", "needs data format 6"},
+		{0, &raftlogv1.RecoverGroups{}, "CONFLICT", "needs data format 6"},
+	})
+}
