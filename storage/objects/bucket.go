@@ -3,7 +3,8 @@
 // Names of objects are slash-separated paths. An object appears whole or not at
 // all, and is durable when Put returns. Folder keeps a bucket in a local folder:
 // the embedded default, for one node and for development. S3 is a bucket of S3,
-// or of what speaks like it. Open puts together what a process needs.
+// or of what speaks like it. Other clouds plug in as a Service. Open puts
+// together what a process needs.
 package objects
 
 import (
@@ -51,7 +52,8 @@ type Bucket interface {
 	Put(ctx context.Context, name string, content []byte) error
 	// PutIfAbsent stores an object unless there is one of that name: ErrExists.
 	// ErrUnsupported where the backend cannot. After another error the object may
-	// be there or come to be there.
+	// be there or come to be there. It is no lock: see DESIGN.md for stores that let
+	// several callers succeed.
 	PutIfAbsent(ctx context.Context, name string, content []byte) error
 	// Delete removes an object. Of one that does not exist it says ErrNotFound, or
 	// nothing where the backend cannot tell.

@@ -16,8 +16,11 @@ var errOtherContent = errors.New("it does not hold what was written")
 
 // check writes, reads and deletes a small object. Its name is a new one each
 // time: it must not hit anybody's object, nor that of another process's check.
-func check(ctx context.Context, bucket Bucket) (err error) {
-	name := "skerry-check-" + rand.Text()
+func check(ctx context.Context, bucket Bucket) error { return checkAs(ctx, bucket, newCheckName()) }
+
+func newCheckName() string { return "skerry-check-" + rand.Text() }
+
+func checkAs(ctx context.Context, bucket Bucket, name string) (err error) {
 	defer func() {
 		// A Put that failed may have left the object, and whoever asked may be
 		// gone by now. The first fault says more than a second one here.

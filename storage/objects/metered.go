@@ -153,8 +153,12 @@ func (m *metered) List(ctx context.Context, options ListOptions) iter.Seq2[Entry
 }
 
 func (m *metered) Check(ctx context.Context) error {
+	return m.countCheck(func() error { return m.inner.Check(ctx) })
+}
+
+func (m *metered) countCheck(check func() error) error {
 	started := time.Now()
-	err := m.inner.Check(ctx)
+	err := check()
 	m.count(operationCheck, time.Since(started), err)
 	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
@@ -35,6 +36,11 @@ type S3Options struct {
 	// PageEntries is how many entries one request of a list asks for, at most 1000;
 	// 0 is 1000.
 	PageEntries int
+	// InsecureSkipVerify accepts any certificate of the store.
+	InsecureSkipVerify bool
+	// SignatureV2 signs in the old way. It needs AccessKeyID.
+	SignatureV2 bool
+	Encryption  S3Encryption
 }
 
 // S3Lookup says where the bucket's name is in an address.
@@ -60,6 +66,11 @@ type S3 struct {
 	bucket string
 	where  string
 	page   int // entries of one request for a list
+
+	role        *s3Role
+	skew        *skew
+	encryption  encrypt.ServerSide
+	permissions Permissions
 }
 
 var _ Bucket = (*S3)(nil)
@@ -78,23 +89,33 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 		return nil, fmt.Errorf("no such lookup: %q", options.Lookup)
 	case (options.AccessKeyID == "") != (options.SecretAccessKey == ""):
 		return nil, errors.New("an access key needs its ID and its secret: one of them is missing")
+	case options.SignatureV2 && options.AccessKeyID == "":
+		return nil, errors.New("signatures of version 2 need an access key in the settings: set one, or use version 4")
+	}
+	encryption, err := options.Encryption.headers()
+	if err != nil {
+		return nil, err
 	}
 	transport, err := s3Transport(options, metrics)
 	if err != nil {
 		return nil, err
 	}
-	keys := s3Credentials(options)
+	role, skew := newS3Role(), &skew{}
+	keys := s3Credentials(options, role)
 	core, err := minio.NewCore(options.Endpoint, &minio.Options{
 		Creds: keys, Secure: !options.Insecure, Region: options.Region, BucketLookup: lookup,
 		// One attempt: what it retries by itself includes what may have happened
 		// already, such as conditional puts, and leaves out bodies that end early.
 		MaxRetries: 1,
-		Transport:  transport,
+		Transport:  dated{skew, transport},
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &S3{core: core, keys: keys, bucket: options.Bucket, where: "s3://" + options.Bucket + " at " + options.Endpoint, page: cmp.Or(options.PageEntries, pageEntries)}, nil
+	return &S3{
+		core: core, keys: keys, bucket: options.Bucket, where: "s3://" + options.Bucket + " at " + options.Endpoint, page: cmp.Or(options.PageEntries, pageEntries),
+		role: role, skew: skew, encryption: encryption, permissions: options.Encryption.permissions(),
+	}, nil
 }
 
 // s3Transport is made for many small requests to one host, and counts them: they
@@ -106,6 +127,9 @@ func s3Transport(options S3Options, metrics prometheus.Registerer) (http.RoundTr
 	}
 	transport.DialContext = (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext
 	transport.MaxIdleConnsPerHost = 128
+	if !options.Insecure {
+		transport.TLSClientConfig.InsecureSkipVerify = options.InsecureSkipVerify
+	}
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_objects_s3_requests_total", Help: "Requests to S3 that were answered, by HTTP method and status.",
 	}, []string{"method", "code"})

@@ -11,15 +11,17 @@ import (
 
 // s3Credentials takes the first source that is configured; of what is not
 // configured, the first that has any.
-func s3Credentials(options S3Options) *credentials.Credentials {
+func s3Credentials(options S3Options, role *s3Role) *credentials.Credentials {
 	switch {
+	case options.SignatureV2:
+		return credentials.NewStaticV2(options.AccessKeyID, options.SecretAccessKey, "")
 	case options.AccessKeyID != "":
 		return credentials.NewStaticV4(options.AccessKeyID, options.SecretAccessKey, "")
 	case options.CredentialsFile != "":
 		return credentials.New(&credentialsFile{FileAWSCredentials: credentials.FileAWSCredentials{Filename: options.CredentialsFile, Profile: "default"}})
 	}
 	return credentials.NewChainCredentials([]credentials.Provider{
-		&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
+		&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}, role,
 	})
 }
 
@@ -37,11 +39,11 @@ func (f *credentialsFile) Retrieve() (credentials.Value, error) {
 func (f *credentialsFile) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
 	info, err := os.Stat(f.Filename)
 	if err != nil {
-		return credentials.Value{}, err
+		return credentials.Value{}, CauseCredentials.Mark(err)
 	}
 	value, err := f.FileAWSCredentials.RetrieveWithCredContext(cc)
 	if err != nil {
-		return value, f.explain(info, err)
+		return value, CauseCredentials.Mark(f.explain(info, err))
 	}
 	f.modified = info.ModTime()
 	return value, nil

@@ -1,10 +1,11 @@
 package objects
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -15,11 +16,9 @@ func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 	if err == nil {
 		return nil
 	}
-	if name != "" {
-		doing += " " + name
-	}
+	what := strings.TrimSpace(doing + " " + name)
 	if cause := context.Cause(ctx); cause != nil {
-		return fmt.Errorf("%s: %s: %w", s.where, doing, cause)
+		return fmt.Errorf("%s: %s: %w", s.where, what, cause)
 	}
 	answer := minio.ToErrorResponse(err)
 	switch status := answer.StatusCode; {
@@ -36,7 +35,35 @@ func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 	case refusal(status):
 		err = fmt.Errorf("%w: %s (%s, status %d)", ErrRefused, answer.Message, answer.Code, status)
 	}
-	return fmt.Errorf("%s: %s: %w", s.where, doing, err)
+	return fmt.Errorf("%s: %s: %w", s.where, what, s.explain(err, answer, doing))
+}
+
+// explain gives an error its cause, and adds what S3 does not say.
+func (s *S3) explain(err error, answer minio.ErrorResponse, doing string) error {
+	if answer.StatusCode == 0 {
+		return err
+	}
+	cause := cmp.Or(s3Causes[answer.Code], statusCause(answer.StatusCode))
+	malformed := answer.Code == "AuthorizationHeaderMalformed"
+	switch noKeys := s.role.fault.Load(); {
+	case cause == CauseRegion, answer.StatusCode == http.StatusMovedPermanently, malformed && strings.Contains(answer.Message, "region"):
+		if cause = CauseRegion; answer.Region != "" {
+			err = fmt.Errorf("%w; the bucket is in the region %.64s", err, answer.Region)
+		}
+	case keyErrors[answer.Code], malformed:
+		cause = CauseCredentials
+	case cause == CauseDenied && noKeys != nil && s.keys.IsExpired():
+		cause, err = CauseCredentials, fmt.Errorf("%w; no access key is set, and no role can be had: %.300v", err, *noKeys)
+	case cause == CauseDenied:
+		err = s.permissions.lacking(err, doing)
+	}
+	return s.skew.explain(cause, err)
+}
+
+var s3Causes = map[string]Cause{
+	"NoSuchBucket": CauseMissing, "SignatureDoesNotMatch": CauseCredentials, "RequestTimeTooSkewed": CauseClock,
+	"PermanentRedirect": CauseRegion, "InvalidRegion": CauseRegion, "IllegalLocationConstraintException": CauseRegion,
+	"SlowDown": CauseThrottled, "Throttling": CauseThrottled, "ThrottlingException": CauseThrottled, "RequestThrottled": CauseThrottled, "RequestLimitExceeded": CauseThrottled,
 }
 
 // keyErrors are about keys that are being replaced, or were not yet known everywhere.
@@ -53,18 +80,6 @@ var passingErrors = map[string]bool{
 	"InternalError": true, "ServiceUnavailable": true, "OperationAborted": true, "AuthorizationHeaderMalformed": true,
 }
 
-// refusal tells whether the same request would be answered so again. The others
-// of the 400s are about time, load, or other requests.
-func refusal(status int) bool {
-	switch status {
-	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, 499:
-		return false
-	}
-	return status/100 == 4 || status/100 == 3
-}
-
 func invalidRange(err error) bool {
 	return minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable
 }
-
-var errRangeAnswer = errors.New("the answer is about another range than the one that was asked for")

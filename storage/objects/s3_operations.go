@@ -3,13 +3,7 @@ package objects
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -37,7 +31,7 @@ func (s *S3) put(ctx context.Context, name string, content []byte, options minio
 	// One request, so that it is done whole or not at all; and the checksum that
 	// every service knows.
 	options.DisableMultipart, options.SendContentMd5 = true, true
-	options.ContentType = "application/octet-stream"
+	options.ContentType, options.ServerSideEncryption = "application/octet-stream", s.encryption
 	_, err := s.core.Client.PutObject(ctx, s.bucket, name, bytes.NewReader(content), int64(len(content)), options)
 	return s.s3Error(ctx, err, "put", name)
 }
@@ -120,18 +114,6 @@ func (s *S3) Delete(ctx context.Context, name string) error {
 	return s.s3Error(ctx, err, "delete", name)
 }
 
-// answered is content on its way.
-type answered struct {
-	io.ReadCloser
-	from     int64 // where in the object the content begins
-	to       int64 // where it ends
-	size     int64 // of the whole object
-	modified time.Time
-}
-
-// errNoLength means that nobody could tell whether the content is whole.
-var errNoLength = fmt.Errorf("%w: the answer does not say how long the object is: is there a proxy that passes it on in pieces?", ErrUnsupported)
-
 // get asks for a range, or for all of an object if wanted is empty. Errors are
 // not translated.
 func (s *S3) get(ctx context.Context, name, wanted string) (answered, error) {
@@ -146,55 +128,7 @@ func (s *S3) get(ctx context.Context, name, wanted string) (answered, error) {
 	if err != nil {
 		return answered{}, err
 	}
-	answer := answered{ReadCloser: body, to: found.Size, size: found.Size, modified: found.LastModified}
-	if said := header.Get("Content-Range"); said != "" {
-		if answer.from, answer.to, answer.size, err = contentRange(header); err != nil {
-			return answered{}, errors.Join(err, body.Close())
-		}
-	}
-	if answer.size < 0 {
-		return answered{}, errors.Join(errNoLength, body.Close())
-	}
-	return answer, nil
-}
-
-// read returns the content from one place of the object to another.
-func (a answered) read(from, to int64) ([]byte, error) {
-	if from < a.from || to > a.to {
-		return nil, errRangeAnswer
-	}
-	// Of services that answer with more than was asked for.
-	if _, err := io.CopyN(io.Discard, a, from-a.from); err != nil {
-		return nil, cutShort(err)
-	}
-	content := make([]byte, to-from)
-	if _, err := io.ReadFull(a, content); err != nil {
-		return nil, cutShort(err)
-	}
-	return content, nil
-}
-
-func cutShort(err error) error {
-	if err == io.EOF {
-		err = io.ErrUnexpectedEOF
-	}
-	return fmt.Errorf("the content is cut short: %w", err)
-}
-
-// contentRange reads "bytes FROM-LAST/SIZE".
-func contentRange(header http.Header) (from, to, size int64, err error) {
-	said := header.Get("Content-Range")
-	span, whole, _ := strings.Cut(strings.TrimPrefix(said, "bytes "), "/")
-	first, last, _ := strings.Cut(span, "-")
-	numbers := [3]int64{}
-	for i, text := range []string{first, last, whole} {
-		if numbers[i], err = strconv.ParseInt(text, 10, 63); err != nil || numbers[i] < 0 {
-			return 0, 0, 0, fmt.Errorf("the answer is about a range %q", said)
-		}
-	}
-	from, to, size = numbers[0], numbers[1]+1, numbers[2]
-	if from > to || to > size {
-		return 0, 0, 0, fmt.Errorf("the answer is about a range %q", said)
-	}
-	return from, to, size, nil
+	answer, err := newAnswered(body, found.Size, header)
+	answer.modified = found.LastModified
+	return answer, err
 }

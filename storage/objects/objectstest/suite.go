@@ -158,7 +158,11 @@ func refusedNames(t *testing.T, bucket objects.Bucket) {
 }
 
 func oddNames(t *testing.T, bucket objects.Bucket) {
-	all := []string{" a ", "%2e%2e", "&", "+", "-", "<a>", "=?x#y", "a b", `a"b`, "a'b", "a\\b", "ä/ö", "日本"}
+	all := []string{" a ", "%2e%2e", "&", "+", "-", "<a>", "=?x#y", "a b", `a"b`, "a'b", "ä/ö", "日本"}
+	// Azure would make a slash of it.
+	if err := bucket.Put(t.Context(), `odd/a\b/x`, nil); !errors.Is(err, objects.ErrName) {
+		all = append(all, `a\b`)
+	}
 	slices.Sort(all)
 	for _, name := range all {
 		put(t, bucket, "odd/"+name+"/x", []byte(name))

@@ -1,0 +1,207 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"strings"
+)
+
+// spanMax is more than any object has, and a number that every service can read.
+const spanMax = 1 << 50
+
+// remote is a Service as a Bucket. It tries everything once: see Retrying.
+type remote struct {
+	service Service
+	about   Description
+	page    int
+	skew    skew
+}
+
+func openRemote(options RemoteOptions) (*remote, error) {
+	if strings.ContainsAny(options.Bucket, "/?#") {
+		return nil, fmt.Errorf("the bucket's name is %q: want the name alone, not an address or a path", options.Bucket)
+	}
+	r := &remote{page: cmp.Or(options.PageEntries, pageEntries)}
+	service, err := options.Connector.Connect(options.Bucket, Clients{
+		Objects: &http.Client{
+			Transport:     dated{&r.skew, newTransport(options.InsecureSkipVerify)},
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		},
+		Tokens: &http.Client{Transport: dated{&r.skew, newTransport(false)}, Timeout: tokenTimeout},
+	})
+	if err != nil {
+		return nil, err
+	}
+	r.service, r.about = service, service.Describe()
+	return r, nil
+}
+
+func (r *remote) String() string { return r.about.Where }
+
+func (r *remote) Check(ctx context.Context) error { return check(ctx, r) }
+
+// do checks a name, runs an operation on it, and translates its error.
+func (r *remote) do(ctx context.Context, doing, name string, operation func() error) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	if strings.ContainsAny(name, r.about.Reserved) {
+		return fmt.Errorf("%w: %q: this store keeps no %s in a name", ErrName, name, r.about.Reserved)
+	}
+	return r.translate(ctx, operation(), doing, name)
+}
+
+func (r *remote) translate(ctx context.Context, err error, doing, name string) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, ErrNotFound), errors.Is(err, ErrExists), errors.Is(err, ErrTooLarge):
+		return fmt.Errorf("%w: %s", err, name)
+	case ctx.Err() != nil && CauseOf(err) == CauseCredentials:
+		err = CauseCredentials.Mark(fmt.Errorf("waiting for credentials: %w", context.Cause(ctx)))
+	case ctx.Err() != nil:
+		err = context.Cause(ctx)
+	}
+	cause := CauseOf(err)
+	if answer, ok := errors.AsType[*Answer](err); ok {
+		cause = cmp.Or(answer.Cause, statusCause(answer.Status))
+		switch {
+		case answer.Status == http.StatusNotImplemented:
+			err = fmt.Errorf("%w: %w", ErrUnsupported, err)
+		case cause == CauseDenied:
+			err = fmt.Errorf("%w: %w", ErrRefused, r.about.Permissions.lacking(err, doing))
+		case refusal(answer.Status) && !answer.Passing && cause != CauseThrottled:
+			err = fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+	}
+	return fmt.Errorf("%s: %s: %w", r, strings.TrimSpace(doing+" "+name), r.skew.explain(cause, err))
+}
+
+func (r *remote) Put(ctx context.Context, name string, content []byte) error {
+	return r.do(ctx, operationPut, name, func() error { return r.service.Write(ctx, name, content, false) })
+}
+
+func (r *remote) PutIfAbsent(ctx context.Context, name string, content []byte) error {
+	return r.do(ctx, operationPut, name, func() error { return r.service.Write(ctx, name, content, true) })
+}
+
+// Delete says nothing of a missing object: an attempt whose answer was lost may have removed it.
+func (r *remote) Delete(ctx context.Context, name string) error {
+	err := r.do(ctx, operationDelete, name, func() error { return r.service.Remove(ctx, name) })
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+func (r *remote) Attributes(ctx context.Context, name string) (found Attributes, err error) {
+	err = r.do(ctx, "look at", name, func() error {
+		if found, err = r.service.Stat(ctx, name); err == nil && found.Size < 0 {
+			return errNoLength
+		}
+		return err
+	})
+	return found, err
+}
+
+func (r *remote) Get(ctx context.Context, name string, limit int64) (content []byte, err error) {
+	if err := checkLength(limit); err != nil {
+		return nil, err
+	}
+	err = r.do(ctx, operationGet, name, func() error {
+		answer, err := r.read(ctx, name, Span{})
+		if err != nil {
+			return err
+		}
+		defer answer.Close()
+		if answer.size > limit {
+			return fmt.Errorf("%w: %d bytes, more than %d", ErrTooLarge, answer.size, limit)
+		}
+		content, err = answer.read(0, answer.size)
+		return err
+	})
+	return content, err
+}
+
+func (r *remote) GetRange(ctx context.Context, name string, offset, length int64) (content []byte, size int64, err error) {
+	if err := checkLength(length); err != nil {
+		return nil, 0, err
+	}
+	err = r.do(ctx, "get range of", name, func() error {
+		content, size, err = r.getRange(ctx, name, min(offset, spanMax), min(length, spanMax))
+		return err
+	})
+	return content, size, err
+}
+
+// getRange may take two requests. If the object is replaced between them, the second
+// answer does not fit what was asked for, and the attempt fails.
+func (r *remote) getRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
+	wanted := Span{offset, length}
+	if offset < 0 && !r.about.Suffixes {
+		found, err := r.service.Stat(ctx, name)
+		if err != nil || found.Size == 0 {
+			return []byte{}, 0, err
+		}
+		wanted.Offset = max(0, found.Size+offset)
+	}
+	answer, err := r.read(ctx, name, wanted)
+	if refused, ok := errors.AsType[*Answer](err); ok && refused.Status == http.StatusRequestedRangeNotSatisfiable {
+		found, err := r.service.Stat(ctx, name)
+		if from, to := bounds(found.Size, offset, length); err == nil && from < to {
+			err = errRangeAnswer
+		}
+		return []byte{}, found.Size, err
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	defer answer.Close()
+	content, err := answer.read(bounds(answer.size, offset, length))
+	return content, answer.size, err
+}
+
+func (r *remote) read(ctx context.Context, name string, wanted Span) (answered, error) {
+	response, err := r.service.Read(ctx, name, wanted)
+	if err != nil {
+		return answered{}, err
+	}
+	return newAnswered(response.Body, response.ContentLength, response.Header)
+}
+
+func (r *remote) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		if err := checkList(options); err != nil {
+			yield(Entry{}, err)
+			return
+		}
+		if err := r.list(ctx, &pagedList{options: options, last: options.After, yield: yield}); err != nil {
+			yield(Entry{}, r.translate(ctx, err, operationList, options.Prefix))
+		}
+	}
+}
+
+func (r *remote) list(ctx context.Context, list *pagedList) error {
+	for token := ""; ; {
+		page, next, err := r.service.Page(ctx, list.options, token, r.page)
+		if err != nil {
+			return err
+		}
+		for _, entry := range page {
+			if entry.Name > list.options.After {
+				list.add(entry)
+			}
+		}
+		if err := list.flush(); err != nil || list.over || next == "" {
+			return err
+		}
+		if next == token {
+			return fmt.Errorf("%w: it answers the same page of a list again and again", ErrUnsupported)
+		}
+		token = next
+	}
+}
