@@ -149,7 +149,7 @@ func (n *Node) start(id cluster.Identity) error {
 	n.duties = duties.New(duties.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, Metrics: n.metrics.duties, Compaction: n.options.Compaction,
 		Retention: n.options.Retention, RetentionInterval: n.options.RetentionInterval, Periods: n.options.Periods,
-		Overrides: n.overrides, OverridesPath: n.options.OverridesPath,
+		Overrides:      n.overrides,
 		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.AcceptTransfers, RemoveBlocks: service{node: n}.removeBlocks,
 		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
 	}, n.log)

@@ -18,3 +18,6 @@ var known = func() map[string]bool {
 	}
 	return names
 }()
+
+// OfPyroscope tells whether Pyroscope has a limit of this name.
+func OfPyroscope(name string) bool { return known[name] && !strings.HasPrefix(name, "skerry_") }

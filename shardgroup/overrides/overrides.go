@@ -19,9 +19,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -43,7 +42,7 @@ var ErrUnknown = errors.New("the overrides file cannot be used")
 // File is an overrides file that is followed. All methods may be called
 // concurrently.
 type File struct {
-	path       string
+	paths      []string
 	log        *zap.Logger
 	registerer prometheus.Registerer
 
@@ -51,7 +50,7 @@ type File struct {
 
 	mu sync.Mutex
 	// What was last read, nil if it could not be, and why it is of no use.
-	seen   []byte
+	seen   [][]byte
 	failed error
 	// What the file said when it was last of use; nil if it never was.
 	said *Overrides
@@ -59,11 +58,11 @@ type File struct {
 	since time.Time
 }
 
-// Open reads a file for the first time. A fault is logged, and not for ever: see
-// Periods. Close gives the metrics back.
+// Open reads a file, or several (see Paths), for the first time. A fault is logged, and
+// not for ever: see Periods. Close gives the metrics back.
 func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File, error) {
 	f := &File{
-		path: path, log: log.With(zap.String("file", path)), registerer: registerer,
+		paths: Paths(path), log: log.With(zap.String("file", path)), registerer: registerer,
 		successful: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_overrides_last_reload_successful", Help: "1 if all of the overrides file was right when it was last read. 0: skerry doctor names the line.",
 		}),
@@ -161,16 +160,14 @@ func (f *File) Since() time.Time {
 
 // Reload reads the file now.
 func (f *File) Reload() {
-	content, err := read(f.path)
+	content, err := readAll(f.paths)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err != nil || f.seen == nil || !bytes.Equal(content, f.seen) {
+	if err != nil || f.seen == nil || !slices.EqualFunc(content, f.seen, bytes.Equal) {
 		f.seen = content
 		var said *Overrides
 		if err == nil {
-			if said, err = Parse(content); err != nil {
-				err = fmt.Errorf("%s: %w", f.path, err)
-			}
+			said, err = parseAll(f.paths, content)
 		}
 		f.take(said, err)
 	}
@@ -221,20 +218,4 @@ func (o *Overrides) keepLimits(before *Overrides) {
 			o.Reads[tenant] = own
 		}
 	}
-}
-
-func read(path string) ([]byte, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
-	switch {
-	case err != nil:
-		return nil, err
-	case len(content) > maxBytes:
-		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxBytes)
-	}
-	return content, nil
 }

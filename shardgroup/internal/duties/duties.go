@@ -35,8 +35,7 @@ type Options struct {
 	RetentionInterval time.Duration
 	Periods           func() (retention.Periods, error)
 	// Nil without a file.
-	Overrides     *overrides.File
-	OverridesPath string
+	Overrides *overrides.File
 
 	// RecoverLetters recovers a group's dead letters until the context ends.
 	RecoverLetters func(ctx context.Context, groupID uint64)

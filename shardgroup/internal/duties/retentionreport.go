@@ -28,7 +28,7 @@ func (d *Duties) RetentionReport() *nodev1.RetentionReport {
 	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(said.Periods)), said.Digest, int64(time.Since(d.options.Overrides.Since()))
 	report.FaultCount, report.TenantsInDoubt = uint32(said.FaultCount), uint32(len(said.Doubts))
 	for _, what := range said.Faults {
-		report.Faults = append(report.Faults, fault.Reportable(d.options.OverridesPath+": "+what))
+		report.Faults = append(report.Faults, fault.Reportable(what))
 	}
 	return report
 }

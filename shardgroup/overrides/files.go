@@ -1,0 +1,108 @@
+package overrides
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"strings"
+
+	"github.com/skerrydb/skerry/planner/adaptive"
+)
+
+// Paths returns the files of a list with commas between them. A file that has the whole
+// list as its name is the only one.
+func Paths(list string) []string {
+	if _, err := os.Stat(list); err == nil || !strings.Contains(list, ",") {
+		return []string{list}
+	}
+	paths := strings.Split(list, ",")
+	for i, path := range paths {
+		paths[i] = strings.TrimSpace(path)
+	}
+	return paths
+}
+
+// Load returns what the files of a list say together, as a node would read them.
+func Load(list string) (*Overrides, error) {
+	paths := Paths(list)
+	contents, err := readAll(paths)
+	if err != nil {
+		return nil, err
+	}
+	return parseAll(paths, contents)
+}
+
+func readAll(paths []string) (contents [][]byte, err error) {
+	for _, path := range paths {
+		content, err := read(path)
+		if err != nil {
+			return nil, err
+		}
+		contents = append(contents, content)
+	}
+	return contents, nil
+}
+
+// parseAll fails if any file is of no use: it may be the one with the longer periods.
+// Faults begin with their file.
+func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
+	for i, path := range paths {
+		said, err := Parse(contents[i])
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		for j, fault := range said.Faults {
+			said.Faults[j] = path + ": " + fault
+		}
+		if all == nil {
+			all = said
+		} else {
+			all.overlay(said)
+		}
+	}
+	return all, nil
+}
+
+// overlay lets a later file win, limit by limit. A doubt stays, whichever file raised it.
+func (o *Overrides) overlay(later *Overrides) {
+	maps.Copy(o.Periods, later.Periods)
+	maps.Copy(o.Doubts, later.Doubts)
+	maps.Copy(o.mistaken, later.mistaken)
+	for tenant := range o.Doubts {
+		o.Periods[tenant] = 0
+	}
+	for tenant, b := range later.Placement {
+		a := o.Placement[tenant]
+		o.Placement[tenant] = adaptive.Override{
+			TenantShards: cmp.Or(b.TenantShards, a.TenantShards), IngestionTenantShards: cmp.Or(b.IngestionTenantShards, a.IngestionTenantShards),
+			MinDatasetShards: cmp.Or(b.MinDatasetShards, a.MinDatasetShards), MaxDatasetShards: cmp.Or(b.MaxDatasetShards, a.MaxDatasetShards),
+			BurstWindow: cmp.Or(b.BurstWindow, a.BurstWindow), DecayWindow: cmp.Or(b.DecayWindow, a.DecayWindow),
+			UnitBytes: cmp.Or(b.UnitBytes, a.UnitBytes), LoadBalancing: cmp.Or(b.LoadBalancing, a.LoadBalancing),
+		}
+	}
+	for tenant, b := range later.Reads {
+		a := o.Reads[tenant]
+		o.Reads[tenant] = ReadLimits{AtATime: cmp.Or(b.AtATime, a.AtATime), AnswerBytes: cmp.Or(b.AnswerBytes, a.AnswerBytes), Time: cmp.Or(b.Time, a.Time)}
+	}
+	o.Faults = append(o.Faults, later.Faults[:min(len(later.Faults), faultsMax-len(o.Faults))]...)
+	o.FaultCount += later.FaultCount
+	o.Digest = digest(o.Periods)
+}
+
+func read(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	content, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(content) > maxBytes:
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxBytes)
+	}
+	return content, nil
+}

@@ -1,0 +1,53 @@
+package overrides_test
+
+import (
+	"errors"
+	"maps"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/shardgroup/overrides"
+)
+
+func TestSeveralFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	put := func(name, tenants string) {
+		if err := os.WriteFile(name, []byte("overrides: {"+tenants+"}"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	put("one", "a: {retention_period: 1y, skerry_max_reads: 2, adaptive_placement_tenant_shards: 3}, b: {retention_period: 1d}, c: {retention: 1y}")
+	file, err := overrides.Open("one, two", zap.NewNop(), prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := file.Periods(); !errors.Is(err, overrides.ErrUnknown) {
+		t.Errorf("while one is missing: %v", err)
+	}
+	put("two", "a: {skerry_query_timeout: 1s, adaptive_placement_max_dataset_shards: 4}, b: {retention_period: 9d}, c: {retention_period: 1d}")
+	file.Reload()
+	said, err := file.Now()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !maps.Equal(said.Periods, map[string]time.Duration{"a": 365 * day, "b": 9 * day, "c": 0}) || said.FaultCount != 1 || !strings.HasPrefix(said.Faults[0], "one: line 1") {
+		t.Errorf("%+v", said)
+	}
+	if r, p := said.Reads["a"], said.Placement["a"]; r.AtATime == nil || r.Time == nil || p.TenantShards == nil || p.MaxDatasetShards == nil {
+		t.Errorf("limits of one file are lost: %+v, %+v", r, p)
+	}
+	put("two", "")
+	file.Reload()
+	if then, err := file.Now(); err != nil || then.Periods["b"] != day || then.Digest == said.Digest {
+		t.Errorf("after a change of the second: %+v, %v", then, err)
+	}
+	put("with,comma", "")
+	if _, err := overrides.Load("with,comma"); err != nil {
+		t.Error(err)
+	}
+}
