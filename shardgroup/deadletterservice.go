@@ -1,8 +1,10 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -55,22 +57,55 @@ func (s service) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRequest
 	if d.recovery != nil {
 		describeRecovery(response, d.recovery.Status())
 	}
-	if response.LeftAlone = !s.node.takenOver(); response.LeftAlone {
+	response.LeftAlone = !s.node.takenOver()
+	// What the recovery knows is worth telling though the store does not answer.
+	if watched, ok := d.folders.Bucket.(*objects.Watched); ok {
+		d.examine(ctx, watched, response)
+	} else if err := d.look(ctx, response); err != nil && response.ListError == "" {
+		response.ListError = err.Error()
+	}
+	return response, nil
+}
+
+// bucketPatience is less than a router waits for a status: of a bucket that hangs it is
+// to hear that.
+const bucketPatience = 1500 * time.Millisecond
+
+// examine is look, with the cause of any fault of the bucket, as objects.Report writes it.
+func (d *deadLetters) examine(ctx context.Context, bucket *objects.Watched, response *nodev1.GetDLQStatusResponse) {
+	ctx, cancel := context.WithTimeoutCause(ctx, bucketPatience, objects.CauseSlow.Mark(fmt.Errorf("no answer within %s", bucketPatience)))
+	defer cancel()
+	// Aside: a client library that waits for credentials does not heed the context.
+	seen, looked := &nodev1.GetDLQStatusResponse{LeftAlone: response.LeftAlone}, make(chan error, 1)
+	go func() { looked <- d.look(ctx, seen) }()
+	checked := make(chan error, 1)
+	go func() { checked <- bucket.Fault(ctx) }()
+	var listed error
+	select {
+	case listed = <-looked:
+		response.OldestLeft, response.Rejected = seen.OldestLeft, seen.Rejected
+	case <-ctx.Done():
+		listed = fmt.Errorf("%s: list: %w", bucket, context.Cause(ctx))
+	}
+	err := cmp.Or(<-checked, listed)
+	if listed != nil && objects.CauseOf(listed) != objects.CauseSlow && objects.CauseOf(listed) != objects.CauseOf(err) {
+		err = listed // the check's result may be an older one
+	}
+	if err != nil {
+		response.ListError = objects.Report(err)
+	}
+}
+
+// look adds what only the store can tell.
+func (d *deadLetters) look(ctx context.Context, response *nodev1.GetDLQStatusResponse) (err error) {
+	if response.LeftAlone {
 		if response.OldestLeft, err = d.oldest(ctx); err != nil {
-			response.ListError = err.Error()
-			return response, nil
+			return err
 		}
 	}
 	aside, _, err := d.folders.List(ctx, true, "", 1)
-	if err != nil {
-		// What the recovery knows is worth telling though the store does not answer.
-		if response.ListError == "" {
-			response.ListError = err.Error()
-		}
-		return response, nil
-	}
 	response.Rejected = len(aside) > 0
-	return response, nil
+	return err
 }
 
 // lettersLooked is how many entries are looked at for the oldest one.

@@ -25,6 +25,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	"github.com/skerrydb/skerry/cmd/internal/commands/compaction"
 	"github.com/skerrydb/skerry/cmd/internal/commands/completion"
+	"github.com/skerrydb/skerry/cmd/internal/commands/configcheck"
 	"github.com/skerrydb/skerry/cmd/internal/commands/doctor"
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/commands/inspect"
@@ -85,6 +86,6 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 
 // commands is the table, in the order of help.
 func commands() []cli.Command {
-	return slices.Concat(serverCommands(), []cli.Command{founding.Command()}, blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
+	return slices.Concat(serverCommands(), []cli.Command{founding.Command(), configcheck.Command()}, blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
 		compaction.Commands(), bucket.Commands(), backups.Commands(), []cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

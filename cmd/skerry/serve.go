@@ -3,6 +3,10 @@ package main
 import (
 	"context"
 	"flag"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/config"
@@ -30,8 +34,20 @@ func serverCommand(name config.Command, summary string) cli.Command {
 			if err != nil {
 				return err
 			}
+			logUnused(log, settings.Unused)
 			defer outliveHangups(std, log)()
 			return server.Run(ctx, settings, std.Out, log)
 		},
+	}
+}
+
+// logUnused names what was set and changes nothing, in a line for each reason.
+func logUnused(log *zap.Logger, unused []config.Unused) {
+	keys := map[string][]string{}
+	for _, u := range unused {
+		keys[u.Why] = append(keys[u.Why], u.Key)
+	}
+	for _, why := range slices.Sorted(maps.Keys(keys)) {
+		log.Info("settings without effect: "+why, zap.Strings("keys", keys[why]))
 	}
 }

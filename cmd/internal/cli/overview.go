@@ -16,7 +16,7 @@ type section struct {
 // Sections order the commands by what people want to do. Each command has its
 // place here.
 var Sections = []section{
-	{"Serve", []string{"serve", "node", "router", "init"}},
+	{"Serve", []string{"serve", "node", "router", "init", "config check", "check bucket"}},
 	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "upgrade status", "audit"}},
 	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations pause", "operations resume", "operations cancel", "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},

@@ -1,11 +1,14 @@
 package config
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
+	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
 // Compaction holds the settings of compaction jobs. The flags have Pyroscope's
@@ -50,7 +53,7 @@ type Retention struct {
 	Interval time.Duration
 	// How long a partition stays after its end and its period.
 	Grace time.Duration
-	// YAML file with overrides of tenants; empty for none.
+	// YAML files with overrides of tenants, with commas between them; empty for none.
 	OverridesFile string
 	// How often that file is looked at.
 	OverridesReload time.Duration
@@ -86,9 +89,27 @@ func (r *Retention) settings() settings {
 			(*duration)(&r.Interval), noneOrBetween(&r.Interval, time.Second, 24*time.Hour)},
 		{"metastore.index.cleanup-grace-period", "DURATION", "how long a partition is kept after all its data is past its retention period, for profiles that arrive late",
 			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
-		{"runtime-config.file", "FILE", "YAML file with limits of single tenants (overrides: {TENANT: {retention_period: 31d}}), read again when it changes; empty for none",
-			(*text)(&r.OverridesFile), nil},
+		{"runtime-config.file", "FILE", "YAML file with limits of single tenants (overrides: {TENANT: {retention_period: 31d}}), read again when it changes; of several, with commas between them, later ones win; empty for none",
+			(*text)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
 		{"runtime-config.reload-period", "DURATION", "how often to check the file of -runtime-config.file for changes, 1s to 10m",
 			(*duration)(&r.OverridesReload), between(&r.OverridesReload, time.Second, 10*time.Minute)},
+	}
+}
+
+const overridesFilesMax = 16
+
+func localFiles(v *string) func() error {
+	return func() error {
+		for i, path := range overrides.Paths(*v) {
+			switch {
+			case path == "":
+				return errors.New("there is an empty part between the commas")
+			case strings.HasPrefix(path, "http://"), strings.HasPrefix(path, "https://"):
+				return errors.New("overrides cannot be fetched from an address: keep a copy in a file, and name that")
+			case i == overridesFilesMax:
+				return fmt.Errorf("want at most %d files", overridesFilesMax)
+			}
+		}
+		return nil
 	}
 }

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// expand replaces ${NAME} and ${NAME:default} by what env knows. $${ stands for
+// expand replaces ${NAME}, ${NAME:default} and ${NAME:-default} by what env knows.
+// $${ stands for
 // a literal ${; any other dollar is literal. What is inserted is not expanded
 // again, and it cannot change the structure of the YAML around it: values are
 // expanded after parsing.
@@ -42,12 +43,16 @@ func expand(text string, env func(string) (string, bool)) (string, error) {
 	}
 }
 
+var errNoName = errors.New("no name of an environment variable")
+
 func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 	name, fallback, hasFallback := strings.Cut(reference, ":")
 	if !validName(name) {
-		return "", fmt.Errorf("${%s}: %q is no name of an environment variable", reference, name)
+		return "", fmt.Errorf("${%s}: %q is %w", reference, name, errNoName)
 	}
-	if set, ok := env(name); ok {
+	// As in a shell, and in Pyroscope, this default also stands in for an empty value.
+	fallback, ifEmpty := strings.CutPrefix(fallback, "-")
+	if set, ok := env(name); ok && (set != "" || !ifEmpty) {
 		return set, nil
 	}
 	if !hasFallback {

@@ -45,7 +45,7 @@ func TestObjectStoreIsWhatTheSettingsSay(t *testing.T) {
 
 func TestObjectStoreFaultsNameTheSetting(t *testing.T) {
 	for args, want := range map[string]string{
-		"-storage.backend=gcs": `storage.backend is "gcs": want one of filesystem, s3`,
+		"-storage.backend=oss": `storage.backend is "oss": want one of filesystem, s3`,
 		"-storage.backend=s3":  `storage.s3.endpoint is "": must not be empty with storage.backend s3; storage.s3.bucket-name is "": must not be empty`,
 		"-storage.backend=s3 -storage.s3.bucket-name=b -storage.s3.endpoint=https://h": `storage.s3.endpoint is "https://h": want HOST or HOST:PORT without https://`,
 		"-storage.s3.bucket-name=b":                                          `storage.s3.bucket-name is "b": means nothing with storage.backend filesystem`,

@@ -7,15 +7,11 @@ import (
 	"io"
 
 	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/textfile"
 )
 
 // ErrPrinted tells that the command line asked only for output (-help or
 // -print-config), which was written: there is nothing to run and nothing failed.
 var ErrPrinted = errors.New("printed what was asked for")
-
-// No real file comes near this size.
-const fileBytesMax = 1 << 20
 
 // help is what a command does, for people.
 var help = map[Command]string{
@@ -37,6 +33,7 @@ Settings come from flags, then from the file of -config.file, then from the
 defaults below. The file is YAML; the keys are the flags' names, nested or
 dotted (log: {level: ...} or log.level: ...). Its values may hold
 ${NAME} and ${NAME:default}, replaced from the environment; $${ is a literal ${.
+Pyroscope's own file is taken, too; see: skerry config check -help
 
 `
 
@@ -52,19 +49,9 @@ func Parse(command Command, args []string, env func(string) (string, bool), stdo
 	} else if err != nil {
 		return Server{}, err
 	}
-	server := Default(command)
-	faults, err := readFile(server.settings(), first.file, env)
+	server, _, err := load(command, first.file, args, env)
 	if err != nil {
-		return Server{}, fmt.Errorf("read configuration: %w", err)
-	}
-	if err := newServerFlags(&server).parse(args); err != nil {
 		return Server{}, err
-	}
-	if err := server.Validate(); err != nil {
-		faults = append(faults, err)
-	}
-	if err := joinFaults(faults); err != nil {
-		return Server{}, flags.Usage(err)
 	}
 	if first.print {
 		return Server{}, printed(server.settings().writeYAML(stdout))
@@ -123,20 +110,4 @@ func printed(err error) error {
 		return err
 	}
 	return ErrPrinted
-}
-
-// readFile applies a file to the settings. Faults are about what it says, the
-// error is about reading it.
-func readFile(all settings, name string, env func(string) (string, bool)) (faults []error, err error) {
-	if name == "" {
-		return nil, nil
-	}
-	source, err := textfile.Read(name, fileBytesMax)
-	if err != nil {
-		return nil, err
-	}
-	for _, fault := range all.readYAML(source, env) {
-		faults = append(faults, fmt.Errorf("%s: %w", name, fault))
-	}
-	return faults, nil
 }

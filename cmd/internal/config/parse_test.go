@@ -99,7 +99,7 @@ func TestFileFaults(t *testing.T) {
 		{"given twice", "grpc.address: :1\ngrpc:\n  address: :2\n", []string{"line 3: grpc.address was given on line 1"}},
 		{"bad values", "groups: many\nraft:\n  rtt: 50\nstore.cache-bytes: 1XB\n", []string{`line 1: groups is "many": want a whole number`, `line 3: raft.rtt is "50": want a duration`, `line 4: store.cache-bytes is "1XB": want bytes`}},
 		{"not a value", "groups: [1]\nlog:\n  level: {a: b}\n  format:\n", []string{"line 1: groups: want one value", "line 3: log.level: want one value", "line 4: log.format: want one value"}},
-		{"alias", "data-dir: &a x\nstorage.filesystem.dir: *a\n", []string{"line 2: storage.filesystem.dir: want one value"}},
+		{"aliases without end", "log: &a {<<: [*a, *a]}\n", []string{"more than 10000 keys"}},
 		{"not a map", "- groups\n", []string{"line 1: the file is not a map"}},
 		{"section is no map", "grpc: :1\n", []string{"line 1: grpc is not a map"}},
 		{"two documents", "groups: 1\n---\ngroups: 2\n", []string{"line 2: a second document"}},

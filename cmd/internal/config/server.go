@@ -2,7 +2,7 @@
 // YAML file, then flags, each overriding the one before.
 //
 //	settings ─┬─► flags and help
-//	          ├─► YAML in (strict keys, ${ENV} in values)
+//	          ├─► YAML in (strict keys, also Pyroscope's; ${ENV} in values)
 //	          └─► YAML out (-print-config; can be fed back)
 //
 // One table per command feeds all of these, so a setting cannot be known to one
@@ -36,6 +36,8 @@ type Server struct {
 	Node
 	Router
 	Founding
+	// What was set and changes nothing.
+	Unused []Unused
 }
 
 // Default returns the settings that apply where nothing else is said.
@@ -92,6 +94,9 @@ func (s Server) plaintextTokens() []error {
 func (s Server) Validate() error {
 	all := s.settings()
 	faults := all.validate()
+	if s.HasNode() {
+		faults = append(faults, s.Objects.validate()...)
+	}
 	faults = append(faults, s.TLS.validate()...)
 	if s.HasNode() && s.TLS.Enabled() && s.TLS.CAFile == "" {
 		faults = append(faults, errors.New("nodes need tls.ca-file with TLS: they check each other's certificates"))

@@ -4,6 +4,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/flags"
@@ -28,6 +31,14 @@ type value interface {
 	yamlTag() string
 }
 
+// Where an address may hold a secret: before its host, and in its query.
+var addressUser, addressQuery = regexp.MustCompile(`://[^,]*@`), regexp.MustCompile(`(://[^,?]*\?)[^,]*`)
+
+// shown is the value for people.
+func (s setting) shown() string {
+	return addressQuery.ReplaceAllString(addressUser.ReplaceAllString(s.value.String(), "://"+hidden+"@"), "${1}"+hidden)
+}
+
 type settings []setting
 
 func (all settings) find(name string) *setting {
@@ -45,7 +56,11 @@ func (all settings) near(name string) string {
 	for _, s := range all {
 		known = append(known, s.name)
 	}
-	if near := flags.Nearest(name, known); near != "" {
+	known = append(known, slices.Sorted(maps.Keys(renamed))...)
+	if near := flags.Nearest(strings.ReplaceAll(name, "_", "-"), known); near != "" {
+		if strings.Contains(name, "_") {
+			near = strings.ReplaceAll(near, "-", "_")
+		}
 		return fmt.Sprintf(" (did you mean %s?)", near)
 	}
 	return ""
@@ -68,7 +83,7 @@ func (all settings) validate() []error {
 			continue
 		}
 		if err := check(); err != nil {
-			faults = append(faults, fmt.Errorf("%s is %q: %w", s.name, s.value, err))
+			faults = append(faults, fmt.Errorf("%s is %q: %w", s.name, s.shown(), err))
 		}
 	}
 	return faults

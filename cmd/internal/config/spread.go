@@ -64,7 +64,7 @@ func (s *Spread) settings() settings {
 	const day = 24 * time.Hour
 	const prefix = "adaptive-placement."
 	return settings{
-		{prefix + "enabled", "WORD", "write rules for Pyroscope's distributors into the object store: over how many shards to spread each dataset; auto does if the store is S3 or -storage.filesystem.dir is set; set false while Pyroscope's own metastore writes them",
+		{prefix + "enabled", "WORD", "write rules for Pyroscope's distributors into the object store: over how many shards to spread each dataset; auto does if a bucket or -storage.filesystem.dir is set; set false while Pyroscope's own metastore writes them",
 			oneOf(&s.Enabled, auto, "true", "false"), nil},
 		{prefix + "placement-rules-update-interval", "DURATION", "time between two updates of the rules, 1s to 10m",
 			(*duration)(&s.Interval), between(&s.Interval, time.Second, 10*time.Minute)},

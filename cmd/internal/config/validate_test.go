@@ -61,6 +61,7 @@ func TestValidateReportsEveryFault(t *testing.T) {
 		`limits.query-timeout is "0s": want 1ms to`,
 		`storage.backend is "": want one of`,
 		`storage.s3.bucket-lookup-type is "": want one of`,
+		`storage.s3.signature-version is ""`,
 		`objects.timeout is "0s": want 100ms to`,
 		`objects.max-attempts is "0": want 1 to`,
 		`log.slow-query is "-1s": want 0s to`,
@@ -84,8 +85,8 @@ func TestValidateReportsEveryFault(t *testing.T) {
 			t.Errorf("%v\nlacks %q", err, want)
 		}
 	}
-	if faults := strings.Count(err.Error(), ";") + 1; faults != 48 {
-		t.Errorf("%d faults, want 48: %v", faults, err)
+	if faults := strings.Count(err.Error(), ";") + 1; faults != 49 {
+		t.Errorf("%d faults, want 49: %v", faults, err)
 	}
 }
 

@@ -78,6 +78,13 @@ func (v *number) yamlTag() string { return "!!int" }
 type toggle bool
 
 func (v *toggle) Set(s string) error {
+	// Words of YAML 1.1, which Pyroscope takes.
+	switch strings.ToLower(s) {
+	case "yes", "on":
+		s = "true"
+	case "no", "off":
+		s = "false"
+	}
 	on, err := strconv.ParseBool(s)
 	if err != nil {
 		return errors.New("want true or false")

@@ -31,7 +31,7 @@ func TestUnreachableS3IsSaidAndWaitedForByNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	deadline := time.Now().Add(time.Minute)
-	for logged.FilterMessageSnippet("-storage.s3.endpoint").Len() == 0 {
+	for logged.FilterMessageSnippet("check the endpoint").Len() == 0 {
 		if time.Now().After(deadline) {
 			t.Fatal("nobody was told")
 		}

@@ -50,7 +50,7 @@ in time are compared by the ids of their profiles. The report names the blocks t
 
 // Commands are all of them.
 func Commands() []cli.Command {
-	return slices.Concat(dlqCommands(), scanCommands(), []cli.Command{retentionUndoCommand(), placementCommand()})
+	return slices.Concat(dlqCommands(), scanCommands(), []cli.Command{checkBucketCommand(), retentionUndoCommand(), placementCommand()})
 }
 
 func scanCommands() []cli.Command {

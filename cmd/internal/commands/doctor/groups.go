@@ -97,6 +97,7 @@ func (d *doctor) examineLetters() error {
 		return err
 	}
 	d.examineObjects(answer.GetNodes())
+	d.examineBucket(answer.GetNodes())
 	rejected, where, left := false, "", false
 	for _, node := range answer.GetNodes() {
 		status := node.GetStatus()
@@ -140,7 +141,7 @@ func (d *doctor) examineObjects(nodes []*adminv1.NodeDLQ) {
 		Cause: fmt.Sprintf("no object store is set on %s: dead letters are looked for in a folder that writers do not know, %s on node %s",
 			output.Plural(uint64(len(unset)), "node"), first.GetStatus().GetObjects(), first.GetNodeId()),
 		Consequence: "blocks that writers could not add are never found by queries",
-		Command: "set Pyroscope's bucket on each node: -storage.backend s3 and -storage.s3.bucket-name, or -storage.filesystem.dir; " +
+		Command: "set Pyroscope's bucket on each node: -storage.backend and the bucket's name, or -storage.filesystem.dir; " +
 			"without Pyroscope: -metastore.index.dlq-recovery-check-interval 0",
 	}
 	if first.GetStatus().GetLeftAlone() { // no writer has come yet
@@ -166,7 +167,7 @@ func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 }
 
 func (d *doctor) examineRecovery(node string, status *nodev1.GetDLQStatusResponse) {
-	if why := status.GetListError(); why != "" && status.GetInterval() != 0 {
+	if why := status.GetListError(); why != "" && status.GetInterval() != 0 && !aboutBucket(why) {
 		d.find(&nodev1.Finding{
 			Severity: nodev1.Finding_SEVERITY_WARNING, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "it cannot list dead letters: " + why,
 			Consequence: "blocks that writers could not add to the groups that it leads stay unknown to queries",

@@ -1,0 +1,14 @@
+//go:build nogcs
+
+package gcs
+
+import (
+	"errors"
+
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Connect fails in this build.
+func (Options) Connect(string, objects.Clients) (objects.Service, error) {
+	return nil, errors.New("this program was built with the tag nogcs: use one that was built without it")
+}

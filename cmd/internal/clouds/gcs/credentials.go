@@ -1,0 +1,85 @@
+//go:build !nogcs
+
+package gcs
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"cloud.google.com/go/compute/metadata"
+	"golang.org/x/oauth2"
+	"golang.org/x/oauth2/google"
+
+	"github.com/skerrydb/skerry/cmd/internal/clouds/internal/rest"
+	"github.com/skerrydb/skerry/cmd/internal/textfile"
+)
+
+// The scope that all kinds of credentials take; roles say what they may do.
+const scope = "https://www.googleapis.com/auth/cloud-platform"
+
+const credentialsBytesMax = 1 << 20
+
+// token looks where Google's clients look, and anew each time. The library's own search
+// asks once whether there is a metadata server, which a new pod may not reach yet.
+func (o Options) token(ctx context.Context, client *http.Client) (rest.Token, error) {
+	content := []byte(o.ServiceAccount)
+	if len(content) == 0 {
+		file := credentialsFile()
+		if file == "" {
+			return machineToken(ctx, client)
+		}
+		var err error
+		if content, err = textfile.Read(file, credentialsBytesMax); err != nil {
+			return rest.Token{}, err
+		}
+	}
+	credentials, err := parseCredentials(context.WithValue(ctx, oauth2.HTTPClient, client), content)
+	if err != nil {
+		return rest.Token{}, err
+	}
+	token, err := credentials.TokenSource.Token()
+	if err != nil {
+		return rest.Token{}, err
+	}
+	return rest.Token{Value: token.AccessToken, Expires: token.Expiry}, nil
+}
+
+func credentialsFile() string {
+	if file := os.Getenv("GOOGLE_APPLICATION_CREDENTIALS"); file != "" {
+		return file
+	}
+	home, err := os.UserHomeDir()
+	file := filepath.Join(home, ".config", "gcloud", "application_default_credentials.json")
+	if _, missing := os.Stat(file); err != nil || missing != nil {
+		return ""
+	}
+	return file
+}
+
+// parseCredentials takes any type: they come from whoever runs the process.
+func parseCredentials(ctx context.Context, content []byte) (*google.Credentials, error) {
+	var head struct{ Type google.CredentialsType }
+	if json.Unmarshal(content, &head) != nil || head.Type == "" {
+		return nil, errors.New(`want the JSON of a Google key file, with its "type"; the path of such a file belongs in GOOGLE_APPLICATION_CREDENTIALS`)
+	}
+	return google.CredentialsFromJSONWithType(ctx, content, head.Type, scope)
+}
+
+// machineToken is that of a machine's service account, or of a pod's workload identity.
+func machineToken(ctx context.Context, client *http.Client) (rest.Token, error) {
+	answer, err := metadata.NewClient(client).GetWithContext(ctx, "instance/service-accounts/default/token")
+	if err != nil {
+		return rest.Token{}, fmt.Errorf("neither storage.gcs.service-account nor GOOGLE_APPLICATION_CREDENTIALS is set, and the metadata server fails: %w", err)
+	}
+	var token oauth2.Token
+	if json.Unmarshal([]byte(answer), &token) != nil || token.AccessToken == "" {
+		return rest.Token{}, errors.New("the answer of the metadata server holds none")
+	}
+	return rest.Token{Value: token.AccessToken, Expires: time.Now().Add(time.Duration(token.ExpiresIn) * time.Second)}, nil
+}

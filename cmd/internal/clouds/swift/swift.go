@@ -1,0 +1,168 @@
+//go:build !noswift
+
+package swift
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncw/swift/v2"
+
+	"github.com/skerrydb/skerry/cmd/internal/clouds/internal/rest"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// statusRateLimited is Swift's own.
+const statusRateLimited = 498
+
+var versioned = regexp.MustCompile(`v[123]`)
+
+// service leaves the login to the library. The library's requests for objects repeat
+// themselves, and take any status 404 for a missing object.
+type service struct {
+	client    *http.Client
+	container string
+	where     string
+	tokens    *rest.Tokens
+}
+
+// Connect is objects.Connector's.
+func (o Options) Connect(bucket string, clients objects.Clients) (objects.Service, error) {
+	address, err := rest.Address("storage.swift.auth-url", o.AuthURL)
+	if err != nil {
+		return nil, err
+	}
+	if o.AuthVersion == 0 && !versioned.MatchString(address) {
+		return nil, errors.New("storage.swift.auth-url names no version: end it with /v3, or set storage.swift.auth-version")
+	}
+	return &service{
+		client: clients.Objects, container: bucket, where: "swift://" + bucket + " of " + address,
+		tokens: rest.NewTokens(func(ctx context.Context) (rest.Token, error) { return o.logIn(ctx, clients.Tokens) }),
+	}, nil
+}
+
+func (o Options) logIn(ctx context.Context, client *http.Client) (rest.Token, error) {
+	c := &swift.Connection{
+		AuthUrl: o.AuthURL, AuthVersion: o.AuthVersion, UserName: o.Username, UserId: o.UserID, ApiKey: o.Password,
+		Domain: o.DomainName, DomainId: o.DomainID, Region: o.Region, Transport: client.Transport,
+		Tenant: o.ProjectName, TenantId: o.ProjectID, TenantDomain: o.ProjectDomainName, TenantDomainId: o.ProjectDomainID,
+	}
+	if c.Domain == "" && c.DomainId == "" {
+		c.Domain, c.DomainId = o.UserDomainName, o.UserDomainID
+	}
+	err := c.Authenticate(ctx)
+	if refused, ok := errors.AsType[*swift.Error](err); ok && refused.StatusCode != 0 {
+		// The library quotes the answer, which may quote the request.
+		err = fmt.Errorf("the login is answered with status %d", refused.StatusCode)
+	} else if err != nil && c.AuthToken != "" {
+		err = fmt.Errorf("the login names no object store in the region %q: check storage.swift.region-name and the project", o.Region)
+	}
+	return rest.Token{Value: c.AuthToken, Address: strings.TrimRight(c.StorageUrl, "/"), Expires: c.Expires}, err
+}
+
+func (s *service) Describe() objects.Description {
+	const either = "an operator's role in the project, or an entry in the container's "
+	return objects.Description{Where: s.where, Suffixes: true, Permissions: objects.Permissions{
+		List: either + "X-Container-Read", Read: either + "X-Container-Read", Write: either + "X-Container-Write", Delete: either + "X-Container-Write",
+	}}
+}
+
+func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, error) {
+	token, err := s.tokens.Get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	request, err := call.Request(ctx, token.Address+rest.Segment(s.container))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("X-Auth-Token", token.Value)
+	if call.Path != "" && (call.Method == http.MethodGet || call.Method == http.MethodHead) {
+		// Else the first replica answers, which may have missed the last write.
+		request.Header.Set("X-Newest", "true")
+	}
+	response, err := rest.Send(s.client, request, "X-Trans-Id")
+	if err != nil || response.StatusCode/100 == 2 {
+		return response, err
+	}
+	_, _ = rest.Body(response) // a page that says the status in words
+	answer := &objects.Answer{Status: response.StatusCode}
+	switch answer.Status {
+	case http.StatusUnauthorized:
+		s.tokens.Refused(token)
+		answer.Passing = true
+	case http.StatusUnprocessableEntity:
+		answer.Message, answer.Passing = "the content was damaged on its way", true
+	case http.StatusNotFound:
+		answer.Message, answer.Cause = "there is no such container", objects.CauseMissing
+	case http.StatusMethodNotAllowed:
+		answer.Message, answer.Cause = "the account is read-only", objects.CauseDenied
+	case statusRateLimited:
+		answer.Message, answer.Cause = "too many requests", objects.CauseThrottled
+	}
+	return nil, answer
+}
+
+func (s *service) Read(ctx context.Context, name string, wanted objects.Span) (*http.Response, error) {
+	response, err := s.call(ctx, rest.Call{Method: http.MethodGet, Path: rest.Path(name), Header: wanted.Header()})
+	return response, rest.Missing(ctx, s, name, err)
+}
+
+func (s *service) Stat(ctx context.Context, name string) (objects.Attributes, error) {
+	found, err := rest.Attributes(s.call(ctx, rest.Call{Method: http.MethodHead, Path: rest.Path(name)}))
+	return found, rest.Missing(ctx, s, name, err)
+}
+
+func (s *service) Write(ctx context.Context, name string, content []byte, ifAbsent bool) error {
+	header := http.Header{"Content-Type": {"application/octet-stream"}, "Etag": {fmt.Sprintf("%x", md5.Sum(content))}}
+	if ifAbsent {
+		header.Set("If-None-Match", "*")
+	}
+	err := rest.Done(s.call(ctx, rest.Call{Method: http.MethodPut, Path: rest.Path(name), Header: header, Body: content}))
+	if ifAbsent && rest.Status(err) == http.StatusPreconditionFailed {
+		return objects.ErrExists
+	}
+	return err
+}
+
+func (s *service) Remove(ctx context.Context, name string) error {
+	return rest.Missing(ctx, s, name, rest.Done(s.call(ctx, rest.Call{Method: http.MethodDelete, Path: rest.Path(name)})))
+}
+
+// Page ends a list at an empty page only: not every server fills its pages.
+func (s *service) Page(ctx context.Context, options objects.ListOptions, token string, entries int) (page []objects.Entry, next string, err error) {
+	response, err := s.call(ctx, rest.Call{Method: http.MethodGet, Query: rest.ListQuery(options, map[string]string{
+		"format": "json", "marker": cmp.Or(token, options.After), "limit": strconv.Itoa(entries),
+	})})
+	if err != nil || response.StatusCode == http.StatusNoContent {
+		return nil, "", rest.Done(response, err)
+	}
+	var list []struct {
+		Name, Subdir string
+		Bytes        int64
+		Modified     string `json:"last_modified"`
+	}
+	if err := rest.Decode(response, json.Unmarshal, &list); err != nil {
+		return nil, "", err
+	}
+	for _, item := range list {
+		entry := objects.Entry{Name: cmp.Or(item.Subdir, item.Name), Prefix: item.Subdir != "", Size: item.Bytes}
+		if !entry.Prefix {
+			// In UTC, mostly without saying so.
+			if entry.Modified, err = time.Parse("2006-01-02T15:04:05", strings.TrimSuffix(item.Modified, "Z")); err != nil {
+				return nil, "", err
+			}
+		}
+		page, next = append(page, entry), max(next, entry.Name)
+	}
+	return page, next, nil
+}

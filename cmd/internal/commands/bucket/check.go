@@ -1,0 +1,104 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+func checkBucketCommand() cli.Command {
+	return cli.Command{
+		Name: "check bucket", Summary: "try each operation that Skerry needs of the bucket",
+		Detail: `It needs no cluster. Run it where a node runs, with the node's settings: credentials, network
+and clock are those of this process. It writes two objects below a new prefix skerry-check-…/
+and deletes them, also if it is interrupted. Of a failure it names the cause, and the
+permission that is missing.
+
+Exit codes: 0 all works, if slowly; 1 something fails; 2 wrong usage.
+`,
+		Setup: setUpCheckBucket,
+	}
+}
+
+func setUpCheckBucket(set *flag.FlagSet) cli.Action {
+	settings := config.ObjectFlags(set)
+	format := flags.NewChoice(client.FormatTable, client.FormatJSON)
+	set.Var(format, "o", "`FORMAT` output: table, json")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) > 0 {
+			return flags.Usagef("unexpected argument %q; a file of settings follows -config.file", args[0])
+		}
+		options, err := settings()
+		if err != nil {
+			return err
+		}
+		// An empty folder is fine here; a missing one is not made.
+		if _, err := os.Stat(options.Folder); err == nil {
+			options.Existing = false
+		}
+		store, err := objects.Open(options, prometheus.NewRegistry())
+		if err != nil {
+			return err
+		}
+		t := runTrial(ctx, store)
+		switch {
+		case ctx.Err() != nil:
+			return errors.Join(client.ErrInterrupted, t.litter())
+		case format.Value == client.FormatJSON:
+			err = output.WriteJSON(std.Out, t)
+		default:
+			err = t.write(std.Out)
+		}
+		return errors.Join(err, t.verdict(), t.litter())
+	}
+}
+
+func (t *trial) write(w io.Writer) error {
+	grid := output.NewGrid("OPERATION", "RESULT", "TIME")
+	var failures strings.Builder
+	for _, step := range t.Steps {
+		took := fmt.Sprintf("%d ms", step.Millis)
+		switch step.Result {
+		case stepSkipped:
+			took = ""
+		case stepFailed:
+			fmt.Fprintf(&failures, "\n%s: bucket-%s\n  cause  %s\n  do     %s\n", step.Operation, step.Cause, output.OneLine(step.Error), step.Remedy)
+		}
+		grid.Row(step.Operation, step.Result, took)
+	}
+	if _, err := fmt.Fprintf(w, "%s\n\n", output.OneLine(t.Bucket)); err != nil {
+		return err
+	}
+	if err := grid.Write(w); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, failures.String())
+	return err
+}
+
+func (t *trial) verdict() error {
+	var failed []string
+	for _, step := range t.Steps {
+		if step.Result == stepFailed {
+			failed = append(failed, step.Operation)
+		}
+	}
+	return demand(nil, len(failed) == 0, "the bucket fails at: "+strings.Join(failed, ", "))
+}
+
+func (t *trial) litter() error {
+	return demand(nil, len(t.Left) == 0, "delete by hand what may be left: "+strings.Join(t.Left, ", "))
+}

@@ -1,0 +1,172 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// The largest objects that Skerry writes.
+	trialLargeBytes = 16 << 20
+	// A request for a few bytes that takes longer is worth a word.
+	trialSlowAfter = time.Second
+	// Lists of Swift and COS may lag behind writes: so many looks, so far apart.
+	trialLooks, trialLookPause = 10, 500 * time.Millisecond
+	trialCleanUpTimeout        = time.Minute
+)
+
+// Results of a step.
+const (
+	stepOK      = "ok"
+	stepSlow    = "slow"
+	stepFailed  = "failed"
+	stepSkipped = "skipped"
+)
+
+// trial tries what Skerry does with a bucket, below a new prefix.
+type trial struct {
+	Bucket string      `json:"bucket"`
+	Prefix string      `json:"prefix"`
+	Steps  []trialStep `json:"steps"`
+	// Objects that were written, or may have been, and are not deleted.
+	Left []string `json:"left"`
+
+	store objects.Bucket
+	// A fault was met that all further steps would meet.
+	hopeless bool
+}
+
+type trialStep struct {
+	Operation string        `json:"operation"`
+	Result    string        `json:"result"`
+	Millis    int64         `json:"milliseconds"`
+	Cause     objects.Cause `json:"cause,omitempty"`
+	Error     string        `json:"error,omitempty"`
+	Remedy    string        `json:"remedy,omitempty"`
+}
+
+func runTrial(ctx context.Context, store objects.Bucket) *trial {
+	stem := "skerry-check-" + rand.Text()
+	t := &trial{Bucket: store.String(), Prefix: stem + "/", Left: []string{}, store: store}
+	a, b, content := t.Prefix+"a", t.Prefix+"b", []byte("written by skerry check bucket")
+	step := func(operation string, possible bool, do func() error) bool {
+		return t.step(operation, possible && !t.hopeless && ctx.Err() == nil, trialSlowAfter, do)
+	}
+	lists := step("list", true, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix}) })
+	step("read a missing object", true, func() error {
+		_, err := store.Get(ctx, a, 1<<10)
+		return expect(err, objects.ErrNotFound, "it has an object that nobody wrote")
+	})
+	written := step("write", true, func() error { return t.wrote(a, store.Put(ctx, a, content)) })
+	step("read", written, func() error {
+		got, err := store.Get(ctx, a, 1<<10)
+		return demand(err, bytes.Equal(got, content), "the object does not hold what was written")
+	})
+	step("read a range", written, func() error {
+		got, size, err := store.GetRange(ctx, a, -6, 6)
+		return demand(err, string(got) == "bucket" && size == int64(len(content)), "the object does not end as it was written")
+	})
+	step("read attributes", written, func() error {
+		got, err := store.Attributes(ctx, a)
+		return demand(err, got.Size == int64(len(content)), "the object has another size than was written")
+	})
+	both := t.step("write 16 MiB", written && !t.hopeless && ctx.Err() == nil, time.Hour, func() error {
+		return t.wrote(b, store.Put(ctx, b, make([]byte, trialLargeBytes)))
+	})
+	step("list from a name on", lists && both, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix, After: a}, b) })
+	step("list directories", lists && written, func() error { return t.lists(ctx, objects.ListOptions{Prefix: stem, Delimited: true}, t.Prefix) })
+	step("replace", written, func() error { return store.Put(ctx, a, nil) })
+	// Also after an interruption. With nothing written it still shows a missing permission.
+	t.step("delete", len(t.Left) > 0 || !t.hopeless && ctx.Err() == nil, 2*trialSlowAfter, func() error {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), trialCleanUpTimeout)
+		defer cancel()
+		return t.cleanUp(ctx, a, b)
+	})
+	return t
+}
+
+// step notes how an operation fares, and tells whether it worked.
+func (t *trial) step(operation string, possible bool, slowAfter time.Duration, do func() error) bool {
+	if !possible {
+		t.Steps = append(t.Steps, trialStep{Operation: operation, Result: stepSkipped})
+		return false
+	}
+	began := time.Now()
+	err := do()
+	took := time.Since(began)
+	step := trialStep{Operation: operation, Result: stepOK, Millis: took.Milliseconds()}
+	switch {
+	case err != nil:
+		cause := objects.CauseOf(err)
+		step.Result, step.Cause, step.Error, step.Remedy = stepFailed, cause, err.Error(), cause.Remedy()
+		t.hopeless = cause == objects.CauseSlow || cause != objects.CauseDenied && len(t.Steps) == 0
+	case took > slowAfter:
+		step.Result = stepSlow
+	}
+	t.Steps = append(t.Steps, step)
+	return err == nil
+}
+
+// wrote notes an object that may exist after a write.
+func (t *trial) wrote(name string, err error) error {
+	if err == nil || !errors.Is(err, objects.ErrRefused) && objects.CauseOf(err) != objects.CauseDenied {
+		t.Left = append(t.Left, name)
+	}
+	return err
+}
+
+func (t *trial) cleanUp(ctx context.Context, names ...string) (fault error) {
+	for _, name := range names {
+		if err := t.store.Delete(ctx, name); err != nil && !errors.Is(err, objects.ErrNotFound) {
+			fault = err
+			continue
+		}
+		t.Left = slices.DeleteFunc(t.Left, func(left string) bool { return left == name })
+	}
+	return fault
+}
+
+func (t *trial) lists(ctx context.Context, options objects.ListOptions, want ...string) error {
+	for look := 1; ; look++ {
+		var got []string
+		for entry, err := range t.store.List(ctx, options) {
+			if err != nil {
+				return err
+			}
+			if got = append(got, entry.Name); len(got) > len(want) {
+				break
+			}
+		}
+		if len(got) >= len(want) || look == trialLooks {
+			return demand(nil, slices.Equal(got, want), fmt.Sprintf("the list has %q instead of %q", got, want))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(trialLookPause):
+		}
+	}
+}
+
+// demand fails an operation that went through with a wrong result.
+func demand(err error, right bool, otherwise string) error {
+	if err == nil && !right {
+		return errors.New(otherwise)
+	}
+	return err
+}
+
+// expect fails an operation that does not end with a certain error.
+func expect(err, want error, otherwise string) error {
+	if errors.Is(err, want) {
+		return nil
+	}
+	return demand(err, false, otherwise)
+}

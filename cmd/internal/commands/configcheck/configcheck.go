@@ -1,0 +1,110 @@
+// Package configcheck has the command that tells what a file of settings would do.
+package configcheck
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/shardgroup/overrides"
+)
+
+// Command is skerry config check.
+func Command() cli.Command {
+	return cli.Command{
+		Name: "config check", Args: "FILE [-- FLAGS]", Summary: "show what a file of settings puts in force, and where each value comes from",
+		Detail: `FILE is Skerry's or Pyroscope's. It is read as a server would read it, with this environment
+and the server's FLAGS; so are the overrides files that it names. Nothing is started, and
+the bucket is not asked: see skerry check bucket. Secrets are not shown.
+
+Exit codes: 0 in order; 1 a file cannot be read, or overrides are wrong; 2 a server would
+refuse the settings.
+`,
+		Setup: setUp,
+	}
+}
+
+type view struct {
+	Command  config.Command   `json:"command"`
+	Settings []config.InForce `json:"settings"`
+	Unused   []config.Unused  `json:"unused"`
+	Notes    []string         `json:"notes"`
+}
+
+func setUp(set *flag.FlagSet) cli.Action {
+	as := flags.NewChoice("auto", string(config.CommandServe), string(config.CommandNode), string(config.CommandRouter))
+	set.Var(as, "as", "`COMMAND` read it as serve, node or router; auto is node if the file sets join, else serve")
+	format := flags.NewChoice("table", "json")
+	set.Var(format, "o", "`FORMAT` output: table, json")
+	return func(_ context.Context, std cli.Streams, args []string) error {
+		if len(args) == 0 || args[0] == "" {
+			return flags.Usagef("name the file to check")
+		}
+		var command config.Command
+		if as.Value != "auto" {
+			command = config.Command(as.Value)
+		}
+		server, settings, err := config.Explain(command, args[0], args[1:], std.Env)
+		if err != nil {
+			return err
+		}
+		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
+		if server.HasNode() {
+			err = v.examine(server.Node)
+		}
+		if format.Value == "json" {
+			return errors.Join(output.WriteJSON(std.Out, v), err)
+		}
+		return errors.Join(v.write(std.Out), err)
+	}
+}
+
+// examine notes what a node would start with, but may not be meant.
+func (v *view) examine(node config.Node) error {
+	if !node.ObjectsChosen() {
+		v.Notes = append(v.Notes, "no bucket is set, so dead letters are not found: set storage.backend, or storage.filesystem.dir")
+	}
+	if doubt := node.Retention.Doubt(); doubt != "" {
+		v.Notes = append(v.Notes, doubt)
+	}
+	if node.Retention.OverridesFile == "" {
+		return nil
+	}
+	said, err := overrides.Load(node.Retention.OverridesFile)
+	if err != nil {
+		return fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
+	}
+	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods of %s, placement limits of %d, read limits of %d",
+		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
+	if said.FaultCount > 0 {
+		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "fault"), strings.Join(said.Faults, "; "))
+	}
+	return nil
+}
+
+// write ends with what was set: that stays on the screen.
+func (v view) write(w io.Writer) error {
+	defaults, given, unused := output.NewGrid("SETTING", "VALUE"), output.NewGrid("SETTING", "VALUE", "FROM"), output.NewGrid("KEY", "WHY")
+	for _, s := range v.Settings {
+		if s.From == config.FromDefault {
+			defaults.Row(s.Name, s.Value)
+		} else {
+			given.Row(s.Name, s.Value, s.From)
+		}
+	}
+	for _, u := range v.Unused {
+		unused.Row(u.Key, u.Why)
+	}
+	if err := output.WriteAll(w, output.Titled("Defaults", defaults), output.Titled("Without effect", unused), output.Titled("Set", given)); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(append(v.Notes, fmt.Sprintf("skerry %s accepts these settings", v.Command)), "\n"))
+	return err
+}

@@ -1,0 +1,43 @@
+package config
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// ObjectFlags declares the settings as flags of a command that keeps no data
+// itself, and -config.file. The function returns what they say, or a flags.UsageError.
+// The folder must exist: one that is made for the purpose holds nothing to look at.
+func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
+	o := defaultObjects()
+	all := o.settings()
+	all.find("storage.filesystem.dir").doc = "folder used as object store; needed with -storage.backend filesystem"
+	all.register(set)
+	file := set.String("config.file", "", "`FILE` YAML file of a node or of Pyroscope, for its storage settings; flags win")
+	return func() (objects.Options, error) {
+		var given []string
+		set.Visit(func(f *flag.Flag) { given = append(given, f.Name) })
+		reader := newYAMLReader(all, os.LookupEnv)
+		reader.skip = func(name string) bool {
+			return slices.Contains(given, name) || !within(name, "storage", "objects")
+		}
+		if err := reader.file(*file); err != nil {
+			return objects.Options{}, fmt.Errorf("read configuration: %w", err)
+		}
+		if err := joinFaults(slices.Concat(reader.faults, all.validate(), o.validate())); err != nil {
+			return objects.Options{}, flags.Usage(err)
+		}
+		switch {
+		case o.Backend != BackendFolder:
+			return o.remoteStore(), nil
+		case o.ObjectsDir == "":
+			return objects.Options{}, flags.Usagef("say where the objects are: with -storage.filesystem.dir, with -storage.backend and its bucket, or with -config.file")
+		}
+		return objects.Options{Folder: o.ObjectsDir, Existing: true, Prefix: o.Prefix}, nil
+	}
+}

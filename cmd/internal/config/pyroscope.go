@@ -1,0 +1,123 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/skerrydb/skerry/shardgroup/overrides"
+)
+
+// What the keys of Pyroscope's file mean here. All names have hyphens for its underscores.
+
+// pyroscopeSections are read key by key, and an unknown key in them is a fault: it may be
+// a misspelt retention period.
+var pyroscopeSections = []string{"storage", "metastore", "limits", "runtime-config", "adaptive-placement"}
+
+// renamed are the keys whose settings have other names.
+var renamed = map[string]string{
+	"storage.storage-prefix":             "storage.prefix",
+	"runtime-config.period":              "runtime-config.reload-period",
+	"limits.retention-period":            "retention-period",
+	"limits.ingestion-tenant-shard-size": "distributor.ingestion-tenant-shard-size",
+}
+
+// settingOf returns the name that a key's setting has, if there is one.
+func settingOf(name string) string {
+	if limit, ok := strings.CutPrefix(name, "limits.adaptive-placement-"); ok {
+		return "adaptive-placement." + limit
+	}
+	if other, ok := renamed[name]; ok {
+		return other
+	}
+	return name
+}
+
+// within tells whether a name is one of some sections, or below one.
+func within(name string, sections ...string) bool {
+	return slices.ContainsFunc(sections, func(section string) bool { return name == section || strings.HasPrefix(name, section+".") })
+}
+
+// keys joins each of some sections with each of some names.
+func keys(sections, names string) (all []string) {
+	for _, section := range strings.Fields(sections) {
+		for _, name := range strings.Fields(names) {
+			all = append(all, section+"."+name)
+		}
+	}
+	return all
+}
+
+const forOthers = "for other components of Pyroscope"
+
+// meaningless are keys and sections that change nothing here.
+var meaningless = []struct {
+	why   string
+	names []string
+}{
+	{forOthers, strings.Fields(`target api distributor frontend frontend-worker query-backend query-scheduler querier symbolizer
+		segment-writer memberlist pyroscopedb overrides-exporter compaction-worker tenant-settings self-profiling multitenancy-enabled
+		analytics show-banner shutdown-delay architecture-storage admin-server embedded-grafana ingester compactor store-gateway`)},
+	{"ports, TLS and the log are set by -grpc.*, -http.address, -tls.* and -log.*", []string{"server"}},
+	{"OpenTelemetry's environment variables turn on traces", []string{"tracing"}},
+	{"for clients of the metastore", keys("metastore", "address grpc-client-config")},
+	{"Skerry keeps its own data and cluster: see -data-dir, -raft.address and -join",
+		keys("metastore", "raft data-dir min-ready-duration snapshot-compression snapshot-rate-limit snapshot-compact-on-restore")},
+	{"caches are set in bytes, by -store.*", keys("metastore.index", "shard-cache-size block-write-cache-size block-read-cache-size")},
+	{"Skerry sizes the steps of deletion itself", keys("metastore", "index.cleanup-max-partitions cleanupbatchsize cleanupjobminlevel cleanupjobmaxlevel")},
+	{"Skerry always compacts with these values", keys("metastore", "levels cleanupdelay")},
+	{"for Pyroscope's older storage; what counts here is retention_period", []string{"limits.compactor-blocks-retention-period"}},
+	{"overrides are read from files only", keys("runtime-config", "http-client-timeout http-client-cluster-validation http-client-disable-keep-alives")},
+	{"the environment, ~/.aws/credentials and roles are tried anyway, ~/.aws/config is not", []string{"storage.s3.native-aws-auth-enabled"}},
+	{"requests to the bucket go by -objects.timeout and -objects.max-attempts", slices.Concat(
+		keys("storage.s3.http storage.gcs.http storage.cos.http", `idle-conn-timeout response-header-timeout tls-handshake-timeout expect-continue-timeout
+			max-idle-connections max-idle-connections-per-host max-connections-per-host max-idle-conns max-idle-conns-per-host max-conns-per-host`),
+		keys("storage", "azure.max-retries swift.max-retries swift.connect-timeout swift.request-timeout"))},
+}
+
+// whyUnused says why a key of Pyroscope has no meaning here; it is empty for others.
+func whyUnused(name string) string {
+	for _, group := range meaningless {
+		if within(name, group.names...) {
+			return group.why
+		}
+	}
+	if limit, ok := strings.CutPrefix(name, "limits."); ok && overrides.OfPyroscope(strings.ReplaceAll(limit, "-", "_")) {
+		return forOthers
+	}
+	return ""
+}
+
+// whyRefused says why a value cannot be honoured: to ignore it would do harm.
+func whyRefused(name string, value *yaml.Node) string {
+	if null(value) {
+		return ""
+	}
+	plan := defaultCompaction().Schedule().Compaction
+	switch name {
+	case "metastore.raft":
+		var raft struct {
+			Import string `yaml:"snapshots_import_dir"`
+		}
+		if value.Decode(&raft) == nil && raft.Import != "" {
+			return "with snapshots_import_dir it would start without that data: remove this key, and run skerry import"
+		}
+	case "metastore.cleanupdelay":
+		if delay, err := time.ParseDuration(value.Value); err != nil || delay != plan.TombstoneDelay {
+			return fmt.Sprintf("objects of compacted blocks are always deleted after %s: remove the key", plan.TombstoneDelay)
+		}
+	case "metastore.levels":
+		var levels []struct{ MaxBlocks, MaxAge int64 }
+		same := value.Decode(&levels) == nil && len(levels) == len(plan.Levels)
+		for i, level := range levels {
+			same = same && level.MaxBlocks == int64(plan.Levels[i].BlocksMax) && level.MaxAge == int64(plan.Levels[i].AgeMax)
+		}
+		if !same {
+			return "the levels of compaction are always Pyroscope's default ones: remove the key"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,124 @@
+package config
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const pyroscopeFile = `
+server: {log_level: "${NOT_SET}"}
+storage:
+  backend: s3
+  prefix: ""
+  storage_prefix: old
+  gcs: {bucket_name: former, http: &http {insecure_skip_verify: no}}
+  s3:
+    <<: {endpoint: 127.0.0.1:1, region: merged}
+    region: ${EMPTY:-eu}
+    bucket_name: ${BUCKET:b}
+    access_key_id:
+    bucket_lookup_type: virtual-hosted-style
+    sse: {type: SSE-KMS, kms_key_id: k}
+    http: {<<: *http, insecure_skip_verify: yes, idle_conn_timeout: 1m}
+metastore:
+  data_dir: /pyroscope
+  raft: {bootstrap_peers: [a, b]}
+  compaction_max_failures: 5
+  index: {cleanup_interval: &minute 1m}
+  levels: [{maxblocks: 20, maxage: 36000000000}, {maxblocks: 10, maxage: 720000000000}, {maxblocks: 10, maxage: 10800000000000}]
+limits:
+  retention_period: 1w
+  ingestion_rate_mb: 8
+  ingestion_tenant_shard_size: 6
+  adaptive_placement_max_dataset_shards: 7
+runtime_config: {file: "/a.yaml,/b.yaml", period: *minute}
+`
+
+var pyroscopeStore = objects.S3Options{
+	Endpoint: "127.0.0.1:1", Bucket: "b", Region: "eu", Lookup: objects.S3LookupVirtualHost, InsecureSkipVerify: true,
+	Encryption: objects.S3Encryption{Type: "SSE-KMS", KMSKeyID: "k"},
+}
+
+func TestPyroscopesFile(t *testing.T) {
+	file := writeFile(t, pyroscopeFile)
+	got, err := Parse(CommandServe, []string{"-config.file", file}, environment("EMPTY", ""), io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(&pyroscopeStore, got.ObjectStore().S3); diff != "" {
+		t.Error(diff)
+	}
+	var unused []string
+	for _, u := range got.Unused {
+		unused = append(unused, u.Key)
+	}
+	if want := "server storage.s3.http.idle_conn_timeout metastore.data_dir metastore.raft metastore.levels limits.ingestion_rate_mb storage.gcs.bucket-name"; strings.Join(unused, " ") != want {
+		t.Errorf("without effect: %s", unused)
+	}
+	if diff := cmp.Diff(with(func(s *Server) {
+		s.Backend, s.Prefix, s.GCS.Bucket, s.S3, s.Unused = BackendS3, "old", "former", got.S3, got.Unused
+		s.Compaction.FailuresMax, s.Spread.IngestionTenantShards, s.Spread.MaxShards = 5, 6, 7
+		s.Retention = Retention{Period: 7 * 24 * time.Hour, Interval: time.Minute, Grace: s.Retention.Grace, OverridesFile: "/a.yaml,/b.yaml", OverridesReload: time.Minute}
+	}), got); diff != "" {
+		t.Error(diff)
+	}
+	if _, err := Parse(CommandRouter, []string{"-config.file", file, "-join=a:1"}, environment(), io.Discard); err != nil {
+		t.Errorf("router: %v", err)
+	}
+}
+
+func TestCommandsTakeTheBucketOfAFile(t *testing.T) {
+	set := flags.New("")
+	store := ObjectFlags(set)
+	if _, err := flags.Parse(set, []string{"-storage.s3.bucket-name=other", "-config.file", writeFile(t, pyroscopeFile+"zone: ${NOT_SET}\n")}); err != nil {
+		t.Fatal(err)
+	}
+	want := pyroscopeStore
+	want.Bucket = "other"
+	if got, err := store(); err != nil || *got.S3 != want || got.Prefix != "old" {
+		t.Errorf("%+v, %v", got.S3, err)
+	}
+}
+
+func TestWhatCannotBeHonoured(t *testing.T) {
+	const s3 = "storage: {backend: s3, s3: {endpoint: 127.0.0.1, bucket_name: b, "
+	for _, c := range [][2]string{
+		{"limits: {retention_periode: 1y}", "did you mean limits.retention_period?"},
+		{"limit: {retention_period: 1y}", `unknown key "limit"`},
+		{"limits: {retention_period: }", "want one value"},
+		{"limits: {skerry_max_reads: 1}", "unknown key"},
+		{"retention-period: 1d\nlimits: {retention_period: 1y}", "given on line 1"},
+		{"storage: {prefix: a, storage_prefix: b}", "given on line 1"},
+		{"runtime_config: {file: 'a,https://u:shh@h/o?shh'}", "cannot be fetched"},
+		{"runtime_config: {file: 'a,,b'}", "empty part"},
+		{"metastore: {raft: {snapshots_import_dir: /s}}", "skerry import"},
+		{"metastore: {cleanupdelay: 1h}", "after 15m"},
+		{"metastore: {levels: [{maxblocks: 5}]}", "levels of compaction"},
+		{s3 + "sse: {type: SSE-C}}}", "want SSE-S3 or SSE-KMS"},
+		{s3 + "sse: {type: SSE-KMS, kms_encryption_context: a}}}", "no JSON object"},
+		{s3 + "signature_version: v2}}", "need an access key"},
+		{s3 + "secret_access_key: '${shh!}'}}", "write $${"},
+		{"storage: {gcs: {bucket_name: b}}", "set storage.backend to gcs"},
+		{"storage: {backend: gcs, gcs: {bucket_name: 'gs://b'}}", "want the name alone"},
+		{"storage: {backend: gcs, gcs: {bucket_name: b, service_account: /shh.json}}", "belongs in GOOGLE_APPLICATION_CREDENTIALS"},
+		{"storage: {backend: azure, azure: {container_name: c}}", "set storage.azure.account-name"},
+		{"storage: {backend: azure, azure: {container_name: c, connection_string: shh}}", "cannot be read"},
+		{"storage: {backend: azure, azure: {container_name: c, account_name: a, account_key: shh}}", "base64"},
+		{"storage: {backend: azure, azure: {container_name: c, account_name: a, client_secret: shh}}", "az-tenant-id"},
+		{"storage: {backend: swift, swift: {container_name: c, auth_url: 'http://127.0.0.1'}}", "names no version"},
+		{"storage: {backend: cos, cos: {bucket: b, secret_id: i, secret_key: shh}}", "storage.cos.app-id"},
+	} {
+		_, err := Parse(CommandServe, []string{"-config.file", writeFile(t, c[0])}, environment(), io.Discard)
+		if got := fmt.Sprint(err); !strings.Contains(got, c[1]) || strings.Contains(got, "shh") {
+			t.Errorf("%s: %v\nlacks %q", c[0], err, c[1])
+		}
+	}
+}

@@ -1,0 +1,203 @@
+package config
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/skerrydb/skerry/cmd/internal/textfile"
+)
+
+const (
+	// No real file comes near these sizes. Keys are counted, for an alias repeats what it names.
+	fileBytesMax = 1 << 20
+	keysMax      = 10_000
+	faultsMax    = 50
+)
+
+// yamlReader applies a file to settings. Keys are nested, dotted or both, with hyphens or
+// underscores. An unknown key, a key given twice and a bad value are faults that name the line.
+type yamlReader struct {
+	all settings
+	env func(string) (string, bool)
+	// Settings that only nodes have; in Pyroscope's sections they are no fault.
+	ofNodes settings
+	// skip tells which settings and sections are left alone.
+	skip func(name string) bool
+
+	name   string
+	keys   int
+	given  map[string]origin // by setting
+	unused []Unused
+	faults []error
+}
+
+// origin is where a file gives a setting.
+type origin struct {
+	line int
+	// As it is written there.
+	key string
+	// What became of the variables in the value.
+	variables []string
+}
+
+func newYAMLReader(all settings, env func(string) (string, bool)) *yamlReader {
+	node := Default(CommandNode)
+	return &yamlReader{all: all, env: env, ofNodes: node.settings(), skip: func(string) bool { return false }, given: map[string]origin{}}
+}
+
+// file reads one, unless the name is empty. The error is about reading it, faults are
+// about what it says.
+func (r *yamlReader) file(name string) error {
+	if r.name = name; name == "" {
+		return nil
+	}
+	source, err := textfile.Read(name, fileBytesMax)
+	if err != nil {
+		return err
+	}
+	if err := r.document(source); err != nil {
+		r.faults = append(r.faults, fmt.Errorf("%s: %w", name, err))
+	}
+	return nil
+}
+
+func (r *yamlReader) document(source []byte) error {
+	if err := textfile.Check(source); err != nil {
+		return err
+	}
+	decoder := yaml.NewDecoder(bytes.NewReader(source))
+	var document, second yaml.Node
+	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) {
+		return fmt.Errorf("line %d: a second document; want one", second.Line)
+	}
+	if r.section("", document.Content[0], map[string]bool{}); r.keys > keysMax {
+		return fmt.Errorf("with its aliases (*NAME) the file has more than %d keys: write fewer", keysMax)
+	}
+	return nil
+}
+
+func (r *yamlReader) fault(node *yaml.Node, format string, args ...any) {
+	if len(r.faults) < faultsMax {
+		r.faults = append(r.faults, fmt.Errorf("%s: line %d: %w", r.name, node.Line, fmt.Errorf(format, args...)))
+	}
+}
+
+func resolved(node *yaml.Node) *yaml.Node {
+	if node.Kind == yaml.AliasNode {
+		return node.Alias
+	}
+	return node
+}
+
+func null(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.Tag == "!!null" }
+
+// section reads a map, then those that it merges in (<<). Keys that are taken by a map
+// before it are passed over.
+func (r *yamlReader) section(prefix string, node *yaml.Node, taken map[string]bool) {
+	if r.keys++; null(node) || r.keys > keysMax {
+		return
+	}
+	if node.Kind != yaml.MappingNode {
+		r.fault(node, "%s is not a map of settings", orFile(prefix))
+		return
+	}
+	var own []string
+	var merged []*yaml.Node
+	for i := 0; i+1 < len(node.Content) && r.keys <= keysMax; i += 2 {
+		r.keys++
+		switch key, child := node.Content[i], resolved(node.Content[i+1]); {
+		case key.Tag == "!!merge" && child.Kind == yaml.SequenceNode:
+			merged, r.keys = append(merged, child.Content...), r.keys+len(child.Content)
+		case key.Tag == "!!merge":
+			merged = append(merged, child)
+		case !taken[key.Value]:
+			own = append(own, key.Value)
+			r.entry(strings.TrimPrefix(prefix+"."+key.Value, "."), key, child)
+		}
+	}
+	for _, key := range own {
+		taken[key] = true
+	}
+	for _, other := range merged {
+		r.section(prefix, resolved(other), taken)
+	}
+}
+
+func orFile(prefix string) string {
+	if prefix == "" {
+		return "the file"
+	}
+	return prefix
+}
+
+func (r *yamlReader) entry(written string, key, value *yaml.Node) {
+	name := strings.ReplaceAll(written, "_", "-")
+	own, shared := settingOf(name), within(name, pyroscopeSections...)
+	switch {
+	case r.skip(own):
+	case r.all.find(own) != nil:
+		r.set(r.all.find(own), written, key, value)
+	case r.all.hasSection(name):
+		r.section(written, value, map[string]bool{})
+	case shared && (r.ofNodes.find(own) != nil || r.ofNodes.hasSection(name)):
+		r.unused = append(r.unused, Unused{written, "for nodes, not for routers"})
+	case whyRefused(name, value) != "":
+		r.fault(key, "%s cannot be honoured: %s", written, whyRefused(name, value))
+	case whyUnused(name) != "":
+		r.unused = append(r.unused, Unused{written, whyUnused(name)})
+	default:
+		r.fault(key, "unknown key %q%s", written, r.all.near(written))
+	}
+}
+
+// emptyIsUnset are settings that Pyroscope's files may name without meaning anything.
+var emptyIsUnset = []string{"storage.backend", "storage.prefix"}
+
+func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
+	if null(node) && within(written, "storage", "runtime_config") {
+		return // as templates leave what has no value
+	}
+	if node.Kind != yaml.ScalarNode || null(node) {
+		r.fault(key, "%s: want one value (\"\" is the empty one)", written)
+		return
+	}
+	from := origin{line: key.Line, key: written}
+	expanded, err := expand(node.Value, func(name string) (string, bool) {
+		value, set := r.env(name)
+		if value == "" {
+			name += " has no value"
+		}
+		from.variables = append(from.variables, "$"+name)
+		return value, set
+	})
+	if _, conceal := s.value.(*secret); conceal && errors.Is(err, errNoName) {
+		err = errors.New("${ is followed by no name of an environment variable; write $${ for a literal one")
+	}
+	switch before, twice := r.given[s.name]; {
+	case err != nil:
+		r.fault(node, "%s: %w", written, err)
+	case expanded == "" && slices.Contains(emptyIsUnset, s.name):
+	case twice:
+		r.fault(key, "%s was given on line %d before", s.name, before.line)
+	default:
+		r.given[s.name] = from
+		if err := s.value.Set(expanded); err != nil {
+			r.fault(node, "%s is %q: %w", written, expanded, err)
+		}
+	}
+}
+
+func (all settings) hasSection(name string) bool {
+	return slices.ContainsFunc(all, func(s setting) bool { return strings.HasPrefix(s.name, name+".") })
+}
