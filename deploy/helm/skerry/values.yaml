@@ -8,6 +8,7 @@ imagePullSecrets: []
 nameOverride: ""         # name of all objects, instead of the release's
 
 # Settings of the nodes by their names in `skerry node -help`, such as storage: {backend: s3, ...}. They may hold ${NAME}.
+# Pyroscope's sections storage, metastore and limits are taken as they are.
 config: {}
 # Name of a secret whose keys replace ${NAME} in config and routers.config.
 configSecret: ""
@@ -42,6 +43,7 @@ oneNodePerHost: true     # false: only where possible
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+podLabels: {}            # of nodes; Azure's workload identity needs azure.workload.identity/use: "true"
 priorityClassName: ""
 serviceAccountName: ""   # an existing one, for access to the bucket by role
 clusterDomain: cluster.local

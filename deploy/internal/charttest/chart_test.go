@@ -41,6 +41,13 @@ config:
 overrides: {tenant-1: {retention_period: 7d}}
 serviceAccountName: profiles
 `,
+	"Azure": `
+config:
+  storage: {backend: azure, azure: {account_name: account, container_name: profiles}}
+  limits: {retention_period: 90d}
+podLabels: {azure.workload.identity/use: "true"}
+serviceAccountName: profiles
+`,
 	"routers": tlsValues + "routers: {enabled: true, config: {grpc.max-connection-age: 10m}, autoscaling: {enabled: true}}\n",
 	"one node": `
 replicas: 1
@@ -258,14 +265,22 @@ func TestFoundedAtInstallOnly(t *testing.T) {
 	}
 }
 
+func TestPodLabels(t *testing.T) {
+	nodes := all[*appsv1.StatefulSet](skerry(t, cases["Azure"], nil))[0]
+	if got := nodes.Spec.Template.Labels; got["azure.workload.identity/use"] != "true" {
+		t.Errorf("labels of nodes: %v", got)
+	}
+}
+
 // Mistakes are found before anything is installed.
 func TestWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"replica: 3":                      "replica",
-		"replicas: 0":                     "minimum",
-		"tls: {secret: x}":                "secret",
-		"routers: {autoscaling: {on: 1}}": "on",
-		"auth: {secretName: roles}":       "auth.secretName needs tls.secretName",
+		"replica: 3":                          "replica",
+		"config: {runtime_config: {file: x}}": "the value overrides",
+		"replicas: 0":                         "minimum",
+		"tls: {secret: x}":                    "secret",
+		"routers: {autoscaling: {on: 1}}":     "on",
+		"auth: {secretName: roles}":           "auth.secretName needs tls.secretName",
 	} {
 		if _, err := render(chartDir, "skerry", values, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", values, err, want)

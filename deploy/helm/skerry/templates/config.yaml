@@ -1,3 +1,6 @@
+{{- if (.Values.config.runtime_config | default dict).file }}
+{{- fail "config.runtime_config.file is not in these pods: remove it, and give its tenants to the value overrides" }}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

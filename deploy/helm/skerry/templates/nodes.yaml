@@ -19,6 +19,9 @@ spec:
         {{- if not .Values.routers.enabled }}
         skerry/serves-clients: "true"
         {{- end }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         checksum/config: {{ toJson .Values.config | sha256sum }}
         {{- with .Values.podAnnotations }}
