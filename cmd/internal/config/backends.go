@@ -151,7 +151,7 @@ func (o *Objects) cosSettings() settings {
 		{"storage.cos.bucket", "NAME", "bucket in Tencent's COS, without the app ID", (*text)(&o.COS.Bucket), o.meantFor(BackendCOS, &o.COS.Bucket)},
 		plain("storage.cos.app-id", "ID", "number that ends the bucket's full name", &cos.AppID),
 		plain("storage.cos.region", "NAME", "region of the bucket, such as ap-singapore", &cos.Region),
-		{"storage.cos.endpoint", "URL", "address of the bucket; wins over its name, app ID and region", (*text)(&cos.Endpoint), o.meantFor(BackendCOS, &cos.Endpoint)},
+		{"storage.cos.endpoint", "URL", "address of the bucket, instead of its name, app ID and region", (*text)(&cos.Endpoint), o.meantFor(BackendCOS, &cos.Endpoint)},
 		plain("storage.cos.secret-id", "ID", "access key", &cos.SecretID),
 		concealed("storage.cos.secret-key", "secret of the access key", &cos.SecretKey),
 		{"storage.cos.http.insecure-skip-verify", "BOOL", skipVerifyDoc, (*toggle)(&o.COS.SkipVerify), nil},

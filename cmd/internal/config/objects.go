@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -85,7 +86,9 @@ func (o Objects) remoteStore() objects.Options {
 	case BackendSwift:
 		options.Remote = o.Swift.options()
 	case BackendCOS:
-		if options.Remote = o.COS.options(); o.COS.Service.Endpoint != "" {
+		// A name beside the address of that very bucket says nothing more. Another is refused.
+		same, _ := regexp.MatchString("://"+regexp.QuoteMeta(o.COS.Bucket)+`(-\d+)?\.`, o.COS.Service.Endpoint)
+		if options.Remote = o.COS.options(); same {
 			options.Remote.Bucket = ""
 		}
 	}

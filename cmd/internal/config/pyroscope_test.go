@@ -122,3 +122,13 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 		}
 	}
 }
+
+// A backup for another bucket must not land in that of the endpoint.
+func TestEndpointOfCOSNamesOneBucket(t *testing.T) {
+	file := writeFile(t, "storage: {backend: cos, cos: {endpoint: 'https://a-b-125.localhost', secret_id: i, secret_key: k}}")
+	for bucket, fits := range map[string]bool{"": true, "a-b": true, "a-b-125": true, "a": false, "other": false} {
+		if _, err := Parse(CommandServe, []string{"-config.file", file, "-storage.cos.bucket", bucket}, environment(), io.Discard); (err == nil) != fits {
+			t.Errorf("%q: %v", bucket, err)
+		}
+	}
+}
