@@ -160,11 +160,19 @@ func (c *Cluster) join() string {
 
 // command runs another command of the binary to its end.
 func (c *Cluster) command(ctx context.Context, args ...string) error {
-	said, err := exec.CommandContext(ctx, c.options.Executable, args...).CombinedOutput()
+	_, err := c.output(ctx, args...)
+	return err
+}
+
+func (c *Cluster) output(ctx context.Context, args ...string) ([]byte, error) {
+	var faults strings.Builder
+	command := exec.CommandContext(ctx, c.options.Executable, args...)
+	command.Stderr = &faults
+	said, err := command.Output()
 	if err != nil {
-		return fmt.Errorf("skerry %s: %w: %s", args[0], err, said)
+		return nil, fmt.Errorf("skerry %s: %w: %s%s", args[0], err, said, &faults)
 	}
-	return nil
+	return said, nil
 }
 
 // Stop asks all to stop, at once.

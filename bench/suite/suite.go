@@ -59,6 +59,7 @@ const (
 	Replica  = "replica"  // a node is lost, and a new one takes its place
 	Move     = "move"     // a range goes to another group while others write and ask, and back
 	Grow     = "grow"     // nodes and groups are added while others write and ask
+	Backup   = "backup"   // backups are made and replicas compared; then all disks are lost, and restored
 )
 
 // Standard are the steps of the suite in order: of any target, of a server that it starts, or of a cluster.
@@ -164,7 +165,7 @@ func (b *bed) all() error {
 		var err error
 		switch {
 		case name == Load && b.session.Added() >= b.Size.Blocks: // it is there
-		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow}, name):
+		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow, Backup}, name):
 			err = errors.New("only what was started here is stopped")
 		case name == Crash:
 			err = b.crashes()
@@ -172,6 +173,8 @@ func (b *bed) all() error {
 			err = b.failovers()
 		case name == Move:
 			err = b.moves()
+		case name == Backup:
+			err = b.backups()
 		case known[name] == nil:
 			err = errors.New("unknown step")
 		default:

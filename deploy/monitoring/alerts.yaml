@@ -86,6 +86,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
           summary: A certificate of {{ or $labels.pod $labels.instance }} has ended, so new connections fail.
+      - alert: SkerryReplicasDiffer
+        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="replicas-differ", severity="critical"})
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicasdiffer
+          summary: Replicas of a group hold different data, and the cluster does not mend that by itself.
       - alert: SkerryProcessDown
         expr: up{job=~".*skerry.*"} == 0 and on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"}
         for: 5m
@@ -347,6 +356,33 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrysettingwrong
           summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
+      - alert: SkerryBackupOld
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-old|backup-failed"})
+        for: 30m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybackupold
+          summary: 'Scheduled backups do not succeed: {{ $labels.code }}.'
+      - alert: SkerryRestoreUnfinished
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"restore-unfinished|rebuild-needed"})
+        for: 30m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryrestoreunfinished
+          summary: 'A restore needs an operator: {{ $labels.code }}.'
+      - alert: SkerryReplicaDiffered
+        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code=~"replicas-differ|replica-replaced", severity="warning"})
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicadiffered
+          summary: A replica held other data than the majority of its group.
       - alert: SkerryChangeStuck
         expr: |-
           max by (cluster, namespace, job, code) (
@@ -377,7 +413,7 @@ groups:
           summary: '{{ or $labels.pod $labels.instance }} met a bug, and went on.'
       - alert: SkerryAdvice
         expr: |-
-          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends"}[5m]))
+          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends|backup-old"}[5m]))
           or max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", code="never-begins"}[5m]))
           or label_replace(count by (cluster, namespace, job) (count by (cluster, namespace, job, version, revision) (skerry_build_info{job=~".*skerry.*"})) > 1, "code", "mixed-versions", "", "")
         for: 12h

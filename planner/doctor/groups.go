@@ -56,6 +56,8 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 				"it is empty and stays so: nothing waits for it", "nothing; for another one: skerry groups create")
 			return
 		}
+	} else if g.ID != clusterv1.DirectoryGroup {
+		remedy += fmt.Sprintf("; if they are lost for good: skerry recover %d", g.ID)
 	}
 	d.find(critical, "no-quorum", subject, fmt.Sprintf("%d of %d voters alive, at least %d needed; missing: %s", g.Alive, g.Voters, g.Quorum, strings.Join(missing, ", ")),
 		consequence, remedy)

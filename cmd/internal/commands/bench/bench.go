@@ -31,7 +31,7 @@ const benchMessageBytesMax = 512 << 20
 func Commands() []cli.Command {
 	return []cli.Command{
 		benchLoadCommand(), benchWriteCommand(), benchQueryCommand(), benchLabelsCommand(), benchPollCommand(), benchMixedCommand(),
-		benchSuiteCommand(), benchRestartCommand(), benchFailoverCommand(), benchMoveCommand(), benchScaleCommand(), benchCompareCommand(),
+		benchSuiteCommand(), benchRestartCommand(), benchFailoverCommand(), benchMoveCommand(), benchBackupCommand(), benchScaleCommand(), benchCompareCommand(),
 	}
 }
 

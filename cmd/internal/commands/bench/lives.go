@@ -17,6 +17,7 @@ type benchLives struct {
 	dataDir string
 	data    string
 	step    string
+	rate    float64
 }
 
 func benchRestartCommand() cli.Command {
@@ -53,6 +54,25 @@ were ever acknowledged must be there.
 	}
 }
 
+func benchBackupCommand() cli.Command {
+	f := &benchLives{benchLocal: benchLocal{name: "backup"}, step: suite.Backup}
+	return cli.Command{
+		Name: "bench backup", Summary: "back up a cluster of its own, lose its disks, and restore it: how fast, and what callers notice",
+		Detail: benchHelp + `Blocks are loaded and saved into a folder. Another full backup and a comparison of replicas
+follow, while callers add and ask at fixed rates. The next backup writes only what has
+changed, and is restored. At the end all blocks that were ever acknowledged must be there.
+`,
+		Setup: func(set *flag.FlagSet) cli.Action {
+			f.declareLocal(set, 1, "4")
+			f.repeat = 1
+			set.Uint64Var(&f.blocks, "blocks", 20_000, "`N` blocks that are loaded first")
+			set.DurationVar(&f.duration, "duration", 10*time.Second, "`DURATION` how long callers are measured alone, twice")
+			set.Float64Var(&f.rate, "rate", 100, "`N` adds a second, and as many questions, at fixed times")
+			return f.measure(set, f.parts)
+		},
+	}
+}
+
 func (f *benchLives) setUp(set *flag.FlagSet, rounds int, each time.Duration) cli.Action {
 	set.Uint64Var(&f.blocks, "blocks", 10_000, "`N` blocks that are loaded first")
 	set.IntVar(&f.repeat, "rounds", rounds, "`N` kills")
@@ -66,6 +86,9 @@ func (f *benchLives) parts() ([]benchPart, error) {
 	}
 	if f.repeat < 1 || f.duration <= 0 || f.blocks == 0 {
 		return nil, flags.Usagef("-rounds is %d, -duration %s, -blocks %d: want more than 0", f.repeat, f.duration, f.blocks)
+	}
+	if f.step == suite.Backup && (f.rate <= 0 || f.rate > moveRateMax) {
+		return nil, flags.Usagef("-rate is %g: want more than 0, up to %d", f.rate, moveRateMax)
 	}
 	if f.step == suite.Failover && f.nodes < 3 {
 		return nil, flags.Usagef("-nodes is %d: nobody takes over", f.nodes)
@@ -81,7 +104,7 @@ func (f *benchLives) parts() ([]benchPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := suite.Options{Target: "serve", Steps: []string{suite.Load, f.step}}
+	o := suite.Options{Target: "serve", Steps: []string{suite.Load, f.step}, AddRate: f.rate, AskRate: f.rate}
 	if f.dataDir != "" {
 		o.Added = f.blocks
 	}

@@ -66,6 +66,11 @@ critical:
   for: 1m
   summary: A certificate of {{ $process }} has ended, so new connections fail.
 
+- alert: SkerryReplicasDiffer
+  expr: max by ($scope) (skerry_cluster_findings{code="replicas-differ", severity="critical"})
+  for: 2m
+  summary: Replicas of a group hold different data, and the cluster does not mend that by itself.
+
 # Somebody should look within a working day.
 warning:
 - alert: SkerryProcessDown
@@ -239,6 +244,21 @@ warning:
   for: 15m
   summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
 
+- alert: SkerryBackupOld
+  expr: max by ($scope, code) (skerry_cluster_findings{code=~"backup-old|backup-failed"})
+  for: 30m
+  summary: 'Scheduled backups do not succeed: {{ $labels.code }}.'
+
+- alert: SkerryRestoreUnfinished
+  expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed"})
+  for: 30m
+  summary: 'A restore needs an operator: {{ $labels.code }}.'
+
+- alert: SkerryReplicaDiffered
+  expr: max by ($scope) (skerry_cluster_findings{code=~"replicas-differ|replica-replaced", severity="warning"})
+  for: 5m
+  summary: A replica held other data than the majority of its group.
+
 - alert: SkerryChangeStuck
   expr: |
     max by ($scope, code) (
@@ -263,7 +283,7 @@ warning:
 info:
 - alert: SkerryAdvice
   expr: |
-    max by ($scope, code) (max_over_time(skerry_cluster_findings{severity="info", code!~"single-replica|certificate-ends"}[5m]))
+    max by ($scope, code) (max_over_time(skerry_cluster_findings{severity="info", code!~"single-replica|certificate-ends|backup-old"}[5m]))
     or max by ($scope, code) (max_over_time(skerry_cluster_findings{code="never-begins"}[5m]))
     or label_replace(count by ($scope) (count by ($scope, version, revision) (skerry_build_info)) > 1, "code", "mixed-versions", "", "")
   for: 12h

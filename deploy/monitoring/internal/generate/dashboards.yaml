@@ -362,6 +362,19 @@
       about: If they stay high, raise -store.cache-bytes.
       unit: ops
       show: [['{{instance}}', 'rate(skerry_kv_cache_misses_total[$i])']]
+  - title: Backups and comparisons
+    panels:
+    - title: Age of the last backup
+      about: It should stay below twice backup-every. Empty without a backup.
+      unit: s
+      show: [['backup', 'max(skerry_cluster_backup_age_seconds)']]
+    - title: Age of the oldest comparison of replicas
+      about: It should stay near compare-every. A group waits until it has all its replicas.
+      unit: s
+      show: [['comparison', 'max(skerry_cluster_group_comparison_age_seconds)']]
+    - title: Processors for reading whole replicas
+      about: Backups and digests rest while clients wait longer than usual.
+      show: [['{{instance}} {{kind}}', 'rate(skerry_node_scan_seconds_total[$i])']]
   - title: Memory
     panels:
     - title: Resident memory

@@ -1,0 +1,70 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/local"
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/scenario"
+)
+
+// backups measures backups, a comparison of replicas, and the restore of the last backup. Nothing may be lost.
+func (b *bed) backups() error {
+	both, err := b.newBeside(nil)
+	if err != nil {
+		return err
+	}
+	var saved local.Saved
+	backUp := func(folder string) func(context.Context) error {
+		return func(ctx context.Context) (err error) {
+			saved, err = b.cluster.Backup(ctx, folder)
+			return err
+		}
+	}
+	for _, s := range []struct {
+		name string
+		// What the runs of callers beside it are called; empty for none.
+		runs string
+		do   func(context.Context) error
+	}{
+		{"backup", "", backUp("first")},
+		{"backup beside calls", "saving", backUp("second")},
+		{"comparison beside calls", "comparing", b.cluster.Compare},
+		{"next backup", "", backUp("second")},
+		{"restore", "", func(ctx context.Context) error { return b.cluster.Restore(ctx, "second") }},
+	} {
+		if s.runs != "" {
+			b.say("calls alone")
+			if err := both.together(b.ctx, both.groups, both.still, "", map[string]uint64{}); err != nil {
+				return err
+			}
+		}
+		if err := b.step(s.name, func() (map[string]uint64, error) {
+			began, details := time.Now(), map[string]uint64{}
+			saved.StoredBytes = 0
+			err := both.during(s.runs, details, s.do)
+			if details["per_second_bytes"] = uint64(float64(saved.Bytes) / time.Since(began).Seconds()); saved.StoredBytes > 0 {
+				details["rows_bytes"], details["stored_bytes"], details["new_bytes"] = saved.Bytes, saved.StoredBytes, saved.NewBytes
+			}
+			return details, err
+		}); err != nil {
+			return err
+		}
+	}
+	return errors.Join(both.note(b.Size.Blocks), b.connect(b.cluster.Addresses()), b.session.CheckBytes(b.ctx))
+}
+
+// during does something, and has the callers make runs of a name meanwhile, if there is one.
+func (b *beside) during(name string, details map[string]uint64, do func(context.Context) error) error {
+	if name == "" {
+		return do(b.ctx)
+	}
+	done := make([]scenario.GroupDone, len(b.groups))
+	err := b.while(done, "", details, do)
+	for i, of := range b.names() {
+		err = errors.Join(err, b.noteRun(result.Run{Scenario: name + " " + of, Blocks: b.Size.Blocks, Beside: name, Baseline: "still " + of}, i, &done[i]))
+	}
+	return err
+}
