@@ -162,6 +162,8 @@ func TestOldData(t *testing.T) {
 			before := s.formats(t)
 			conn := s.start(t)
 			wantSame(t, want, allAnswers(t, conn))
+			s.run(t, "backup", "-to", filepath.Join(dir, "backups"))
+			wantSame(t, want, restoredAnswers(t, filepath.Join(dir, "backups")))
 			data := dataOf(t, conn, until)
 			for datum, times := range data {
 				if times != 1 {
@@ -183,12 +185,24 @@ func TestOldData(t *testing.T) {
 			wantNoMove(t, today, s.address)
 			s.run(t, "upgrade", "finalize", "-wait")
 			soon(t, "directories to be closed to the first release", func() bool { return slices.Min(s.formats(t)) > lastOldFormat })
+			s.run(t, "check", "replicas")
 			moveRanges(t, today, s.address, len(rangesOf(t.Context(), t, conn)))
 			useSite(t, s)
 			wantSameData(t, data, dataOf(t, conn, until))
 			wantSameData(t, data, dataOf(t, s.restart(t, today), until))
 		})
 	}
+}
+
+// restoredAnswers are those of a server on the newest backup of a folder.
+func restoredAnswers(t *testing.T, place string) []string {
+	t.Helper()
+	s := serveSite(t, binary(t), t.TempDir())
+	defer s.end(t)
+	if output, err := exec.CommandContext(t.Context(), binary(t), "restore", "-from", place, "-data-dir", s.folders["serve"]).CombinedOutput(); err != nil {
+		t.Fatalf("skerry restore: %v: %s", err, output)
+	}
+	return allAnswers(t, s.start(t))
 }
 
 // lastOldFormat is the newest format of data directories that the first release opens.

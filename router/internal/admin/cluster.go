@@ -223,6 +223,9 @@ func suspended(replica *nodev1.GroupReplica) bool {
 func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, cause error) *nodev1.Finding {
 	group := m.Group(clusterv1.DirectoryGroup)
 	up, remedy := members(m, group, alive, full)
+	if 2*up <= len(group.GetReplicas()) {
+		remedy += "; if they are lost for good: skerry recover -from NODE"
+	}
 	return &nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of its %d nodes do", nodeclient.AsStatus(cause).Message(), up, len(group.GetReplicas())),

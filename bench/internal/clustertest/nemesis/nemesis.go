@@ -43,6 +43,8 @@ type Options struct {
 	Ahead time.Duration
 	// The cluster rebalances by itself while it is struck.
 	Rebalance bool
+	// With Rebalance: a folder in which it makes backups meanwhile. It also compares its replicas then.
+	Backups string
 }
 
 // Nemesis strikes a cluster. Its methods must not be called concurrently, but for

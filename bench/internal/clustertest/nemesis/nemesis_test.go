@@ -77,6 +77,10 @@ func TestNemesis(t *testing.T) {
 	}
 	defer w.Close()
 	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead, Rebalance: *balance}
+	if *backups {
+		options.Backups = filepath.Join(dir, "backups")
+		defer judgeBackups(t, c, path, options.Backups)
+	}
 	if *only != "" {
 		options.Kinds = strings.Split(*only, ",")
 	}

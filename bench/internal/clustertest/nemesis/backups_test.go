@@ -1,0 +1,41 @@
+package nemesis_test
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skerrydb/skerry/bench/internal/clustertest"
+)
+
+var backups = flag.Bool("nemesis.backups", false, "with -nemesis.rebalance: the cluster makes backups and compares its replicas, every few seconds")
+
+// judgeBackups demands that replicas never differed, and that each backup gives a store without faults.
+func judgeBackups(t *testing.T, c *clustertest.Cluster, binary, place string) {
+	comparisons := 0
+	for _, p := range c.Processes() {
+		log, _ := os.ReadFile(p.LogPath) // it may never have run
+		for line := range strings.Lines(string(log)) {
+			if strings.Contains(line, "replicas differ") {
+				t.Error(line)
+			} else if strings.Contains(line, "a step was taken") && strings.Contains(line, "compare the replicas") {
+				comparisons++
+			}
+		}
+	}
+	manifests, _ := filepath.Glob(filepath.Join(place, "*", "backups", "*Z"))
+	for _, manifest := range manifests {
+		dir := t.TempDir()
+		for _, args := range [][]string{{"restore", "-from", filepath.Join(place, filepath.Base(manifest))}, {"inspect", "check"}} {
+			if said, err := exec.CommandContext(t.Context(), binary, append(args, "-data-dir", dir)...).CombinedOutput(); err != nil {
+				t.Errorf("skerry %v: %v: %s", args, err, said)
+			}
+		}
+	}
+	if t.Logf("%d comparisons, %d backups restored", comparisons, len(manifests)); comparisons == 0 || len(manifests) == 0 {
+		t.Error("that is too little to tell anything")
+	}
+}
