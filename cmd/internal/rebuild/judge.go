@@ -29,7 +29,7 @@ func (r *run) judge(all []*object) []*judged {
 	byTimes := !r.options.Doubtful && r.options.Restored == nil
 	verdicts := map[*object]Verdict{}
 	for _, o := range all {
-		if o.unfinished || byTimes && !o.indexed && indexed.sourceOf(o) != nil {
+		if byTimes && !o.indexed && indexed.sourceOf(o) != nil {
 			verdicts[o] = Unfinished
 			continue
 		}
@@ -38,9 +38,10 @@ func (r *run) judge(all []*object) []*judged {
 	cover := newCover(rest)
 	var found []*judged
 	for _, o := range all {
-		if !r.asked(o) || !r.ofTenant(o) {
+		if !r.asked(o) || !r.ofTenant(o) || o.judged {
 			continue
 		}
+		o.judged = true
 		j := &judged{object: o, verdict: verdicts[o]}
 		found = append(found, j)
 		switch {
@@ -51,7 +52,7 @@ func (r *run) judge(all []*object) []*judged {
 			j.verdict, j.detail = Resized, fmt.Sprintf("it has %d bytes, the index says %d", o.entry.Size, o.block.Size)
 		case o.indexed:
 			j.verdict = Indexed
-		case o.heirs != nil || byTimes && cover.covers(o):
+		case byTimes && cover.covers(o):
 			j.verdict = Compacted
 		case r.young(o):
 			j.verdict = Young

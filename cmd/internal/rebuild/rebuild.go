@@ -212,7 +212,9 @@ type object struct {
 	// What the index has of it, or else what its footer says; nil if it has none.
 	block   *metastorev1.BlockMeta
 	indexed bool
-	// After a restore: the blocks that it went into, and whether its job was cut off.
-	heirs      []*object
-	unfinished bool
+	// After a restore: blocks of higher levels with profiles of it; whether they have all; whether its job failed.
+	holders               []*object
+	succeeded, unfinished bool
+	// It has its verdict.
+	judged bool
 }

@@ -53,21 +53,49 @@ func (r *run) listEntries(ctx context.Context) error {
 	return nil
 }
 
+// catchUp deals with the objects of a shard, which are given the oldest first.
+func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
+	s := &succession{run: r, live: those(all, func(o *object) bool { return o.indexed || !r.options.Tombstones.cover(o.location) })}
+	before := newCover(s.live)
+	// The sources of a block that is left out get their turn.
+	for open := those(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.indexed }) {
+		if err := s.settle(ctx, open); err != nil {
+			return err
+		}
+		if err := r.bringBack(ctx, shard, those(s.live, func(o *object) bool { return !o.succeeded })); err != nil {
+			return err
+		}
+	}
+	for _, o := range all {
+		switch {
+		case o.indexed || o.judged || !r.asked(o):
+		case o.unfinished:
+			r.found(Unfinished, o.entry.Name, "")
+		case o.succeeded:
+			r.found(Compacted, o.entry.Name, "")
+		default:
+			r.found(Tombstoned, o.entry.Name, "")
+		}
+	}
+	return r.giveWay(ctx, shard, all, before)
+}
+
 // giveWay forgets the sources of what the index has after the adds, and deals with entries without an object.
-func (r *run) giveWay(ctx context.Context, shard uint32, all, sources []*object) error {
-	stays := func(o *object) bool { return o.block != nil && o.indexed && o.heirs == nil }
-	c := newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !stays(o) }))
+func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before cover) error {
+	stays := func(o *object) bool { return o.indexed && !o.succeeded }
+	c := newCover(those(all, stays))
 	absent, err := r.withoutObjects(ctx, shard, all)
 	if err != nil {
 		return err
 	}
 	going := map[string][]judged{}
-	for _, o := range slices.Concat(sources, absent) {
-		switch tenant, gone := blockobject.Tenant(o.block), o.heirs == nil; {
-		case c.covers(o) && (gone || slices.ContainsFunc(o.heirs, stays)):
+	for _, o := range append(those(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
+		// A tenant of whom the bucket has no result was deleted.
+		switch tenant, gone := blockobject.Tenant(o.block), !o.succeeded; {
+		case gone && c.covers(o), slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o)):
 			going[tenant] = append(going[tenant], judged{object: o, verdict: Replaced})
 		case !gone:
-			r.found(Indexed, o.entry.Name, "")
+			r.found(Overlapping, o.entry.Name, "it stays, since not all that was made of it could be added")
 		case r.options.Restored.DropAbsent:
 			going[tenant] = append(going[tenant], judged{object: o, verdict: Dropped})
 		default:
@@ -121,7 +149,7 @@ func (r *run) forget(ctx context.Context, tenant string, shard uint32, blocks []
 	}
 	for _, j := range blocks {
 		if !slices.Contains(ids, j.block.Id) {
-			j.verdict, j.detail = Busy, "it has to go, but a job or a transfer has it: repeat the command"
+			j.verdict, j.detail = Busy, "it has to go, but was just compacted, or is in a transfer: repeat the command"
 		}
 		r.found(j.verdict, j.entry.Name, j.detail)
 	}

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/rebuild/profileids"
@@ -67,7 +70,7 @@ func (l *life) step() {
 		}
 		l.index = append(l.index, l.write("", 0, l.seconds, pushes))
 	case 3, 4:
-		l.compact(true)
+		l.compact(l.IntN(5) > 0)
 	default: // the oldest go first, but not strictly
 		for n := l.IntN(5); n > 0 && len(l.buried) > 0; n-- {
 			i := l.IntN(min(3, len(l.buried)))
@@ -84,10 +87,11 @@ func (l *life) compact(completed bool) {
 	}
 	like := l.index[l.IntN(len(l.index))]
 	sources := slices.DeleteFunc(slices.Clone(l.index), func(o *lived) bool { return o.tenant != like.tenant || o.level != like.level })
-	if len(sources) < 3 || like.level == 3 {
+	n := 2 + l.IntN(3)
+	if len(sources) < n || like.level == 3 {
 		return
 	}
-	sources = sources[:3]
+	sources = sources[:n]
 	for _, tenant := range []string{"a", "b"} {
 		var pushes []push
 		for _, source := range sources {
@@ -157,6 +161,9 @@ func TestRestoredIndexCatchesUp(t *testing.T) {
 			if stored[nameOf(b)] = o; bucket.Put(t.Context(), nameOf(b), content) != nil {
 				t.Fatal("cannot write")
 			}
+			if err := os.Chtimes(filepath.Join(bucket.Path(), nameOf(b)), time.Time{}, epoch.Add(time.Duration(o.number)*time.Second)); err != nil {
+				t.Fatal(err)
+			}
 		}
 		for run := range 2 {
 			found, counted := catchUp(t, bucket, index, false), map[push]int{}
@@ -177,7 +184,8 @@ func TestRestoredIndexCatchesUp(t *testing.T) {
 						t.Log(name, found[name], o)
 					}
 				}
-				t.Fatalf("seed %d, run %d: %v counts %d times", seed, run, p, counted[p])
+				t.Errorf("seed %d, run %d: %v counts %d times", seed, run, p, counted[p])
+				break
 			}
 		}
 	}
@@ -206,5 +214,24 @@ func TestEntriesStayWithoutASuccessor(t *testing.T) {
 	}
 	if found := catchUp(t, bucket, index, true); found[nameOf(source)] != rebuild.Dropped || len(index.blocks) != 0 {
 		t.Errorf("when asked for: %v", found)
+	}
+}
+
+// Its job made nothing of a tenant that was deleted.
+func TestSegmentOfADeletedTenantGivesWay(t *testing.T) {
+	kept := push{"a/x", 1, 1}
+	index, bucket := newFakeIndex(), folder(t)
+	var names []string
+	for _, o := range []*lived{{"", 0, 1, 1, []push{kept, {"b/x", 1, 1}}}, {"a", 2, 1, 2, []push{kept, {"a/x", 2, 2}, {"a/x", 3, 3}}}} {
+		b, content := o.object()
+		if names = append(names, nameOf(b)); o.level == 0 {
+			index.blocks[nameOf(b)] = b
+		}
+		if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if found := catchUp(t, bucket, index, false); found[names[0]] != rebuild.Replaced || found[names[1]] != rebuild.Added {
+		t.Error(found)
 	}
 }

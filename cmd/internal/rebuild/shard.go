@@ -28,24 +28,10 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	if err != nil {
 		return err
 	}
-	if r.options.Restored == nil {
-		return r.bringBack(ctx, shard, all)
+	if r.options.Restored != nil {
+		return r.catchUp(ctx, shard, all)
 	}
-	if err := r.succeed(ctx, all); err != nil {
-		return err
-	}
-	var sources, others []*object
-	for _, o := range all {
-		if o.indexed && o.heirs != nil {
-			sources = append(sources, o)
-		} else {
-			others = append(others, o)
-		}
-	}
-	if err := r.bringBack(ctx, shard, others); err != nil {
-		return err
-	}
-	return r.giveWay(ctx, shard, all, sources)
+	return r.bringBack(ctx, shard, all)
 }
 
 // bringBack judges objects, and adds those that are missing. They count as indexed afterwards, also in a dry run.

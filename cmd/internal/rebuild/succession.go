@@ -1,10 +1,12 @@
 package rebuild
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/skerrydb/skerry/cmd/internal/rebuild/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -15,116 +17,164 @@ import (
 // have, and the ids of profiles whether they did: late data lies within the time of other blocks, too.
 type succession struct {
 	*run
+	// The blocks that count, the oldest first.
+	live []*object
+	// Pairs of datasets without a profile in common.
+	apart sync.Map
 	// The ids of the last datasets that were looked into: many sources share a result.
 	idsMu sync.Mutex
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
 }
 
-// succeed fills in what became of the objects, which are given the oldest first.
-func (r *run) succeed(ctx context.Context, all []*object) error {
-	s := &succession{run: r}
-	live := slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !o.indexed && r.options.Tombstones.cover(o.location) })
-	open := slices.DeleteFunc(slices.Clone(live), func(o *object) bool { return !r.asked(o) })
-	for len(open) > 0 {
-		if err := s.decide(ctx, newCover(live), open); err != nil {
+// settle traces some blocks. Those that went into no other must have nothing in common. A result that has, and is wholly
+// elsewhere, is of a job that failed or was cut off. It is taken out, and its sources are traced again.
+func (s *succession) settle(ctx context.Context, open []*object) error {
+	for {
+		c := newCover(s.live)
+		if err := each(ctx, min(s.options.Concurrency, comparedMax), open, func(ctx context.Context, o *object) error { return s.trace(ctx, c, o) }); err != nil {
 			return err
 		}
-		unfinished := func(o *object) bool { return o.unfinished }
-		live = slices.DeleteFunc(live, unfinished)
-		open = slices.DeleteFunc(slices.Clone(live), func(o *object) bool { return !slices.ContainsFunc(o.heirs, unfinished) })
+		failed, err := s.failed(ctx, c)
+		if failed == nil || err != nil {
+			return err
+		}
+		failed.unfinished = true
+		open = s.without(func(o *object) bool { return o == failed })
 	}
-	return nil
 }
 
-// decide finds the heirs of some blocks. A job of segments writes a block for each tenant, and may have been cut off
-// between two. Then its segments stay, and what it wrote is unfinished.
-func (s *succession) decide(ctx context.Context, c cover, open []*object) error {
-	var mu sync.Mutex
-	halves := map[*object]bool{}
-	err := each(ctx, min(s.options.Concurrency, comparedMax), open, func(ctx context.Context, o *object) error {
-		holders, whole, err := s.heirs(ctx, c, o)
-		if o.heirs = holders; whole {
-			return err
-		}
-		o.heirs = nil
-		mu.Lock()
-		defer mu.Unlock()
-		for _, holder := range slices.DeleteFunc(holders, completed) {
-			halves[holder] = true
-		}
-		return err
-	})
-	for o := range halves {
-		if err == nil {
-			o.unfinished, err = s.inSegments(ctx, c, o)
+// without takes blocks out, and returns those that they held profiles of.
+func (s *succession) without(out func(*object) bool) []*object {
+	s.live = slices.DeleteFunc(s.live, out)
+	return those(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
+}
+
+func those(all []*object, are func(*object) bool) []*object {
+	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
+}
+
+// failed returns such a result, the one that was written first; nil if there is none.
+func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
+	holds := map[*object]bool{}
+	for _, o := range s.live {
+		for _, holder := range o.holders {
+			holds[holder] = true
 		}
 	}
-	return err
+	results := those(s.live, func(o *object) bool { return holds[o] && !o.indexed && !o.succeeded })
+	slices.SortFunc(results, func(a, b *object) int {
+		return cmp.Or(a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size))
+	})
+	last := newCover(those(s.live, func(o *object) bool { return !o.succeeded }))
+	for _, o := range results {
+		if shares, err := s.shares(ctx, last, o); err != nil {
+			return nil, err
+		} else if !shares {
+			continue
+		}
+		parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
+		if errors.Is(err, profileids.ErrUnreadable) {
+			continue
+		}
+		// A segment cannot stay for one tenant, if what its job made of another one does.
+		mayStay := func(in *object) bool {
+			return in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed)
+		}
+		if err != nil || !slices.ContainsFunc(parts, func(p part) bool { return !slices.ContainsFunc(p.in, mayStay) }) {
+			return o, err
+		}
+	}
+	return nil, nil
+}
+
+// shares tells whether any profile of a block is in another one of a cover. Each pair of datasets is read once.
+func (s *succession) shares(ctx context.Context, c cover, o *object) (bool, error) {
+	var found atomic.Bool
+	err := each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
+		own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+		for _, other := range (&comparison{cover: c}).beside(o, dataset) {
+			pair := [2]*metastorev1.Dataset{dataset, other.dataset}
+			if _, apart := s.apart.Load(pair); apart || found.Load() {
+				continue
+			}
+			switch common, _, err := s.common(ctx, own, other); {
+			case common > 0:
+				found.Store(true)
+			case err != nil && !unreadable(err):
+				return err
+			default:
+				s.apart.Store(pair, true)
+			}
+		}
+		return nil
+	})
+	return found.Load(), err
 }
 
 // completed tells whether the job that took a block's segments is known to have written all its results.
 func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
 
-// heirs returns the blocks that have profiles of one, and whether they have all. A job takes a block as a whole, so
-// one dataset of each tenant tells; and one of any tenant, if the job was completed.
-func (s *succession) heirs(ctx context.Context, c cover, o *object) (found []*object, whole bool, err error) {
-	whole = c.covers(o)
-	seen := map[string]bool{}
+// trace finds the blocks that have profiles of one, and whether they have all. A job takes a block as a whole, so
+// one dataset of each tenant tells. If the job was completed, one of any tenant does: those without a result were deleted.
+func (s *succession) trace(ctx context.Context, c cover, o *object) error {
+	o.holders, o.succeeded = nil, false
+	whole, seen := c.covers(o), map[string]bool{}
 	for _, dataset := range profileDatasets(o.block) {
 		tenant := text(o.block, dataset.Tenant)
-		if seen[tenant] || slices.ContainsFunc(found, completed) {
+		if seen[tenant] {
 			continue
 		}
-		holders, err := s.holders(ctx, c, o, dataset)
+		holders, proven, err := s.holders(ctx, c, o, dataset)
 		if err != nil {
-			return nil, false, err
+			return err
 		}
-		seen[tenant], found, whole = true, append(found, holders...), whole && len(holders) > 0
+		seen[tenant], o.holders, whole = true, append(o.holders, holders...), whole && len(holders) > 0
+		if proven && o.block.CompactionLevel == 0 && slices.ContainsFunc(holders, completed) {
+			whole = true
+			break
+		}
 	}
-	return found, whole, nil
+	o.succeeded = whole && len(o.holders) > 0
+	return nil
 }
 
-// inSegments tells whether the segments that a block was made of are all there.
-func (s *succession) inSegments(ctx context.Context, c cover, o *object) (bool, error) {
-	parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
-	if errors.Is(err, profileids.ErrUnreadable) {
-		return false, nil
-	}
-	return err == nil && !slices.ContainsFunc(parts, func(p part) bool {
-		return !slices.ContainsFunc(p.in, func(in *object) bool { return in.block.CompactionLevel == 0 })
-	}), err
-}
-
-// holders returns the blocks of higher levels that have most profiles of a dataset: compaction drops those that
-// are equal. Where ids cannot be read times decide, unless the index had both blocks beside each other.
-func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, err error) {
+// holders returns the blocks of higher levels that have most profiles of a dataset: compaction drops those that are
+// equal. Where ids cannot be read times decide, unless the index had both blocks beside each other; that proves nothing.
+func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
 	own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+	proven = true
 	for over := range c.over(o, dataset) {
-		var theirs []profileids.ID
-		mine, err := own()
-		if err == nil {
-			theirs, err = s.remembered(ctx, over)
-		}
-		holds := false
-		switch {
-		case errors.Is(err, profileids.ErrUnreadable), errors.Is(err, objects.ErrNotFound):
-			holds = !o.indexed || !over.of.indexed || over.of.entry.Modified.After(s.options.Restored.At)
-		case err != nil:
-			return nil, err
-		default:
-			common := 0
-			for _, id := range mine {
-				if _, is := slices.BinarySearchFunc(theirs, id, compareIDs); is {
-					common++
-				}
-			}
-			holds = 2*common > len(mine)
+		common, of, err := s.common(ctx, own, over)
+		holds := 2*common > of
+		if unreadable(err) {
+			holds, proven = !o.indexed || !over.of.indexed || over.of.entry.Modified.After(s.options.Restored.At), false
+		} else if err != nil {
+			return nil, false, err
 		}
 		if holds {
 			found = append(found, over.of)
 		}
 	}
-	return found, nil
+	return found, proven, nil
+}
+
+func unreadable(err error) bool {
+	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
+}
+
+// common tells how many of some profiles another dataset has.
+func (s *succession) common(ctx context.Context, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
+	mine, err := own()
+	if err != nil {
+		return 0, 0, err
+	}
+	theirs, err := s.remembered(ctx, other)
+	for _, id := range mine {
+		if _, is := slices.BinarySearchFunc(theirs, id, compareIDs); is {
+			common++
+		}
+	}
+	return common, len(mine), err
 }
 
 func (s *succession) remembered(ctx context.Context, of span) ([]profileids.ID, error) {
