@@ -29,7 +29,8 @@ var errRemoval = errors.New("malformed removal")
 // but their ids follow from the sources, and another metastore's job may have made the
 // same blocks before, under the same names, which are indexed and all that is left.
 //
-// FORGET_BLOCKS leaves no tombstones, so the blocks can be added again from their objects.
+// FORGET_BLOCKS leaves no tombstones, so the blocks can be added again from their objects. Jobs that
+// have one end: while compaction is paused, that of a dead worker would stay for ever.
 func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.RemoveBlocks{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -45,7 +46,13 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
 	}
-	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS)
+	buries := command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS
+	if !buries {
+		if err := u.endJobsWith(request, ids); err != nil {
+			return nil, err
+		}
+	}
+	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, buries)
 	if err != nil {
 		return nil, err
 	}
@@ -53,6 +60,23 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	result := results.OK()
 	result.Payload = payload
 	return result, err
+}
+
+// endJobsWith takes the jobs apart that have one of some blocks, which ascend.
+func (u *update) endJobsWith(r *raftlogv1.RemoveBlocks, ids []ulid.ULID) error {
+	named := func(source string) bool {
+		id, err := ulid.ParseStrict(source)
+		_, found := slices.BinarySearchFunc(ids, id, ulid.ULID.Compare)
+		return err == nil && found
+	}
+	keyspace, point := clusterv1.BlockPoint(r.GetTenant(), r.GetShard())
+	states, err := u.jobsOf(&clusterv1.Range{Keyspace: keyspace, Lo: point, Hi: point + 1})
+	for _, state := range states {
+		if job := state.GetJob(); err == nil && job.GetTenant() == r.GetTenant() && job.GetShard() == r.GetShard() && slices.ContainsFunc(job.GetSources(), named) {
+			err = u.takeApart(state)
+		}
+	}
+	return err
 }
 
 // checkRemoval demands blocks of one point, which the command's span holds. It returns

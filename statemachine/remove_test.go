@@ -97,6 +97,21 @@ func TestRemovalsSpareSourcesOfJobs(t *testing.T) {
 	r.check()
 }
 
+func TestForgettingEndsJobs(t *testing.T) {
+	first, second := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 1)
+	r := filled(t, first, second)
+	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
+	late := runningJob(t, r, epoch, first, second)
+	forget := removal("acme", 1, second.Id)
+	forget.Kind = raftlogv1.Kind_KIND_FORGET_BLOCKS
+	wantStatus(t, r.apply(forget), raftlogv1.Result_STATUS_OK)
+	r.decide(&raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: 1, Complete: []*raftlogv1.JobCompletion{late}}, raftlogv1.Result_STATUS_CONFLICT)
+	want(t, found(t, r, "acme"), []string{first.Id})
+	want(t, len(r.tombstones()), 0)
+	want(t, r.remove("acme", 1, first.Id).Removed, []string{first.Id}) // it waits again
+	r.check()
+}
+
 func TestRemovalRefusals(t *testing.T) {
 	block := inPartition(9, 5, "acme", 1)
 	r := filled(t, block)

@@ -54,6 +54,8 @@ func TestDisasterOfAllDisks(t *testing.T) {
 	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetGroups()) != 1+3 {
 		t.Fatalf("want a new cluster of 3 groups: %v", m)
 	}
+	s.says(1, "skerry rebuild resumes", "compaction", "resume")
+	s.says(1, "being restored", "ranges", "split", "1")
 	for range 3 {
 		if jobs, _ := s.poll(late, 8); jobs != nil {
 			t.Fatalf("jobs before the rebuild: %v", jobs)

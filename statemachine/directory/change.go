@@ -113,8 +113,8 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 }
 
 func (c *change) decide() (step, error) {
-	if r := c.cluster.GetRestoration(); r.Loading() && c.changesRanges() {
-		return refuse("groups are being restored from backup %s: ranges stay as they are until that has ended", r.GetBackupId())
+	if r := c.cluster.GetRestoration(); r.Open() && c.changesRanges() {
+		return refuse("groups are being restored from backup %s: ranges stay as they are until that has ended, with skerry rebuild; see skerry doctor", r.GetBackupId())
 	}
 	switch change := c.GetChange().(type) {
 	case *raftlogv1.DirectoryChange_RegisterNode:

@@ -77,7 +77,8 @@ func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	}}, nil
 }
 
-// changesRanges tells whether the change must wait while groups are filled: they are told their ranges at the end.
+// changesRanges tells whether the change must wait for the end of a restoration. Groups are told their ranges when
+// they are filled, and a new group would compact what a rebuild has to recognise.
 func (c *change) changesRanges() bool {
 	return c.GetStartSplit() != nil || c.GetStartMerge() != nil || c.GetStartMove() != nil || c.GetLeaveGroup() != nil || c.GetBeginRebalance() != nil
 }

@@ -24,8 +24,11 @@ const ThirdFormat = "30279173d834741811903ac40f5c8281c9adf688"
 // FourthFormat is the same of data format 4.
 const FourthFormat = "65df3a4af14e25870b4153db83752b309d586e38"
 
+// FifthFormat is the same of data format 5.
+const FifthFormat = "574400e9bc8a60d97bda201c6097ffe3a4931653"
+
 // releases are those that tests run beside today's build.
-var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat}
+var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat}
 
 // ErrNoRelease is wrapped by errors of BuildRelease where there is nothing to build
 // from.

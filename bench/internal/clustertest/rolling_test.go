@@ -159,15 +159,16 @@ func TestUpgradeOfSecondFormat(t *testing.T) { upgraded(t, SecondFormat, cluster
 
 var allReleases = flag.Bool("releases.all", false, "upgrade from each data format: a release takes a minute or two to build")
 
-// The upgrade of the second format takes all steps that this one does.
-func TestUpgradeOfThirdFormat(t *testing.T) {
+// The upgrade of the second format takes all steps that these do.
+func TestUpgradeOfOtherFormats(t *testing.T) {
 	if !*allReleases {
 		t.Skip("takes -releases.all")
 	}
-	upgraded(t, ThirdFormat, clusterv1.ThirdFormat)
+	t.Run("third", func(t *testing.T) { upgraded(t, ThirdFormat, clusterv1.ThirdFormat) })
+	t.Run("fourth", func(t *testing.T) { upgraded(t, FourthFormat, clusterv1.FourthFormat) })
 }
 
-func TestUpgradeOfFourthFormat(t *testing.T) { upgraded(t, FourthFormat, clusterv1.FourthFormat) }
+func TestUpgradeOfFifthFormat(t *testing.T) { upgraded(t, FifthFormat, clusterv1.FifthFormat) }
 
 // upgraded has a cluster of an earlier release upgraded while segments are compacted and their
 // blocks move to tenants. Then ranges move, too. All data must be found once.
@@ -198,7 +199,11 @@ func upgraded(t *testing.T, release string, format uint32) {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	for _, command := range []string{"rebalance start", "groups create -fill", "settings set rebalance=auto"} {
+	early := []string{"settings set backup-every=2h", "check replicas", "recover 2"}
+	if format < clusterv1.FifthFormat {
+		early = append(early, "rebalance start", "groups create -fill", "settings set rebalance=auto")
+	}
+	for _, command := range early {
 		skerry(command, 1, "skerry upgrade finalize")
 	}
 	jobs(5)
@@ -211,6 +216,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 		skerry("groups create -fill -wait -wait-timeout 3m", 0, "done")
 	}
 	jobs(20)
+	skerry("check replicas", 0, "agree")
 	clients.judge(t)
 	wantRefused(t, c.Nodes[0], old)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -34,6 +34,8 @@ type Cut struct {
 	States map[uint64]*nodev1.PinnedGroup
 	// Points of lost groups that no state has.
 	Missing []*clusterv1.RangeRef
+	// By node: why a voter of a lost group gave no state.
+	Unread map[string]string
 
 	// By group: the points that its state answers for, and those of them that are saved.
 	owned, saved map[uint64][]*clusterv1.RangeRef
@@ -58,7 +60,7 @@ func NewCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 	c.nodes = slices.DeleteFunc(c.nodes, func(node string) bool { return away[node] != nil })
 	err := c.pinLiving(ctx, away)
 	if err == nil && len(lost) > 0 {
-		err = c.pinLost(ctx)
+		err = c.pinLost(ctx, away)
 	}
 	if err == nil {
 		err = c.tile()
@@ -157,15 +159,31 @@ func (e *unreadError) Error() string {
 
 func (e *unreadError) Unwrap() error { return errAgain }
 
-// pinLost takes the furthest replica of each lost group. All that a replica has applied was committed.
-func (c *Cut) pinLost(ctx context.Context) error {
+// pinLost takes the furthest replica of each lost group: all that a replica has applied was committed. One that is
+// known to differ is the last resort.
+func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 	states, faults := c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
 	if len(c.nodes) == 0 {
 		return errors.New("no node answers, or none runs a release with backups")
 	}
-	for _, state := range states {
-		if state.GetApplied() > c.States[state.GetGroupId()].GetApplied() {
-			c.States[state.GetGroupId()] = state
+	slices.SortFunc(states, func(a, b *nodev1.PinnedGroup) int { return cmp.Compare(b.GetApplied(), a.GetApplied()) })
+	c.Unread = map[string]string{}
+	for _, g := range c.Map.GetGroups() {
+		id, votes := g.GetGroupId(), map[string]bool{}
+		for _, voter := range g.Voters() {
+			node := voter.GetNodeId()
+			if votes[node] = true; away[node] != nil && slices.Contains(c.Lost, id) {
+				c.Unread[node] = away[node].Error()
+			}
+		}
+		for _, state := range states {
+			switch node, best := state.GetNodeId(), c.States[id]; {
+			case state.GetGroupId() != id:
+			case state.GetError() != "" && votes[node]:
+				c.Unread[node] = fmt.Sprintf("group %d: %s", id, state.GetError())
+			case state.GetApplied() > 0 && (best == nil || suspect(g, best.GetNodeId())):
+				c.States[id] = state
+			}
 		}
 	}
 	return errors.Join(slices.Collect(maps.Values(faults))...)

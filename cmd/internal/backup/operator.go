@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -39,13 +40,23 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 	return answer.GetOutcome(), err
 }
 
-// Compaction pauses or resumes that of some groups.
-func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, groups []uint64) error {
-	if len(groups) == 0 {
-		return nil
+// Compaction pauses or resumes that of all groups but some.
+func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
+	m, err := o.Map(ctx)
+	var groups []uint64
+	for _, g := range m.GetGroups() {
+		if id := g.GetGroupId(); id != clusterv1.DirectoryGroup && !slices.Contains(but, id) {
+			groups = append(groups, id)
+		}
 	}
-	err := Insist(ctx, o.Client.Timeout, func() error {
+	if len(groups) == 0 {
+		return err
+	}
+	err = Insist(ctx, o.Client.Timeout, func() error {
 		answer, err := client.Call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
+		if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status.Code() == codes.FailedPrecondition {
+			return status.Error(codes.Unavailable, failed.Status.Message()) // the router's map may be late
+		}
 		for _, g := range answer.GetGroups() {
 			if g.GetError() != "" {
 				return status.Errorf(codes.Unavailable, "group %d: %s", g.GetGroupId(), g.GetError())
@@ -62,7 +73,7 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 // ErrLoading means that groups are still being filled.
 var ErrLoading = errors.New("the backup is not loaded completely: wait for the command that restores, or repeat it")
 
-// Finish lets compaction go on, ends a restoration, and says so.
+// Finish ends a restoration, lets compaction go on, and says so.
 func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {
 	switch {
 	case r.Loading():
@@ -70,23 +81,14 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	case !r.Open():
 		return "nothing to do: no restore is under way", nil
 	}
-	outcome := "compaction stays paused, as it was: skerry compaction resume"
-	if !r.GetPaused() {
-		m, err := o.Map(ctx)
-		if err != nil {
-			return "", err
-		}
-		var groups []uint64
-		for _, g := range m.GetGroups()[1:] {
-			groups = append(groups, g.GetGroupId())
-		}
-		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME, groups); err != nil {
-			return "", err
-		}
-		outcome = "compaction goes on"
-	}
 	if _, err := o.Operate(ctx, Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
 	}
-	return "the restore is complete; " + outcome, nil
+	if r.GetPaused() {
+		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
+	}
+	if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {
+		return "", fmt.Errorf("%w; the restore is complete but for that: skerry compaction resume", err)
+	}
+	return "the restore is complete; compaction goes on", nil
 }

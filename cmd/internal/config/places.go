@@ -66,6 +66,9 @@ func PlaceFlags(set *flag.FlagSet) func(place string) (objects.Options, error) {
 		if err == nil {
 			err = setAll(set, remote)
 		}
+		if remote == nil {
+			_, _ = store() // reads -config.file, for the back end; a folder needs nothing else of it
+		}
 		switch backend := set.Lookup("storage.backend").Value.String(); {
 		case err != nil:
 			return objects.Options{}, flags.Usagef("the place of backups: %w", err)

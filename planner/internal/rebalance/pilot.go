@@ -93,6 +93,8 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	rest := restFactor * c.settings().RebalanceAfterOrDefault()
 	lately := func(at int64) bool { return c.Now.Sub(planner.Time(at)).Abs() < rest }
 	switch {
+	case c.Map.GetCluster().GetRestoration().Open():
+		return "the cluster was restored: skerry rebuild comes first"
 	case c.Busy:
 		return "replicas catch up, or a group is being removed: that comes first"
 	case p.plan.spreads: // adds cannot wait

@@ -134,6 +134,15 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "unknown action %v", request.GetAction())
 	}
+	if request.GetAction() == nodev1.ControlCompactionRequest_ACTION_RESUME {
+		switch may, err := s.mapSays(ctx, fanout.ControlCall, func(c *clusterv1.Cluster) bool { return !c.GetRestoration().Open() }); {
+		case err != nil:
+			return nil, err
+		case !may:
+			return nil, status.Error(codes.FailedPrecondition,
+				"the cluster was restored, and would compact the same data twice: skerry rebuild resumes compaction; see skerry doctor")
+		}
+	}
 	answers, err := askGroups(ctx, s, fanout.ControlCall, request.GetGroupIds(), 0, control)
 	if err != nil {
 		return nil, err

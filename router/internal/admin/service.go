@@ -224,22 +224,29 @@ func askGroups[A interface{ SizeVT() int }](ctx context.Context, s *Service, nam
 	return answers, nil
 }
 
-// needsFormat refuses what a cluster cannot do that older releases may belong to: they do
-// not know the command. A map that says so may be late, and is read once more.
-func (s *Service) needsFormat(ctx context.Context, format uint32, call, what string) error {
+// mapSays tells whether something holds of the cluster. A map that denies it may be late, and is read once more.
+func (s *Service) mapSays(ctx context.Context, call string, holds func(*clusterv1.Cluster) bool) (bool, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
 	for attempt := range 2 {
 		m, err := s.fanout.Source.Await(inner)
-		if err == nil && m.Proto().GetCluster().FormatOrFirst() >= format {
-			return nil
+		if err == nil && holds(m.Proto().GetCluster()) {
+			return true, nil
 		}
 		if err == nil && attempt == 0 {
 			err = s.fanout.Source.Refresh(inner)
 		}
 		if err != nil {
-			return s.fanout.Ended(ctx, inner, call, err)
+			return false, s.fanout.Ended(ctx, inner, call, err)
 		}
+	}
+	return false, nil
+}
+
+// needsFormat refuses what a cluster cannot do that older releases may belong to: they do not know the command.
+func (s *Service) needsFormat(ctx context.Context, format uint32, call, what string) error {
+	if has, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return c.FormatOrFirst() >= format }); has || err != nil {
+		return err
 	}
 	return status.Errorf(codes.FailedPrecondition,
 		"%s from data format %d on, the cluster uses %d: once all nodes run this release, say skerry upgrade finalize",

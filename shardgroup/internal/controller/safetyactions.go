@@ -38,6 +38,11 @@ func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restorati
 	if last := cluster.GetRestoration(); last != nil && last.GetBackupId() == want.GetBackupId() {
 		return &nodev1.OperateResponse{MapVersion: cluster.GetMapVersion()}, nil
 	}
+	for _, id := range cluster.GetRestoration().GetGroupIds() {
+		if o.halfRestored(id) && !slices.Contains(want.GetGroupIds(), id) {
+			return nil, fmt.Errorf("%w: group %d is not restored completely: repeat the command that began that, or name it, too, with -force", fault.ErrUnwise, id)
+		}
+	}
 	recovery := &raftlogv1.RecoverGroups{Restoration: want}
 	var steps []string
 	for _, id := range want.GetGroupIds() {
@@ -68,7 +73,7 @@ func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 	if group == nil || id == clusterv1.DirectoryGroup {
 		return nil, fmt.Errorf("there is no data group %d: see skerry groups", id)
 	}
-	working, serves := 0, false
+	working := 0
 	for _, voter := range group.Voters() {
 		view, heard := o.picture.Nodes[voter.GetNodeId()]
 		if !heard || o.picture.Now.Sub(view.LastHeard) > o.placement().AliveWithin {
@@ -77,22 +82,31 @@ func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 		}
 		working++
 		for _, replica := range view.Report.GetReplicas() {
-			if replica.GetGroupId() != id {
-				continue
-			}
-			if serves = serves || len(replica.GetRanges()) > 0; replica.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED {
+			if replica.GetGroupId() == id && replica.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED {
 				working--
 			}
 		}
 	}
-	r := o.picture.Map.GetCluster().GetRestoration()
 	switch {
 	case 2*working <= len(group.Voters()):
 		return silent, nil
-	case o.request.GetForce() && r.Loading() && slices.Contains(r.GetGroupIds(), id) && !serves:
+	case o.request.GetForce() && o.halfRestored(id):
 		return nil, nil
 	}
 	return nil, fmt.Errorf("group %d has a majority, %d of %d voters: it needs no recovery; see skerry doctor", id, working, len(group.Voters()))
+}
+
+// halfRestored tells whether a group is being filled: it has its ranges only at the end.
+func (o *operating) halfRestored(id uint64) bool {
+	for _, view := range o.picture.Nodes {
+		for _, replica := range view.Report.GetReplicas() {
+			if replica.GetGroupId() == id && len(replica.GetRanges()) > 0 {
+				return false
+			}
+		}
+	}
+	r := o.picture.Map.GetCluster().GetRestoration()
+	return r.Loading() && slices.Contains(r.GetGroupIds(), id)
 }
 
 // staysForRestore tells whether a step has to wait: who fills groups calls the replicas that they began with, and in a

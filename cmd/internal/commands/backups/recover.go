@@ -14,9 +14,11 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -50,7 +52,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 	set.StringVar(&r.confirm, "confirm", "", "`ID` of the cluster, to show that it is meant")
 	set.StringVar(&r.reason, "reason", "", "`TEXT` why, for the audit log and for colleagues")
 	set.BoolVar(&r.dryRun, "dry-run", false, "only tell what would happen")
-	set.BoolVar(&r.force, "force", false, "give up a restore of the groups that cannot be completed: they begin empty")
+	set.BoolVar(&r.force, "force", false, "do without replicas that cannot be read, and give up a restore of the groups that cannot be completed")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		switch r.std = std; {
 		case (*from == "") == (len(args) == 0):
@@ -89,12 +91,17 @@ func unlessDryRun(err error) error {
 }
 
 // save tells what is left and what will happen. If that is confirmed, it makes a backup of what is left.
-func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, steps []string) (b backup.Backup, err error) {
+func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, runs func(node string) bool, steps []string) (b backup.Backup, err error) {
 	cut, err := backup.NewCut(ctx, options.Reach, m, options.Lost)
 	if err != nil {
 		return b, fmt.Errorf("%w; groups without a majority are recovered together; nothing was changed", err)
 	}
 	cut.Close()
+	for node, why := range cut.Unread {
+		if runs(node) && !r.force {
+			return b, fmt.Errorf("node %s may have the furthest replica, and does not show it: %s; nothing was changed: repeat the command, or do without with -force", node, why)
+		}
+	}
 	if err := r.describe(cut); err != nil {
 		return b, err
 	}
@@ -161,12 +168,14 @@ func (r *recovery) describe(cut *backup.Cut) error {
 // groups puts new groups in the place of lost ones, or goes on with that.
 func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.RangeMap, lost []uint64) error {
 	begun := m.GetCluster().GetRestoration()
-	if begun.Loading() && !r.force && !r.dryRun {
+	givesUp := r.force && slices.ContainsFunc(lost, func(id uint64) bool { return slices.Contains(begun.GetGroupIds(), id) })
+	if begun.Loading() && !givesUp && !r.dryRun {
 		b, err := r.places.Backup(ctx, r.to+"/"+begun.GetBackupId())
 		if err != nil {
 			return fmt.Errorf("%s: not restored completely from %s: %w; name that place with -to, or give up with these groups and -force",
 				nodev1.GroupNames(begun.GetGroupIds()), begun.GetPlace(), err)
 		}
+		r.say("going on with %s, from %s; other groups can be recovered afterwards", nodev1.GroupNames(begun.GetGroupIds()), b.Name())
 		return r.fill(ctx, o, b)
 	}
 	ask := func(want *clusterv1.Restoration, dryRun bool) (*nodev1.OperateResponse, error) {
@@ -176,7 +185,14 @@ func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.R
 	if err != nil {
 		return err
 	}
-	b, err := r.save(ctx, m, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map, Kind: nodev1.Manifest_KIND_GROUPS, Lost: lost}, plan.GetSteps())
+	answer, err := client.Call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
+	if err != nil {
+		return err
+	}
+	runs := func(node string) bool {
+		return cluster.State{ClusterStateResponse: answer.GetState()}.Live(node).GetAlive()
+	}
+	b, err := r.save(ctx, m, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map, Kind: nodev1.Manifest_KIND_GROUPS, Lost: lost}, runs, plan.GetSteps())
 	if err != nil {
 		return unlessDryRun(err)
 	}
@@ -192,17 +208,11 @@ func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup)
 	if restored.GetBackupId() != b.GetId() {
 		err = cmp.Or(err, errors.New("the directory does not answer"))
 	}
-	// Other groups must not compact what a rebuild has to recognise.
-	var others []uint64
-	for _, owned := range m.GetRanges() {
-		if !slices.Contains(restored.GetGroupIds(), owned.GetGroupId()) {
-			others = append(others, owned.GetGroupId())
+	if err == nil {
+		// Other groups must not compact what a rebuild has to recognise. One that is down does not, and must hold nothing up.
+		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, restored.GetGroupIds()...); err != nil {
+			r.say("warning: %v; skerry rebuild tries again", err)
 		}
-	}
-	if err == nil {
-		err = o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, others)
-	}
-	if err == nil {
 		err = backup.Shown(r.std, func(progress backup.Progress) error { return b.Load(ctx, backup.Through(o.Admin), m, progress) })
 	}
 	if err == nil {

@@ -126,7 +126,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 		}
 	}
 	r.say("")
-	return r.save(ctx, m, options, []string{
+	return r.save(ctx, m, options, func(node string) bool { return left[node] != nil }, []string{
 		"the nodes that are left set their data aside, found a cluster with a new id, and restore that: they need room for a second copy",
 		"the other nodes can only join with empty data directories, and routers must be restarted",
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/rebuild"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
@@ -55,7 +56,10 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 		options.Since = since
 	}
 	options.Restored = &rebuild.Restored{Index: i, At: time.Unix(0, r.GetTakenAt()), DropAbsent: dropAbsent}
-	return r, nil
+	if options.DryRun {
+		return r, nil
+	}
+	return r, i.restorer().Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may not have reached all groups
 }
 
 // endRestore lets compaction go on, unless the index has entries that must go, or the bucket seems to be another one.

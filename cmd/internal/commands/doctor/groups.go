@@ -46,7 +46,7 @@ func (d *doctor) examineCompaction() error {
 			Command:     "see whether compaction-workers run, reach the metastore and are enough: skerry compaction status; skerry compaction jobs",
 		})
 	}
-	if len(paused) == 0 {
+	if len(paused) == 0 || d.state.GetMap().GetCluster().GetRestoration().Open() { // that has a finding of its own
 		return nil
 	}
 	d.find(&nodev1.Finding{
