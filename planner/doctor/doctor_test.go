@@ -79,7 +79,8 @@ func TestSilentNodeHasAddress(t *testing.T) {
 
 // TestCommandsExist: what findings tell people to run is there.
 func TestCommandsExist(t *testing.T) {
-	known := []string{"nodes", "groups", "ranges", "leaders", "drain", "decommission", "replace", "status", "operations", "settings", "doctor", "upgrade finalize", "retention"}
+	known := []string{"nodes", "groups", "ranges", "leaders", "drain", "decommission", "replace", "status", "operations", "settings", "doctor", "upgrade finalize", "retention",
+		"recover", "backup", "rebuild", "check", "init"}
 	named := regexp.MustCompile(`skerry ([a-z]+(?: finalize)?)`)
 	names, _ := filepath.Glob("testdata/*.txt")
 	found := 0

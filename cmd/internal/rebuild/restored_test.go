@@ -136,7 +136,11 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 
 // The stream and each tenant are set back to a moment of their own, as after the loss of a majority.
 func TestRestoredIndexCatchesUp(t *testing.T) {
+	seeds := []uint64{1023, 1391, 1712} // failed jobs whose sources are gone, or went on in part
 	for seed := range *restoredSeeds {
+		seeds = append(seeds, seed)
+	}
+	for _, seed := range seeds {
 		l := &life{Rand: rand.New(rand.NewPCG(seed, 0)), pushed: map[push]int{}}
 		var states [][]*lived
 		for range 30 + l.IntN(120) {
@@ -169,7 +173,8 @@ func TestRestoredIndexCatchesUp(t *testing.T) {
 			found, counted := catchUp(t, bucket, index, false), map[push]int{}
 			for name := range index.blocks {
 				if stored[name] == nil {
-					t.Fatalf("seed %d, run %d: %s is %s, and has no object", seed, run, name, found[name])
+					t.Errorf("seed %d, run %d: %s is %s, and has no object", seed, run, name, found[name])
+					continue
 				}
 				for _, p := range stored[name].pushes {
 					counted[p]++

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/skerrydb/skerry/cmd/internal/rebuild/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -19,8 +18,8 @@ type succession struct {
 	*run
 	// The blocks that count, the oldest first.
 	live []*object
-	// Pairs of datasets without a profile in common.
-	apart sync.Map
+	// By pair of datasets: whether they have a profile in common.
+	shared sync.Map
 	// The ids of the last datasets that were looked into: many sources share a result.
 	idsMu sync.Mutex
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
@@ -55,23 +54,23 @@ func those(all []*object, are func(*object) bool) []*object {
 
 // failed returns such a result, the one that was written first; nil if there is none.
 func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
-	holds := map[*object]bool{}
+	var holders []*object
 	for _, o := range s.live {
 		for _, holder := range o.holders {
-			holds[holder] = true
+			if leftBehind(o, holder) {
+				return holder, nil
+			}
+			holders = append(holders, holder)
 		}
 	}
-	results := those(s.live, func(o *object) bool { return holds[o] && !o.indexed && !o.succeeded })
+	results, err := s.rivals(ctx, holders)
+	if err != nil {
+		return nil, err
+	}
 	slices.SortFunc(results, func(a, b *object) int {
-		return cmp.Or(a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size))
+		return cmp.Or(a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size), cmp.Compare(a.entry.Name, b.entry.Name))
 	})
-	last := newCover(those(s.live, func(o *object) bool { return !o.succeeded }))
 	for _, o := range results {
-		if shares, err := s.shares(ctx, last, o); err != nil {
-			return nil, err
-		} else if !shares {
-			continue
-		}
 		parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
 		if errors.Is(err, profileids.ErrUnreadable) {
 			continue
@@ -87,28 +86,58 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	return nil, nil
 }
 
-// shares tells whether any profile of a block is in another one of a cover. Each pair of datasets is read once.
-func (s *succession) shares(ctx context.Context, c cover, o *object) (bool, error) {
-	var found atomic.Bool
-	err := each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
+// leftBehind tells whether most of a result went into others, but not one of its sources. Then its job had failed.
+func leftBehind(source, result *object) bool {
+	return result.succeeded && !result.indexed && !slices.ContainsFunc(result.holders, func(next *object) bool {
+		return slices.Contains(source.holders, next) || source.location.ID.Timestamp().Sub(next.location.ID.Timestamp()) > coverMargin
+	})
+}
+
+// rivals returns results that would be added, and share profiles with a block that would stay. It begins with some, and
+// goes on with those that they share with.
+func (s *succession) rivals(ctx context.Context, open []*object) (found []*object, err error) {
+	last, seen := newCover(those(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
+	for ; len(open) > 0; open = open[1:] {
+		o := open[0]
+		if seen[o] || o.indexed || o.succeeded || o.block.CompactionLevel == 0 {
+			continue
+		}
+		others, err := s.sharers(ctx, last, o)
+		if err != nil {
+			return nil, err
+		}
+		if seen[o] = true; len(others) > 0 {
+			found, open = append(found, o), append(open, others...)
+		}
+	}
+	return found, nil
+}
+
+// sharers returns the other blocks of a cover that have a profile of one. Each pair of datasets is read once.
+func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
+	var mu sync.Mutex
+	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
 		own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 		for _, other := range (&comparison{cover: c}).beside(o, dataset) {
 			pair := [2]*metastorev1.Dataset{dataset, other.dataset}
-			if _, apart := s.apart.Load(pair); apart || found.Load() {
-				continue
+			shares, known := s.shared.Load(pair)
+			if !known {
+				common, _, err := s.common(ctx, own, other)
+				if err != nil && !unreadable(err) {
+					return err
+				}
+				shares = common > 0
+				s.shared.Store(pair, shares)
 			}
-			switch common, _, err := s.common(ctx, own, other); {
-			case common > 0:
-				found.Store(true)
-			case err != nil && !unreadable(err):
-				return err
-			default:
-				s.apart.Store(pair, true)
+			if shares == true {
+				mu.Lock()
+				found = append(found, other.of)
+				mu.Unlock()
 			}
 		}
 		return nil
 	})
-	return found.Load(), err
+	return found, err
 }
 
 // completed tells whether the job that took a block's segments is known to have written all its results.

@@ -98,6 +98,14 @@ func (d *Drawing) cluster(key, value string) error {
 		c.NextReplicaId = number(value)
 	case "format":
 		c.ActiveVersion = uint32(number(value))
+	case "backup":
+		c.Settings.BackupTo, c.Backup = "/backups", &clusterv1.BackupRecord{Id: "B", TakenAt: int64(ago(value))}
+		if value == "failed" {
+			c.Backup = &clusterv1.BackupRecord{Error: "no space left on device"}
+		}
+	case "restore":
+		state := clusterv1.Restoration_State(clusterv1.Restoration_State_value["STATE_"+strings.ToUpper(value)])
+		c.Restoration = &clusterv1.Restoration{State: state, BackupId: "B", Place: "/backups", TakenAt: int64(ago("1h")), GroupIds: []uint64{2}}
 	case "age": // of the controller
 		d.Since = ago(value)
 	default:

@@ -1,6 +1,7 @@
 package drawing
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -72,6 +73,15 @@ func (d *Drawing) group(id string, words []string) error {
 	empty, mute := false, false
 	err := each(words, func(key, value string) error {
 		switch key = strings.TrimSuffix(key, ":"); key {
+		case "differs", "replaced": // after the replicas
+			g.Comparison = cmp.Or(g.Comparison, &clusterv1.Comparison{Index: applied})
+			c, found := g.Comparison, &clusterv1.Difference{ReplicaId: number(value), NodeId: rows.nodes[number(value)], Tables: []string{"queue"}}
+			if key == "differs" {
+				c.Differences = append(c.Differences, found)
+			} else {
+				c.Replaced = append(c.Replaced, found)
+			}
+			c.Majority = 2*len(c.Differences) < len(rows.nodes)
 		case "streams":
 			d.Map.Ranges = append(d.Map.Ranges, &clusterv1.Range{GroupId: g.GroupId, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM})
 		case "weight": // beyond that of an empty group: of a replica/of the leader
