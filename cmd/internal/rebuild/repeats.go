@@ -150,13 +150,13 @@ func names(of []*object) string {
 // suspected tells whether a block may be in others. If all of it is, then of each dataset
 // there is one that has half of its time, or lies within it, or that ends where
 // it begins. Where one does, the profiles of the largest dataset decide whether it is worth a
-// look at all.
+// look at all. After a restore few blocks are missing, and any time in common will do.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
 	if len(datasets) == 0 {
 		return false, nil
 	}
-	if !slices.ContainsFunc(c.beside(o, datasets[0]), func(s span) bool { return closely(s, datasets[0]) }) {
+	if !slices.ContainsFunc(c.beside(o, datasets[0]), func(s span) bool { return c.options.Restored != nil || closely(s, datasets[0]) }) {
 		return false, nil
 	}
 	parts, err := c.parts(ctx, o, datasets[:1])

@@ -136,7 +136,7 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 
 // The stream and each tenant are set back to a moment of their own, as after the loss of a majority.
 func TestRestoredIndexCatchesUp(t *testing.T) {
-	seeds := []uint64{1023, 1391, 1712} // failed jobs whose sources are gone, or went on in part
+	seeds := []uint64{1023, 1391, 1712, 3287} // failed jobs whose sources are gone, or went on in part
 	for seed := range *restoredSeeds {
 		seeds = append(seeds, seed)
 	}
