@@ -65,10 +65,11 @@ func TestSections(t *testing.T) {
 	times := map[string]int{}
 	for _, s := range cli.Sections {
 		for _, line := range s.Lines {
-			under := cli.WithPrefix(commands(), line)
+			family := strings.TrimSuffix(line, cli.More)
+			under := cli.WithPrefix(commands(), family)
 			if command, _ := cli.Find(commands(), strings.Fields(line)); command != nil && command.Name == line {
 				times[line]++
-			} else if len(under) == 0 || cli.Families[line] == "" {
+			} else if len(under) == 0 || cli.Families[family] == "" {
 				t.Errorf("%s is neither a command nor a family of some: see sections and families", line)
 			} else {
 				for _, c := range under {

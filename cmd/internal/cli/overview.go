@@ -9,20 +9,22 @@ import (
 // section is a part of the overview of commands.
 type section struct {
 	title string
-	// Names of commands, or the first word of those that share a line.
+	// Names of commands, or the first word of those that share a line; with More if that is a command, too.
 	Lines []string
 }
+
+// More stands for the second words of a family.
+const More = " ..."
 
 // Sections order the commands by what people want to do. Each command has its
 // place here.
 var Sections = []section{
-	{"Serve", []string{"serve", "node", "router", "init", "config check", "check bucket"}},
+	{"Serve", []string{"serve", "node", "router", "init", "config check"}},
 	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "upgrade status", "audit"}},
-	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations pause", "operations resume", "operations cancel", "settings set", "upgrade finalize"}},
+	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations" + More, "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
 	{"Look after what goes on by itself", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
-	{"Keep data safe", []string{"backup", "backup list", "backup show", "backup verify", "backup remove", "check replicas"}},
-	{"Move data and bring it back", []string{"import", "restore", "restore finish", "recover", "rebuild", "check objects"}},
+	{"Move data and bring it back", []string{"import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
 	{"Measure and examine", []string{"bench", "inspect"}},
 	{"This program", []string{"completion", "version"}},
 }
@@ -33,6 +35,9 @@ var Families = map[string]string{
 	"compaction": "what waits for compaction, and why",
 	"retention":  "what retention removes",
 	"rebalance":  "even out the groups",
+	"check":      "see that all works and agrees",
+	"backup":     "backups that there are",
+	"operations": "steer the move of a range",
 	"dlq":        "dead letters",
 	"bench":      "measure",
 	"inspect":    "a stopped node's store",
@@ -46,14 +51,15 @@ func Overview(w io.Writer, table []Command) error {
 		fmt.Fprintf(&text, "\n%s:\n", s.title)
 		for _, line := range s.Lines {
 			summary := ""
-			if command, _ := Find(table, strings.Fields(line)); command != nil {
+			if command, _ := Find(table, strings.Fields(line)); command != nil && command.Name == line {
 				summary = command.Summary
 			} else {
 				var words []string
-				for _, c := range WithPrefix(table, line) {
-					words = append(words, strings.TrimPrefix(c.Name, line+" "))
+				family := strings.TrimSuffix(line, More)
+				for _, c := range WithPrefix(table, family) {
+					words = append(words, strings.TrimPrefix(c.Name, family+" "))
 				}
-				summary = Families[line] + ": " + strings.Join(words, ", ")
+				summary = Families[family] + ": " + strings.Join(words, ", ")
 			}
 			fmt.Fprintf(&text, "  %-17s  %s\n", line, summary)
 		}
