@@ -199,7 +199,7 @@ func (s *site) wantAll() {
 // catchUp rebuilds as the commands say, and has the cluster work on.
 func (s *site) catchUp() string {
 	s.t.Helper()
-	s.says(-1, "rebuild-needed", "doctor", "-o", "json")
+	s.says(1, "rebuild-needed", "doctor", "-o", "json")
 	said := mustSkerry(s.t, "rebuild", "-addr", s.addr, "-storage.filesystem.dir", s.path("bucket"))
 	s.wantAll()
 	s.push(40)

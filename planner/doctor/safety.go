@@ -34,7 +34,7 @@ func (d *diagnosis) restoration() {
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()), fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
 			"writes to these ranges and reads of them fail", "wait for the command that restores, or repeat it: it goes on where it was")
 	case r.Open():
-		d.find(warning, "rebuild-needed", "cluster", "the index was restored to its state of "+time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339),
+		d.find(critical, "rebuild-needed", "cluster", "the index was restored to its state of "+time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339),
 			"younger blocks are missing, queries may name objects that are gone, and compaction is paused", "skerry rebuild, with the nodes' -storage settings")
 	}
 }

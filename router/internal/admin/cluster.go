@@ -229,7 +229,7 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, cause error
 	return &nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of its %d nodes do", nodeclient.AsStatus(cause).Message(), up, len(group.GetReplicas())),
-		Consequence: fmt.Sprintf("writes and queries go on with the map as it is, version %d; nodes, groups and ranges cannot change, and lost replicas are not made anew",
+		Consequence: fmt.Sprintf("groups that have a majority serve on with the map as it is, version %d; nodes, groups and ranges cannot change, and lost replicas are not made anew",
 			m.Version()),
 		Command: remedy,
 	}

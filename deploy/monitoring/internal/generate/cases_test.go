@@ -156,7 +156,7 @@ var cases = []ruleCase{
 	{name: "bucket", fires: "SkerryBucketFailing", series: `b skerry_objects_operation_failures_total{operation="list"} 0+40…`},
 	{name: "drain forgotten", fires: "SkerryChangeStuck", series: `a skerry_cluster_findings{code="drain-forgotten",severity="warning"} 1+0…`},
 	{name: "backup old", fires: "SkerryBackupOld", minutes: 45, series: `a skerry_cluster_findings{code="backup-old",severity="warning"} 1+0…`},
-	{name: "rebuild forgotten", fires: "SkerryRestoreUnfinished", minutes: 45, series: `a skerry_cluster_findings{code="rebuild-needed",severity="warning"} 1+0…`},
+	{name: "rebuild forgotten", fires: "SkerryRestoreUnfinished", minutes: 45, series: `a skerry_cluster_findings{code="rebuild-needed",severity="critical"} 1+0…`},
 	{name: "replica replaced", fires: "SkerryReplicaDiffered", minutes: 45, series: `a skerry_cluster_findings{code="replica-replaced",severity="warning"} 1+0…`},
 	{name: "no majority agrees", fires: "SkerryReplicasDiffer", minutes: 45, series: `a skerry_cluster_findings{code="replicas-differ",severity="critical"} 1+0…`},
 	{name: "first panic", fires: "SkerryInternalErrors", series: `r skerry_server_panics_total{route="x"} _x10 1+0…`},
