@@ -27,8 +27,9 @@ and gives each object of a block a verdict:
 
   indexed     in order
   missing     the index lacks it
+  added       it was missing
   compacted   the index lacks it, but blocks of higher levels hold times of all its
-              datasets before and after: it was compacted, and waits to be deleted
+              datasets before and after: it was compacted, and is not needed
   unfinished  the index lacks it, but has the blocks that it was made of
   repeated    the index lacks it, but all of its profiles are in other blocks
   overlapping some of its profiles are in other blocks, and some in none; if the index
@@ -71,6 +72,7 @@ no loss look with -dry-run first.
 
 After skerry restore, init -restore or recover the index also has blocks that were compacted
 in the meantime. They are replaced: what was made of them is added, and they are taken out.
+What cannot be taken out yet is busy.
 -since then reaches back as far as that needs, and -min-age does not count. No object is
 deleted. At the end compaction goes on. This takes the role operate.
 `,
