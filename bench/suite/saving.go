@@ -53,6 +53,7 @@ func (b *bed) backups() error {
 			return err
 		}
 	}
+	b.say("check of all blocks")
 	return errors.Join(both.note(b.Size.Blocks), b.connect(b.cluster.Addresses()), b.session.CheckBytes(b.ctx))
 }
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -163,7 +164,7 @@ func TestOldData(t *testing.T) {
 			conn := s.start(t)
 			wantSame(t, want, allAnswers(t, conn))
 			s.run(t, "backup", "-to", filepath.Join(dir, "backups"))
-			wantSame(t, want, restoredAnswers(t, filepath.Join(dir, "backups")))
+			wantSame(t, lasting(want), lasting(restoredAnswers(t, filepath.Join(dir, "backups"))))
 			data := dataOf(t, conn, until)
 			for datum, times := range data {
 				if times != 1 {
@@ -203,6 +204,35 @@ func restoredAnswers(t *testing.T, place string) []string {
 		t.Fatalf("skerry restore: %v: %s", err, output)
 	}
 	return allAnswers(t, s.start(t))
+}
+
+var (
+	jobLine       = regexp.MustCompile(`^group \d+: job \S+ of (?P<key>.*), made at \d+: (?P<blocks>\d+) sources`)
+	queueLine     = regexp.MustCompile(`^group \d+: (?P<blocks>\d+) blocks of (?P<key>.*) wait for compaction$`)
+	tombstoneLine = regexp.MustCompile(`^group \d+: (tombstone .*?)(?: restored)?( of \d+ blocks since \d+),`)
+)
+
+// lasting keeps of answers what a restore keeps: it makes other groups and ranges, and sources of jobs wait again.
+func lasting(answers []string) (lines []string) {
+	waiting := map[string]int{}
+	for _, line := range answers {
+		if strings.HasPrefix(line, "tenant ") {
+			lines = append(lines, line)
+		}
+		if found := tombstoneLine.FindStringSubmatch(line); found != nil {
+			lines = append(lines, found[1]+found[2])
+		}
+		for _, pattern := range []*regexp.Regexp{jobLine, queueLine} {
+			if found := pattern.FindStringSubmatch(line); found != nil {
+				blocks, _ := strconv.Atoi(found[pattern.SubexpIndex("blocks")])
+				waiting[found[pattern.SubexpIndex("key")]] += blocks
+			}
+		}
+	}
+	for key, blocks := range waiting {
+		lines = append(lines, fmt.Sprintf("%d blocks of %s are to be compacted", blocks, key))
+	}
+	return lines
 }
 
 // lastOldFormat is the newest format of data directories that the first release opens.
