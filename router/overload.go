@@ -33,6 +33,8 @@ type overloads struct {
 
 	mu   sync.Mutex
 	last map[uint64]refusal
+	// When old ones were last looked for: that walks over all, so not each refusal may do it.
+	swept time.Time
 }
 
 type refusal struct{ until, try time.Time }
@@ -80,7 +82,8 @@ func (o *overloads) remember(question uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	if len(o.last) >= overloadsMax {
+	if len(o.last) >= overloadsMax && now.Sub(o.swept) >= overloadTries {
+		o.swept = now
 		for question, last := range o.last {
 			if now.After(last.until) {
 				delete(o.last, question)
