@@ -114,8 +114,10 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	case r.dryRun:
 		r.say("dry run: nothing was changed; it takes -confirm %s", id)
 		return b, errDryRun
+	case r.confirm == "":
+		return b, flags.Usagef("nothing was changed: add -confirm %s if the other nodes are lost for good", id)
 	case r.confirm != id:
-		return b, flags.Usagef("nothing was changed: if the other nodes are lost for good, add -confirm %s", id)
+		return b, flags.Usagef("nothing was changed: -confirm is %.64q, and this cluster is %s: make sure that it is the one you mean", r.confirm, id)
 	}
 	store, err := r.places.Create(r.to)
 	if err != nil {
