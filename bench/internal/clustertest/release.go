@@ -89,8 +89,8 @@ func checkOut(ctx context.Context, commit, into string) error {
 func in(ctx context.Context, folder, name string, args ...string) (string, error) {
 	command := exec.CommandContext(ctx, name, args...)
 	command.Dir = folder
-	// No workspace, no vendoring: the release's module says what is built.
-	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly -buildvcs=false")
+	// No workspace, no vendoring: the release's module says what is built. GOGC speeds the compiler up.
+	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly -buildvcs=false", "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.Output()
 	if err != nil {
 		var exit *exec.ExitError

@@ -155,15 +155,14 @@ func TestRollingUpgrade(t *testing.T) {
 	must(t, c.Nodes[0].Start(), c.Nodes[0].Process.AwaitReady(ctx), c.AwaitConverged(ctx, time.Minute), c.CheckStores(ctx))
 }
 
-func TestUpgradeOfSecondFormat(t *testing.T) { upgraded(t, SecondFormat, clusterv1.SecondFormat) }
-
 var allReleases = flag.Bool("releases.all", false, "upgrade from each data format: a release takes a minute or two to build")
 
-// The upgrade of the second format takes all steps that these do.
+// The first release and the last one are always tested.
 func TestUpgradeOfOtherFormats(t *testing.T) {
 	if !*allReleases {
 		t.Skip("takes -releases.all")
 	}
+	t.Run("second", func(t *testing.T) { upgraded(t, SecondFormat, clusterv1.SecondFormat) })
 	t.Run("third", func(t *testing.T) { upgraded(t, ThirdFormat, clusterv1.ThirdFormat) })
 	t.Run("fourth", func(t *testing.T) { upgraded(t, FourthFormat, clusterv1.FourthFormat) })
 }

@@ -60,6 +60,9 @@ func (g *tableGroup) command(kind raftlogv1.Kind, payload interface{ MarshalVT()
 // Ten thousand tenants with one block each: every block becomes a job of its own,
 // none is forgotten, and a poll costs as many jobs as it hands out.
 func TestManyTenantsWithOneBlock(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long, and has no goroutines")
+	}
 	const tenants = 10_000
 	engine, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{Durability: kv.NoWAL})
 	if err != nil {

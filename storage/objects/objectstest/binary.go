@@ -122,8 +122,8 @@ func versionKey(module string) (string, error) {
 func run(ctx context.Context, module string, arguments ...string) error {
 	command := exec.CommandContext(ctx, "go", arguments...)
 	command.Dir = module
-	// No workspace, no vendoring: the module says what is built.
-	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly -buildvcs=false")
+	// No workspace, no vendoring: the module says what is built. GOGC speeds the compiler up.
+	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly -buildvcs=false", "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.CombinedOutput()
 	if err != nil {
 		const shown = 2000
