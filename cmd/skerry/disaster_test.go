@@ -87,8 +87,8 @@ func TestDisasterOfTwoNodes(t *testing.T) {
 	s.lose(1)
 	left.start()
 	s.nodes[1].start()
-	wantExit(t, 2, "and this cluster is "+old, append(recovery, "-confirm", "another")...)
 	s.says(2, `(?s)does not answer.*May be missing.*add -confirm `+old, recovery...)
+	wantExit(t, 2, "and this cluster is "+old, append(recovery, "-confirm", "another")...)
 	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
 	wantExit(t, 0, "loaded already", append(recovery, "-confirm", old)...)
 	s.nodes[0].start() // of the old cluster
