@@ -151,6 +151,7 @@ func (n *Node) start(id cluster.Identity) error {
 		Retention: n.options.Retention, RetentionInterval: n.options.RetentionInterval, Periods: n.options.Periods,
 		Overrides:      n.overrides,
 		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.AcceptTransfers, RemoveBlocks: service{node: n}.removeBlocks,
+		ImportTombstones: service{node: n}.ImportTombstones, StrayInterval: 5 * n.options.HeartbeatInterval,
 		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
 	}, n.log)
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), n.duties.State(), clockState{n.clock}, n.limits.usage} {

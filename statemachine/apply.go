@@ -69,6 +69,7 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_RESTORE:       {sixth, restore},
 	raftlogv1.Kind_KIND_FORGET_BLOCKS: {sixth, removeBlocks},
 	raftlogv1.Kind_KIND_MARK:          {sixth, mark},
+	raftlogv1.Kind_KIND_FORGET_STRAYS: {sixth, forgetStrays},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{

@@ -364,6 +364,7 @@ func TestRecordedLog(t *testing.T) {
 		"directory-v5": {statemachine.NewDirectory, rebalances},
 		"directory-v6": {statemachine.NewDirectory, safeguards},
 		"restore-v6":   {statemachine.NewData, restores},
+		"strays-v6":    {statemachine.NewData, strayed},
 		"moves-v4":     {statemachine.NewData, moved},
 	} {
 		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log) })

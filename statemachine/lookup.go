@@ -316,11 +316,20 @@ type Status struct {
 	ClusterID           string
 	Blocks, ObjectBytes uint64
 	Ranges              []*clusterv1.Range
+	Moves               []*raftlogv1.Move
+	// The group has no ranges, and holds tombstones; see ReadStrays.
+	Strays bool
 }
 
 func (ReadStatus) read(v *view) (any, error) {
 	h := v.header
-	return Status{h.applied, h.logTime, h.leaderEpoch, h.groupID, clusterOf(v.tx), h.blocks, h.objectBytes, v.ranges.Rows()}, nil
+	status := Status{h.applied, h.logTime, h.leaderEpoch, h.groupID, clusterOf(v.tx), h.blocks, h.objectBytes, v.ranges.Rows(), v.moves, false}
+	if len(status.Ranges) > 0 {
+		return status, nil
+	}
+	strays, err := ReadStrays{Max: 1}.list(v)
+	status.Strays = len(strays) > 0
+	return status, err
 }
 
 // ReadHash returns the Hash of the state.

@@ -95,6 +95,29 @@ func (v View) All(fn func(*raftlogv1.Tombstone) bool) error {
 	return nil
 }
 
+// Anywhere lists the tombstones behind a name whose names begin as those that are made anywhere, by name.
+func (v View) Anywhere(after string) iter.Seq2[*raftlogv1.Tombstone, error] {
+	return func(yield func(*raftlogv1.Tombstone, error) bool) {
+		for _, prefix := range []string{Deleted, Late} {
+			if v.rows == nil || !v.behind(prefix, after, yield) {
+				return
+			}
+		}
+	}
+}
+
+func (v View) behind(prefix, after string, yield func(*raftlogv1.Tombstone, error) bool) bool {
+	cursor := v.rows.PrefixCursor([]byte(prefix))
+	defer cursor.Release()
+	for k, stored := cursor.Seek([]byte(max(prefix, after+"\x00"))); k != nil; k, stored = cursor.Next() {
+		t := &raftlogv1.Tombstone{}
+		if err := t.UnmarshalVT(stored); !yield(t, err) || err != nil {
+			return false
+		}
+	}
+	return true
+}
+
 // Totals returns how many tombstones are held, and how many of them no job
 // carries.
 func (v View) Totals() (held, waiting uint64) {

@@ -1875,8 +1875,12 @@ type GroupReplica struct {
 	// As the replica has applied it; unset if unknown.
 	Membership *Membership `protobuf:"bytes,12,opt,name=membership,proto3" json:"membership,omitempty"`
 	// The group has its identity: it was given to it and applied here.
-	Initialised   bool         `protobuf:"varint,13,opt,name=initialised,proto3" json:"initialised,omitempty"`
-	State         ReplicaState `protobuf:"varint,14,opt,name=state,proto3,enum=skerry.node.v1.ReplicaState" json:"state,omitempty"`
+	Initialised bool         `protobuf:"varint,13,opt,name=initialised,proto3" json:"initialised,omitempty"`
+	State       ReplicaState `protobuf:"varint,14,opt,name=state,proto3,enum=skerry.node.v1.ReplicaState" json:"state,omitempty"`
+	// That the group takes part in.
+	Moves []*v13.Move `protobuf:"bytes,15,rep,name=moves,proto3" json:"moves,omitempty"`
+	// The group has no ranges, and still holds tombstones that other groups have to get.
+	Strays        bool `protobuf:"varint,16,opt,name=strays,proto3" json:"strays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2007,6 +2011,20 @@ func (x *GroupReplica) GetState() ReplicaState {
 		return x.State
 	}
 	return ReplicaState_REPLICA_STATE_UNSPECIFIED
+}
+
+func (x *GroupReplica) GetMoves() []*v13.Move {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *GroupReplica) GetStrays() bool {
+	if x != nil {
+		return x.Strays
+	}
+	return false
 }
 
 // Membership is the members of a Raft group, replica id to node id.
@@ -9066,7 +9084,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13GroupStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x128\n" +
 	"\breplicas\x18\x02 \x03(\v2\x1c.skerry.node.v1.GroupReplicaR\breplicas\x12.\n" +
-	"\x04disk\x18\x03 \x01(\v2\x1a.skerry.node.v1.DiskReportR\x04disk\"\x80\x04\n" +
+	"\x04disk\x18\x03 \x01(\v2\x1a.skerry.node.v1.DiskReportR\x04disk\"\xc7\x04\n" +
 	"\fGroupReplica\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x1d\n" +
 	"\n" +
@@ -9085,7 +9103,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"membership\x18\f \x01(\v2\x1a.skerry.node.v1.MembershipR\n" +
 	"membership\x12 \n" +
 	"\vinitialised\x18\r \x01(\bR\vinitialised\x122\n" +
-	"\x05state\x18\x0e \x01(\x0e2\x1c.skerry.node.v1.ReplicaStateR\x05state\"\xc1\x02\n" +
+	"\x05state\x18\x0e \x01(\x0e2\x1c.skerry.node.v1.ReplicaStateR\x05state\x12-\n" +
+	"\x05moves\x18\x0f \x03(\v2\x17.skerry.raftlog.v1.MoveR\x05moves\x12\x16\n" +
+	"\x06strays\x18\x10 \x01(\bR\x06strays\"\xc1\x02\n" +
 	"\n" +
 	"Membership\x12\x1b\n" +
 	"\tconfig_id\x18\x01 \x01(\x04R\bconfigId\x12>\n" +
@@ -9872,21 +9892,21 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v12.TenantStats)(nil),                    // 134: metastore.v1.TenantStats
 	(*v1.RangeMap)(nil),                        // 135: skerry.cluster.v1.RangeMap
 	(*v1.Range)(nil),                           // 136: skerry.cluster.v1.Range
-	(*v1.Node)(nil),                            // 137: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 138: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 139: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 140: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 141: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 142: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 143: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 144: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 145: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 146: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 147: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 148: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 149: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 150: skerry.cluster.v1.MoveProgress
-	(*v13.Move)(nil),                           // 151: skerry.raftlog.v1.Move
+	(*v13.Move)(nil),                           // 137: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 138: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 139: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 140: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 141: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 142: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 143: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 144: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 145: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 146: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 147: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 148: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 149: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 150: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 151: skerry.cluster.v1.MoveProgress
 	(*v13.MovedSpan)(nil),                      // 152: skerry.raftlog.v1.MovedSpan
 	(*v13.ReplaceRanges)(nil),                  // 153: skerry.raftlog.v1.ReplaceRanges
 	(*v12.PollCompactionJobsRequest)(nil),      // 154: metastore.v1.PollCompactionJobsRequest
@@ -9941,206 +9961,207 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	136, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	31,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	130, // 24: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	131, // 25: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	137, // 26: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	137, // 27: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	137, // 28: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	135, // 29: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
-	34,  // 30: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	135, // 31: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	137, // 32: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	135, // 33: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	44,  // 34: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
-	42,  // 35: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	1,   // 36: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	137, // 37: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	30,  // 38: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	49,  // 39: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	47,  // 40: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	43,  // 41: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	46,  // 42: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	45,  // 43: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	48,  // 44: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	2,   // 45: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 46: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	135, // 47: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	138, // 48: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	52,  // 49: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	53,  // 50: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	139, // 51: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	44,  // 52: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 53: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	140, // 54: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	55,  // 55: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	56,  // 56: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	57,  // 57: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	67,  // 58: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	141, // 59: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	142, // 60: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	143, // 61: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	58,  // 62: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	60,  // 63: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	59,  // 64: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	144, // 65: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	145, // 66: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	146, // 67: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	146, // 68: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	147, // 69: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 70: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	148, // 71: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	149, // 72: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	138, // 73: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	150, // 74: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	151, // 75: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	152, // 76: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 77: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	31,  // 78: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	153, // 79: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	136, // 80: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	154, // 81: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	155, // 82: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	79,  // 83: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	79,  // 84: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	82,  // 85: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	83,  // 86: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	86,  // 87: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	156, // 88: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	93,  // 89: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	93,  // 90: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	48,  // 91: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	157, // 92: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	158, // 93: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	48,  // 94: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 95: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	132, // 96: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	159, // 97: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	160, // 98: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	100, // 99: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	132, // 100: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	156, // 101: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	161, // 102: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	132, // 103: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	162, // 104: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	163, // 105: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	132, // 106: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	109, // 107: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	110, // 108: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	111, // 109: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	111, // 110: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	120, // 111: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	120, // 112: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	125, // 113: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	128, // 114: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	164, // 115: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	129, // 116: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 117: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 118: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 119: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 120: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 121: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 122: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 123: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 124: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 125: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	77,  // 126: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	80,  // 127: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	84,  // 128: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	87,  // 129: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	89,  // 130: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	90,  // 131: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	105, // 132: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	94,  // 133: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	96,  // 134: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	101, // 135: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	103, // 136: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	98,  // 137: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	107, // 138: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	112, // 139: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	114, // 140: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	116, // 141: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	118, // 142: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	121, // 143: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	32,  // 144: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	35,  // 145: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	37,  // 146: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	39,  // 147: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	40,  // 148: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	50,  // 149: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	54,  // 150: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	69,  // 151: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	71,  // 152: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	73,  // 153: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	75,  // 154: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	61,  // 155: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	63,  // 156: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	65,  // 157: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	165, // 158: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	166, // 159: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	167, // 160: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	168, // 161: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	169, // 162: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	103, // 163: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	170, // 164: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	171, // 165: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	123, // 166: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	126, // 167: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 168: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 169: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 170: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 171: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 172: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 173: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 174: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 175: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 176: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	78,  // 177: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	81,  // 178: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	85,  // 179: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	88,  // 180: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	92,  // 181: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	91,  // 182: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	106, // 183: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	95,  // 184: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	97,  // 185: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	102, // 186: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	104, // 187: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	99,  // 188: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	108, // 189: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	113, // 190: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	115, // 191: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	117, // 192: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	119, // 193: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	122, // 194: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	33,  // 195: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	36,  // 196: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	38,  // 197: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	172, // 198: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	41,  // 199: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	51,  // 200: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	68,  // 201: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	70,  // 202: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	72,  // 203: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	74,  // 204: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	76,  // 205: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	62,  // 206: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	64,  // 207: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	66,  // 208: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	173, // 209: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	174, // 210: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	175, // 211: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	176, // 212: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	177, // 213: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	104, // 214: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	178, // 215: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	179, // 216: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	124, // 217: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	127, // 218: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	168, // [168:219] is the sub-list for method output_type
-	117, // [117:168] is the sub-list for method input_type
-	117, // [117:117] is the sub-list for extension type_name
-	117, // [117:117] is the sub-list for extension extendee
-	0,   // [0:117] is the sub-list for field type_name
+	137, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	130, // 25: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	131, // 26: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	138, // 27: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	138, // 28: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	138, // 29: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	135, // 30: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	34,  // 31: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
+	135, // 32: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	138, // 33: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	135, // 34: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	44,  // 35: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
+	42,  // 36: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
+	1,   // 37: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
+	138, // 38: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	30,  // 39: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	49,  // 40: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	47,  // 41: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	43,  // 42: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	46,  // 43: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	45,  // 44: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	48,  // 45: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	2,   // 46: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	3,   // 47: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	135, // 48: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	139, // 49: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	52,  // 50: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	53,  // 51: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	140, // 52: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	44,  // 53: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 54: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	141, // 55: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	55,  // 56: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	56,  // 57: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	57,  // 58: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	67,  // 59: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	142, // 60: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	143, // 61: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	144, // 62: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	58,  // 63: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	60,  // 64: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	59,  // 65: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	145, // 66: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	146, // 67: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	147, // 68: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	147, // 69: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	148, // 70: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 71: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	149, // 72: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	150, // 73: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	139, // 74: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	151, // 75: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	137, // 76: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	152, // 77: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 78: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	31,  // 79: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	153, // 80: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	136, // 81: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	154, // 82: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	155, // 83: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	79,  // 84: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	79,  // 85: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	82,  // 86: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	83,  // 87: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	86,  // 88: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	156, // 89: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	93,  // 90: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	93,  // 91: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	48,  // 92: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	157, // 93: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	158, // 94: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	48,  // 95: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 96: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	132, // 97: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	159, // 98: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	160, // 99: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	100, // 100: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	132, // 101: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	156, // 102: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	161, // 103: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	132, // 104: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	162, // 105: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	163, // 106: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	132, // 107: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	109, // 108: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	110, // 109: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	111, // 110: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	111, // 111: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	120, // 112: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	120, // 113: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	125, // 114: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	128, // 115: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	164, // 116: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	129, // 117: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 118: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 119: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 120: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 121: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 122: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 123: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 124: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 125: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 126: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	77,  // 127: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	80,  // 128: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	84,  // 129: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	87,  // 130: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	89,  // 131: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	90,  // 132: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	105, // 133: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	94,  // 134: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	96,  // 135: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	101, // 136: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	103, // 137: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	98,  // 138: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	107, // 139: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	112, // 140: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	114, // 141: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	116, // 142: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	118, // 143: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	121, // 144: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	32,  // 145: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	35,  // 146: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	37,  // 147: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	39,  // 148: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	40,  // 149: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	50,  // 150: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	54,  // 151: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	69,  // 152: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	71,  // 153: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	73,  // 154: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	75,  // 155: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	61,  // 156: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	63,  // 157: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	65,  // 158: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	165, // 159: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	166, // 160: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	167, // 161: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	168, // 162: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	169, // 163: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	103, // 164: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	170, // 165: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	171, // 166: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	123, // 167: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	126, // 168: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 169: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 170: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 171: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 172: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 173: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 174: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 175: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 176: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 177: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	78,  // 178: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	81,  // 179: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	85,  // 180: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	88,  // 181: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	92,  // 182: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	91,  // 183: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	106, // 184: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	95,  // 185: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	97,  // 186: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	102, // 187: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	104, // 188: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	99,  // 189: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	108, // 190: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	113, // 191: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	115, // 192: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	117, // 193: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	119, // 194: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	122, // 195: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	33,  // 196: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	36,  // 197: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	38,  // 198: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	172, // 199: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	41,  // 200: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	51,  // 201: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	68,  // 202: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	70,  // 203: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	72,  // 204: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	74,  // 205: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	76,  // 206: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	62,  // 207: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	64,  // 208: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	66,  // 209: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	173, // 210: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	174, // 211: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	175, // 212: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	176, // 213: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	177, // 214: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	104, // 215: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	178, // 216: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	179, // 217: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	124, // 218: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	127, // 219: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	169, // [169:220] is the sub-list for method output_type
+	118, // [118:169] is the sub-list for method input_type
+	118, // [118:118] is the sub-list for extension type_name
+	118, // [118:118] is the sub-list for extension extendee
+	0,   // [0:118] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }

@@ -82,6 +82,8 @@ const (
 	Kind_KIND_FORGET_BLOCKS Kind = 23
 	// No payload, and no effect: replicas are compared as they are after its entry. Format 6.
 	Kind_KIND_MARK Kind = 24
+	// ForgetStrays. Format 6.
+	Kind_KIND_FORGET_STRAYS Kind = 25
 )
 
 // Enum value maps for Kind.
@@ -112,6 +114,7 @@ var (
 		22: "KIND_RESTORE",
 		23: "KIND_FORGET_BLOCKS",
 		24: "KIND_MARK",
+		25: "KIND_FORGET_STRAYS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                0,
@@ -139,6 +142,7 @@ var (
 		"KIND_RESTORE":                    22,
 		"KIND_FORGET_BLOCKS":              23,
 		"KIND_MARK":                       24,
+		"KIND_FORGET_STRAYS":              25,
 	}
 )
 
@@ -425,7 +429,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67, 0}
 }
 
 type Result_Status int32
@@ -492,7 +496,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74, 0}
 }
 
 // Entry is the payload of one Raft entry: one or more commands that were
@@ -4632,6 +4636,51 @@ func (x *ImportTombstones) GetTombstones() []*Tombstone {
 	return nil
 }
 
+// ForgetStrays drops tombstones of points that the group does not own, once their owners hold them.
+type ForgetStrays struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetStrays) Reset() {
+	*x = ForgetStrays{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetStrays) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetStrays) ProtoMessage() {}
+
+func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetStrays.ProtoReflect.Descriptor instead.
+func (*ForgetStrays) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *ForgetStrays) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 // ImportOutcomes is the payload of the result of ImportTombstones, in its order.
 type ImportOutcomes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4642,7 +4691,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4654,7 +4703,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4667,7 +4716,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -4693,7 +4742,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +4754,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +4767,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -4756,7 +4805,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4768,7 +4817,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4781,7 +4830,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -4817,7 +4866,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4878,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4842,7 +4891,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -4877,7 +4926,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4938,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +4951,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -4940,7 +4989,7 @@ type RetentionMark struct {
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5001,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5014,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -4999,7 +5048,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5011,7 +5060,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5024,7 +5073,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -5068,7 +5117,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5080,7 +5129,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5093,7 +5142,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -5120,7 +5169,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5132,7 +5181,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5145,7 +5194,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -5192,7 +5241,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5204,7 +5253,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5217,7 +5266,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5252,7 +5301,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5264,7 +5313,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5277,7 +5326,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5310,7 +5359,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5371,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5335,7 +5384,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5365,7 +5414,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5377,7 +5426,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5390,7 +5439,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5429,7 +5478,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5441,7 +5490,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5454,7 +5503,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5488,7 +5537,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5500,7 +5549,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5513,7 +5562,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5566,7 +5615,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5578,7 +5627,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5591,7 +5640,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -5632,7 +5681,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5644,7 +5693,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5657,7 +5706,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -5684,7 +5733,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5696,7 +5745,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +5758,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -6090,7 +6139,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x10ImportTombstones\x12<\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x1c.skerry.raftlog.v1.TombstoneR\n" +
-	"tombstones\"N\n" +
+	"tombstones\"$\n" +
+	"\fForgetStrays\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"N\n" +
 	"\x0eImportOutcomes\x12<\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"T\n" +
 	"\fRemoveBlocks\x12\x16\n" +
@@ -6172,7 +6223,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\x03\x12\x10\n" +
 	"\fSTATUS_ROUTE\x10\x04\x12\x17\n" +
 	"\x13STATUS_STALE_LEADER\x10\x05\x12\x13\n" +
-	"\x0fSTATUS_CONFLICT\x10\x06*\x84\x05\n" +
+	"\x0fSTATUS_CONFLICT\x10\x06*\x9c\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6199,7 +6250,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0fKIND_MOVE_RANGE\x10\x15\x12\x10\n" +
 	"\fKIND_RESTORE\x10\x16\x12\x16\n" +
 	"\x12KIND_FORGET_BLOCKS\x10\x17\x12\r\n" +
-	"\tKIND_MARK\x10\x18*{\n" +
+	"\tKIND_MARK\x10\x18\x12\x16\n" +
+	"\x12KIND_FORGET_STRAYS\x10\x19*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6219,7 +6271,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6283,58 +6335,59 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*AckTransfers)(nil),          // 59: skerry.raftlog.v1.AckTransfers
 	(*TransferAck)(nil),           // 60: skerry.raftlog.v1.TransferAck
 	(*ImportTombstones)(nil),      // 61: skerry.raftlog.v1.ImportTombstones
-	(*ImportOutcomes)(nil),        // 62: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 63: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 64: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 65: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 66: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 67: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 68: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 69: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 70: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 71: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 72: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 73: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 74: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 75: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 76: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 77: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 78: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 79: skerry.raftlog.v1.Result
-	(*v1.RangeRef)(nil),           // 80: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 81: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 82: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 83: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 84: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 85: skerry.cluster.v1.Restoration
-	(*v1.Comparison)(nil),         // 86: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 87: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 88: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 89: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 90: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 91: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 92: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 93: metastore.v1.BlockMeta
-	(*v1.RouteError)(nil),         // 94: skerry.cluster.v1.RouteError
+	(*ForgetStrays)(nil),          // 62: skerry.raftlog.v1.ForgetStrays
+	(*ImportOutcomes)(nil),        // 63: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 64: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 65: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 66: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 67: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 68: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 69: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 70: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 71: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 72: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 73: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 74: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 75: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 76: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 77: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 78: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 79: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 80: skerry.raftlog.v1.Result
+	(*v1.RangeRef)(nil),           // 81: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 82: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 83: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 84: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 85: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 86: skerry.cluster.v1.Restoration
+	(*v1.Comparison)(nil),         // 87: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 88: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 89: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 90: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 91: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 92: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 93: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 94: metastore.v1.BlockMeta
+	(*v1.RouteError)(nil),         // 95: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,  // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,  // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	80, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	81, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	82, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	81, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	81, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	81, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	82, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	83, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	82, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	82, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,  // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	81, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	81, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	81, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	82, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	82, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	82, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13, // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14, // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15, // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,  // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	81, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	81, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	82, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	82, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15, // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16, // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15, // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
@@ -6358,24 +6411,24 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	36, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
 	37, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
 	38, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	83, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	84, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
 	21, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	84, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	85, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
 	19, // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	85, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	86, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
 	20, // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	85, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	86, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
 	26, // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	86, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	87, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	88, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	89, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	89, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	87, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	88, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	89, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	90, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	90, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
 	24, // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	90, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	91, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	92, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	92, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	91, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	92, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	93, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	93, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
 	46, // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
 	47, // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
 	48, // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
@@ -6384,27 +6437,27 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	51, // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
 	45, // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
 	45, // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	93, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	94, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
 	50, // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
 	45, // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
 	45, // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
 	50, // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
 	51, // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
 	56, // 72: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	93, // 73: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	94, // 73: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
 	58, // 74: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
 	60, // 75: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
 	53, // 76: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
 	1,  // 77: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	76, // 78: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	65, // 79: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	67, // 80: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	67, // 81: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	71, // 82: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	77, // 78: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	66, // 79: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	68, // 80: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	68, // 81: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	72, // 82: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
 	4,  // 83: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	79, // 84: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	80, // 84: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
 	5,  // 85: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	94, // 86: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	95, // 86: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
 	87, // [87:87] is the sub-list for method output_type
 	87, // [87:87] is the sub-list for method input_type
 	87, // [87:87] is the sub-list for extension type_name
@@ -6452,7 +6505,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   74,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -327,6 +327,7 @@ func (c *Controller) step(ctx context.Context) bool {
 			})
 		}
 	}
+	c.clearLeftovers(ctx, picture, operations)
 	if c.emptyGroups(ctx, picture, operations) {
 		return true
 	}

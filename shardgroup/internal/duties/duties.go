@@ -43,6 +43,10 @@ type Options struct {
 	AcceptTransfers func(context.Context, *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error)
 	// RemoveBlocks takes blocks out of a group's index.
 	RemoveBlocks func(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)
+	// ImportTombstones hands tombstones to a group through its replica on this node.
+	ImportTombstones func(context.Context, *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error)
+	// Between looks for tombstones that belong to other groups.
+	StrayInterval time.Duration
 	// Moving takes steps of moves in groups with a replica on this node.
 	Moving Moving
 	// Held tells whether a backup wants transfers to wait.
@@ -108,6 +112,7 @@ func (d *Duties) Begin(g *raft.Replica) func(ctx context.Context, epoch uint64) 
 		others.Go(func() { of.relay.run(ctx) })
 		others.Go(func() { of.copies.run(ctx) })
 		others.Go(func() { d.options.RecoverLetters(ctx, g.GroupID) })
+		others.Go(func() { d.sendStrays(ctx, g) })
 		sweeper.run(ctx, epoch)
 		others.Wait()
 	}

@@ -16,7 +16,7 @@ import (
 // time, by groupState.
 type transferMetrics struct {
 	delivered, acked prometheus.Counter
-	failed           *prometheus.CounterVec
+	failed, strays   *prometheus.CounterVec
 	batches          prometheus.Histogram
 	durations        prometheus.Histogram
 	ages             prometheus.Histogram
@@ -34,6 +34,9 @@ func newTransferMetrics() *transferMetrics {
 			Name: "skerry_transfers_failed_total",
 			Help: "Attempts to deliver that failed: the destination did not answer (unreachable), has split or moved (route), is about to move (moving), takes the transfers for invalid (invalid) or lacks those before (refused); an ack failed (ack); the outboxes cannot be read (plan).",
 		}, []string{"reason"}),
+		strays: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_tombstones_strays_total", Help: "Tombstones that were handed to the group that owns their tenant (sent), and rounds in which that failed (failed).",
+		}, []string{"result"}),
 		batches: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "skerry_transfers_batch_size", Help: "Transfers handed over at once.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 		}),
@@ -48,7 +51,7 @@ func newTransferMetrics() *transferMetrics {
 }
 
 func (m *transferMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.delivered, m.acked, m.failed, m.batches, m.durations, m.ages}
+	return []prometheus.Collector{m.delivered, m.acked, m.failed, m.strays, m.batches, m.durations, m.ages}
 }
 
 func (m *transferMetrics) sent(transfers int, took time.Duration) {

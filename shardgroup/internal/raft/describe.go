@@ -66,7 +66,7 @@ func (g *Replica) Describe() *nodev1.GroupReplica {
 	}
 	replica.AppliedIndex, replica.LeaderEpoch, replica.LogTime = status.Applied, status.LeaderEpoch, status.LogTime
 	replica.Blocks, replica.ObjectBytes, replica.Ranges = status.Blocks, status.ObjectBytes, status.Ranges
-	replica.Initialised = status.GroupID != 0
+	replica.Initialised, replica.Moves, replica.Strays = status.GroupID != 0, status.Moves, status.Strays
 	leader, term, known, err := g.host.GetLeaderID(g.GroupID)
 	switch {
 	case err != nil: // dragonboat has stopped it

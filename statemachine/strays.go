@@ -1,0 +1,64 @@
+package statemachine
+
+import (
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/results"
+	"github.com/skerrydb/skerry/statemachine/ranges"
+	"github.com/skerrydb/skerry/statemachine/tombstones"
+)
+
+// A stray is a tombstone of a point that the group does not own. Streams make such for tenants, and moves leave
+// them behind. Workers report to the owner of a point, so it is the owner that has to hold it.
+
+// stray is false while the point moves: its rows are being copied.
+func stray(t *raftlogv1.Tombstone, owned ranges.Table, under []*raftlogv1.Move) bool {
+	keyspace, point := tombstones.Of(t)
+	return tombstones.MadeAnywhere(t.GetName()) && moves.Settled(under, keyspace, point) &&
+		len(owned.Overlapping(&clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1})) == 0
+}
+
+// ReadStrays returns []*raftlogv1.Tombstone: tombstones of points that the group does not own, by name.
+type ReadStrays struct {
+	// The name behind which they begin, and how many at most.
+	After string
+	Max   int
+}
+
+func (q ReadStrays) read(v *view) (any, error) { return q.list(v) }
+
+func (q ReadStrays) list(v *view) (found []*raftlogv1.Tombstone, err error) {
+	for t, err := range tombstones.NewView(v.tx).Anywhere(q.After) {
+		if err != nil || len(found) == q.Max {
+			return found, err
+		}
+		if stray(t, v.ranges, v.moves) {
+			found = append(found, t)
+		}
+	}
+	return found, nil
+}
+
+// forgetStrays drops tombstones that their owners hold. One that is no stray any more stays: to delete an object twice
+// does no harm.
+func forgetStrays(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
+	request := &raftlogv1.ForgetStrays{}
+	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
+		return results.Invalid(err), nil
+	}
+	tables, err := u.openCompaction()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range request.GetNames() {
+		held, err := tables.tombstones.Get(name)
+		if err == nil && held != nil && stray(held, u.ranges, u.moves) {
+			err = tables.tombstones.Delete(held)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results.OK(), nil
+}
