@@ -142,6 +142,10 @@ func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	return nil
 }
 
+// logTimeAhead is more than log time follows wrong clocks in hours of faults, and less than groups remember
+// what was compacted.
+const logTimeAhead = 10 * time.Minute
+
 // replicasAgree compares what the nodes say with the map, and with each other. It
 // returns what the groups have applied.
 func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map[uint64]uint64, error) {
@@ -164,6 +168,9 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 		names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: answer.GetNodeId()}
 		nodes[names.NodeID] = nodev1.NamedClient(conn, names, false)
 		for _, replica := range answer.GetReplicas() {
+			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead {
+				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead", replica.GetGroupId(), ahead)
+			}
 			told[replica.GetGroupId()] = append(told[replica.GetGroupId()], replica)
 			if placed(m, replica.GetGroupId(), answer.GetNodeId()) != replica.GetReplicaId() {
 				return nil, fmt.Errorf("%s has replica %d of group %d, which the directory does not give to it", n.Name, replica.GetReplicaId(), replica.GetGroupId())

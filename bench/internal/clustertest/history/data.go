@@ -62,6 +62,7 @@ type Report struct {
 type state struct {
 	called int64 // first attempt; math.MaxInt64 if there was none
 	acked  int64 // first acknowledgement; math.MaxInt64 if there was none
+	last   int64 // attempt
 	// When the first query ended that found it; math.MaxInt64 if none did.
 	seen  int64
 	point uint32
@@ -137,7 +138,7 @@ func (j *judge) add(a Add) {
 		j.report.add(RuleBackwards, "add of %v ended at %s, before it began at %s", a.Datum, at(a.Return), at(a.Call))
 	}
 	s := &j.states(a.Lane, a.Serial)[a.Serial]
-	s.called, s.point = min(s.called, a.Call), a.Point
+	s.called, s.last, s.point = min(s.called, a.Call), max(s.last, a.Call), a.Point
 	if a.Return != Unknown {
 		s.acked = min(s.acked, a.Return)
 	}
@@ -166,7 +167,8 @@ func (j *judge) judge(q *Query) {
 		s := &states[serial]
 		s.found++
 		if s.found == 2 {
-			j.report.add(RuleTwice, "%v by the query [%s, %s]", Datum{q.Lane, serial}, at(q.Call), at(q.Return))
+			j.report.add(RuleTwice, "%v by the query [%s, %s], first tried: %s, last: %s",
+				Datum{q.Lane, serial}, at(q.Call), at(q.Return), at(s.called), at(s.last))
 		}
 		if s.point != 0 && s.called != math.MaxInt64 && s.called > j.latest[s.point] {
 			j.latest[s.point] = s.called

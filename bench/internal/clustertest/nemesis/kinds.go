@@ -18,13 +18,19 @@ const (
 	network
 	disk
 	clock
+	clocks
 	operator
 )
 
 // together tells whether faults of two classes may last at the same time: nobody
-// can be killed whose disk hangs.
+// can be killed whose disk hangs. Nor does a node start while most clocks are ahead: if all do, the
+// cluster cannot tell that from a long stop.
 func (c class) together(other class) bool {
-	return c != other && c+other != process+disk
+	switch [2]class{min(c, other), max(c, other)} {
+	case [2]class{process, disk}, [2]class{process, clocks}, [2]class{disk, clocks}, [2]class{clock, clocks}:
+		return false
+	}
+	return c != other
 }
 
 // kind is a kind of fault.
@@ -64,6 +70,7 @@ func kinds() []kind {
 		{name: "change places", class: process, least: 0, most: second, strike: changePlaces},
 		{name: "stranger at its address", class: process, least: second, most: 4 * second, strike: visit},
 		{name: "jump of clock", class: clock, least: 500 * ms, most: 5 * second, strike: jumpClock},
+		{name: "clocks ahead", class: clocks, least: 500 * ms, most: 5 * second, strike: advanceClocks},
 		{name: "disk full", class: disk, least: second, most: 6 * second, strike: fillDisk},
 		{name: "disk full at once", class: disk, least: second, most: 4 * second, strike: fillDiskUp},
 		{name: "disk frozen", class: disk, least: 500 * ms, most: 8 * second, strike: freezeDisk},
@@ -256,13 +263,20 @@ func visit(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, func() error { return errors.Join(stranger.Leave(), start(hit)) }, nil
 }
 
-// jumpClock lets some clocks be ahead or behind by hours.
+// jumpClock lets one clock be ahead, or some behind, by hours.
 func jumpClock(_ context.Context, n *Nemesis) (string, func() error, error) {
-	hit := n.some(1 + n.random.IntN(len(n.ids)))
-	off := n.between(0, n.options.Ahead)
 	if n.random.IntN(2) == 0 {
-		off = n.between(-3*time.Hour, 0)
+		return setClocks(n.some(1), n.between(0, n.options.Ahead))
 	}
+	return setClocks(n.some(1+n.random.IntN(len(n.ids))), n.between(-3*time.Hour, 0))
+}
+
+// advanceClocks lets several clocks be ahead alike, up to all.
+func advanceClocks(_ context.Context, n *Nemesis) (string, func() error, error) {
+	return setClocks(n.some(2+n.random.IntN(len(n.ids))), n.between(0, n.options.Ahead))
+}
+
+func setClocks(hit []*clustertest.Node, off time.Duration) (string, func() error, error) {
 	undo := func() error {
 		return each(hit, func(node *clustertest.Node) error { return node.SetClock(0) })
 	}
