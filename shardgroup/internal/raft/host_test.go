@@ -21,7 +21,7 @@ import (
 func openHost(t *testing.T) *Host {
 	t.Helper()
 	dir, nodeID := filepath.Join(t.TempDir(), "node"), uuid.NewString()
-	engine, err := kv.OpenEngine(filepath.Join(dir, "store"), kv.EngineOptions{Durability: kv.NoWAL})
+	engine, err := kv.OpenEngine(filepath.Join(dir, "store"), kv.EngineOptions{Durability: kv.NoWAL, CompactAfter: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

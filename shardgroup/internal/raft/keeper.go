@@ -6,6 +6,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/skerrydb/skerry/shardgroup/raftlog"
 )
@@ -13,7 +14,8 @@ import (
 // raftLogKeeper keeps the log that it opens for dragonboat, which shows it only once a replica runs.
 type raftLogKeeper struct {
 	raftlog.Factory
-	log atomic.Pointer[raftlog.Log]
+	store *writeOuts
+	log   atomic.Pointer[raftlog.Log]
 }
 
 var errNoLog = errors.New("the Raft log is not open")
@@ -23,18 +25,24 @@ func (k *raftLogKeeper) Create(host config.NodeHostConfig, told config.LogDBCall
 	log, err := k.Factory.Create(host, told, dirs, walDirs)
 	if opened, ok := log.(*raftlog.Log); ok && err == nil {
 		k.log.Store(opened)
+		log = guardedLog{opened, k.store}
 	}
 	return log, err
 }
 
-// snapshot returns the index of a replica's last snapshot record, 0 for none.
-func (k *raftLogKeeper) snapshot(groupID, replicaID uint64) (uint64, error) {
+// record returns a replica's last snapshot record, an empty one for none.
+func (k *raftLogKeeper) record(groupID, replicaID uint64) (raftpb.Snapshot, error) {
 	log := k.log.Load()
 	if log == nil {
-		return 0, errNoLog
+		return raftpb.Snapshot{}, errNoLog
 	}
-	snapshot, err := log.GetSnapshot(groupID, replicaID)
-	return snapshot.Index, err
+	return log.GetSnapshot(groupID, replicaID)
+}
+
+// snapshot returns its index.
+func (k *raftLogKeeper) snapshot(groupID, replicaID uint64) (uint64, error) {
+	record, err := k.record(groupID, replicaID)
+	return record.Index, err
 }
 
 // last returns where a replica's log ends.

@@ -2,7 +2,6 @@ package raft
 
 import (
 	"io"
-	"sync/atomic"
 	"time"
 
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
@@ -11,8 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// machine is the state machine as dragonboat drives it: measured, and keeping
-// the record that the Raft log is held against (see admission.go).
+// machine is the state machine as dragonboat drives it, and measured.
 type machine struct {
 	*statemachine.Machine
 	groupID   uint64
@@ -23,7 +21,7 @@ type machine struct {
 	clock *clock.Group
 	// Told how much of the log was applied.
 	applied func(entries, bytes int)
-	synced  atomic.Uint64
+	store   *writeOuts
 	// See refusals.go.
 	room      func() (free, kept uint64)
 	recovered func(error) error
@@ -62,24 +60,13 @@ func (r *machine) Update(entries []dbsm.Entry) ([]dbsm.Entry, error) {
 	return results, err
 }
 
-// Sync makes the store durable, then notes up to where: dragonboat may remove
-// the log up to there once Sync returned.
+// Sync makes durable what the log relies on; see writeOuts.
 func (r *machine) Sync() error {
 	applied, err := r.Machine.Open(nil)
 	if err != nil {
 		return err
 	}
-	if err := r.Machine.Sync(); err != nil {
-		return err
-	}
-	if r.synced.Load() >= applied {
-		return nil
-	}
-	if err := writeSynced(r.raftDir, r.groupID, applied); err != nil {
-		return err
-	}
-	r.synced.Store(applied)
-	return nil
+	return r.store.afterReceipt(r.groupID, r.replicaID, applied)
 }
 
 // RecoverFromSnapshot replaces the state, if it fits; what watches it is told.

@@ -95,7 +95,6 @@ func (h *Host) RecordRound(ctx context.Context) {
 	}
 	patient := unrecorded <= (roundsKept+1)*h.records.every
 	began := time.Now()
-	h.writeOut()
 	var making sync.WaitGroup
 	for _, g := range groups {
 		work := g.records.work.Load()
@@ -114,23 +113,6 @@ func (h *Host) RecordRound(ctx context.Context) {
 	making.Wait()
 	h.metrics.recording.Observe(time.Since(began).Seconds())
 }
-
-// writeOut has the store write out what it holds while groups go on. Dragonboat lets a group neither
-// apply nor read while its record has that done: little must be left by then.
-func (h *Host) writeOut() {
-	for range writeOuts {
-		began := time.Now()
-		if err := h.engine.Sync(); err != nil || time.Since(began) < briefWriteOut {
-			return // records meet the error, too, and tell it
-		}
-	}
-}
-
-// What comes during one is left for the next.
-const (
-	writeOuts     = 3
-	briefWriteOut = 20 * time.Millisecond
-)
 
 // recall counts what the log held at a start: the store had applied it, so nobody told.
 func (h *Host) recall(g *Replica) {

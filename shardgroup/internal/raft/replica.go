@@ -228,7 +228,7 @@ func (h *Host) machineFactory(g *Replica, db *kv.DB) dbsm.CreateOnDiskStateMachi
 		state.BeforeFormat(h.options.BeforeFormat)
 		g.machine.Store(state)
 		recovered := func(err error) error { return h.recovered(g, err) }
-		return &machine{Machine: state, room: h.options.Room, recovered: recovered, groupID: shardID, replicaID: replicaID, raftDir: h.raftDir(), metrics: h.metrics, clock: g.Clock, applied: func(entries, bytes int) {
+		return &machine{Machine: state, room: h.options.Room, recovered: recovered, groupID: shardID, replicaID: replicaID, raftDir: h.raftDir(), store: h.raftLog.store, metrics: h.metrics, clock: g.Clock, applied: func(entries, bytes int) {
 			g.metrics.bytes.Add(float64(bytes))
 			g.changes.Add(1)
 			work := workOf(entries, bytes)
