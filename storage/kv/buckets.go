@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// bucketCache holds rows of buckets that transactions of a namespace read, so that opening the same
+// bucketCache holds rows of buckets that transactions of a namespace read or missed, so that opening the same
 // buckets in every transaction costs no read. Its contents belong to one version of the namespace's
 // buckets; a commit that changes any makes the next version, to which it takes over the rows of all
 // others.
@@ -18,7 +18,13 @@ type bucketCache struct {
 
 	mu   sync.RWMutex
 	of   uint64 // the version the rows belong to
-	rows map[string]bucketRow
+	rows map[string]soughtRow
+}
+
+// soughtRow is what a look for a bucket came to.
+type soughtRow struct {
+	bucketRow
+	exists bool
 }
 
 const (
@@ -59,18 +65,18 @@ func (c *bucketCache) during(take func()) uint64 {
 	return before
 }
 
-func (c *bucketCache) get(version uint64, key []byte) (row bucketRow, found bool) {
+func (c *bucketCache) get(version uint64, key []byte) (row soughtRow, found bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.of != version {
-		return bucketRow{}, false
+		return soughtRow{}, false
 	}
 	row, found = c.rows[string(key)]
 	return row, found
 }
 
 // put keeps a row that was read at a version.
-func (c *bucketCache) put(version uint64, key []byte, row bucketRow) {
+func (c *bucketCache) put(version uint64, key []byte, row soughtRow) {
 	if version == noVersion || len(key) > maxCachedRowBytes {
 		return
 	}
@@ -80,7 +86,7 @@ func (c *bucketCache) put(version uint64, key []byte, row bucketRow) {
 	case version < c.of:
 		return
 	case version > c.of || len(c.rows) >= maxCachedBuckets || c.rows == nil:
-		c.of, c.rows = version, map[string]bucketRow{}
+		c.of, c.rows = version, map[string]soughtRow{}
 	}
 	c.rows[string(key)] = row
 }
@@ -127,7 +133,7 @@ func (c *bucketChanges) has(key []byte) bool {
 	return false
 }
 
-func (c *bucketChanges) dropFrom(rows map[string]bucketRow) {
+func (c *bucketChanges) dropFrom(rows map[string]soughtRow) {
 	for key := range c.rows {
 		delete(rows, key)
 	}

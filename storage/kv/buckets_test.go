@@ -133,12 +133,12 @@ func TestDropFromRows(t *testing.T) {
 			changes.span([]byte(prefix))
 			prefixes = append(prefixes, prefix)
 		}
-		rows, want := map[string]bucketRow{}, map[string]bucketRow{}
+		rows, want := map[string]soughtRow{}, map[string]soughtRow{}
 		for range 60 {
 			key := word(6)
-			rows[key] = bucketRow{}
+			rows[key] = soughtRow{}
 			if !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }) {
-				want[key] = bucketRow{}
+				want[key] = soughtRow{}
 			}
 		}
 		if changes.dropFrom(rows); !slices.Equal(slices.Sorted(maps.Keys(rows)), slices.Sorted(maps.Keys(want))) {

@@ -324,21 +324,21 @@ func (tx *Tx) getBucketRow(key []byte) (row bucketRow, found bool) {
 	cache := &tx.db.ns.buckets
 	cached := !tx.changed.has(key)
 	if cached {
-		if row, found = cache.get(tx.version, key); found {
-			return row, true
+		if sought, known := cache.get(tx.version, key); known {
+			return sought.bucketRow, sought.exists
 		}
 	}
 	v, held, found := tx.lookup(key)
-	if !found {
-		return bucketRow{}, false
-	}
-	row, err := decodeBucketRow(v)
-	letGo(held)
-	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
+	if found {
+		var err error
+		row, err = decodeBucketRow(v)
+		letGo(held)
+		if err != nil {
+			panic(fmt.Errorf("%w: %w", ErrRead, err))
+		}
 	}
 	if cached {
-		cache.put(tx.version, key, row)
+		cache.put(tx.version, key, soughtRow{row, found})
 	}
-	return row, true
+	return row, found
 }
