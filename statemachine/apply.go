@@ -90,7 +90,7 @@ type update struct {
 	*groupState
 	index *index.Writer
 	cache *index.GroupCache
-	// Decodes blocks that are added; the index keeps nothing of one but strings.
+	// Decodes the blocks of commands; the index keeps nothing of one but strings.
 	blocks *metastorev1.BlockDecoder
 	// Opened when first needed; see openCompaction.
 	tables *compaction

@@ -39,8 +39,8 @@ func decidePackedCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.R
 }
 
 func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raftlogv1.Result, error) {
-	decision := &raftlogv1.CompactionDecision{}
-	if err := decision.UnmarshalVT(command.GetPayload()); err != nil {
+	decision, err := raftlogv1.DecodeDecision(command.GetPayload(), u.blocks)
+	if err != nil {
 		return results.Invalid(err), nil
 	}
 	if refused := u.stale(decision.GetLeaderEpoch()); refused != nil {
@@ -224,7 +224,12 @@ func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 // checkCreate demands that the sources of new jobs wait, that their tombstones
 // are on no job, and that nothing is in two of them.
 func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Result, error) {
-	taken := map[string]bool{}
+	type source struct {
+		tenant string
+		shard  uint32
+		id     ulid.ULID
+	}
+	taken, sources := map[string]bool{}, map[source]bool{}
 	for _, job := range created {
 		key := keyOf(job)
 		if job.GetName() == "" || len(job.GetName()) > maxNameBytes || job.GetLevel() >= queue.Levels || len(job.GetSources())+len(job.GetTombstones()) == 0 {
@@ -253,11 +258,10 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 			return results.Conflict("sources of job %q do not wait any more", job.GetName()), nil
 		}
 		for _, id := range ids {
-			source := fmt.Sprintf("block %q/%d/%s", key.Tenant, key.Shard, id)
-			if taken[source] {
+			if sources[source{key.Tenant, key.Shard, id}] {
 				return results.Invalid(fmt.Errorf("block %s is in two jobs", id)), nil
 			}
-			taken[source] = true
+			sources[source{key.Tenant, key.Shard, id}] = true
 		}
 		for _, name := range job.GetTombstones() {
 			held, err := d.tombstones.Get(name)

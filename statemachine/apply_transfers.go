@@ -24,8 +24,8 @@ var errTransfer = errors.New("malformed transfer")
 // stream and tenant in order, and once. What comes too early or again changes
 // nothing. The result tells of each how far its stream and tenant are.
 func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.AcceptTransfers{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
+	request, err := raftlogv1.DecodeTransfers(command.GetPayload(), u.blocks)
+	if err != nil {
 		return results.Invalid(err), nil
 	}
 	for _, transfer := range request.GetTransfers() {

@@ -46,12 +46,12 @@ type view struct {
 	index  index.Reader
 }
 
-func newView(tx *kv.Tx, cache *index.GroupCache) (*view, error) {
+func newView(tx *kv.Tx, known *memory) (*view, error) {
 	h, err := loadHeader(tx)
 	if err != nil {
 		return nil, err
 	}
-	table, err := ranges.Load(tx)
+	table, err := known.ranges(tx, &h)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func newView(tx *kv.Tx, cache *index.GroupCache) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &view{tx, h, table, under, index.NewReader(tx, cache)}, nil
+	return &view{tx, h, table, under, index.NewReader(tx, known.index)}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
@@ -323,7 +323,11 @@ type Status struct {
 
 func (ReadStatus) read(v *view) (any, error) {
 	h := v.header
-	status := Status{h.applied, h.logTime, h.leaderEpoch, h.groupID, clusterOf(v.tx), h.blocks, h.objectBytes, v.ranges.Rows(), v.moves, false}
+	table, err := ranges.Load(v.tx) // the caller keeps them
+	if err != nil {
+		return nil, err
+	}
+	status := Status{h.applied, h.logTime, h.leaderEpoch, h.groupID, clusterOf(v.tx), h.blocks, h.objectBytes, table.Rows(), v.moves, false}
 	if len(status.Ranges) > 0 {
 		return status, nil
 	}
@@ -358,7 +362,7 @@ type View struct {
 	JobsCount int
 	// Compaction is paused by an operator.
 	Paused bool
-	// Ranges that the group owns.
+	// Ranges that the group owns. They must not be changed.
 	Ranges []*clusterv1.Range
 	// Moves of ranges that the group takes part in.
 	Moves []*raftlogv1.Move

@@ -141,7 +141,7 @@ func (m *Machine) Lookup(query any) (any, error) {
 	}
 	var answer any
 	err := m.db.View(func(tx *kv.Tx) error {
-		v, err := newView(tx, m.memory.index)
+		v, err := newView(tx, m.memory)
 		if err != nil {
 			return err
 		}

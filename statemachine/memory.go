@@ -1,6 +1,8 @@
 package statemachine
 
 import (
+	"sync/atomic"
+
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
@@ -18,6 +20,7 @@ import (
 //
 //	what                                  valid for                 bounded by
 //	what the last update left (group)     the next update           some thousand keys of each table
+//	its ranges (left)                     readers of that state     all of them
 //	what was read of index shards         all states, by version    the node's Cache
 //	strings of blocks                     ever                      1 MiB
 //	the store's own: where queues begin,  all states, by version    the store
@@ -31,6 +34,14 @@ type memory struct {
 	group  *groupState // nil: to be read from the store
 	blocks *metastorev1.BlockDecoder
 	off    bool
+	// What readers need of it.
+	left atomic.Pointer[leftRanges]
+}
+
+// leftRanges are the ranges that an update left. Updates replace a table, and never change one.
+type leftRanges struct {
+	applied uint64
+	table   ranges.Table
 }
 
 // groupState is what every update begins with.
@@ -62,7 +73,16 @@ func (m *memory) turnOff() {
 
 func (m *memory) forget() {
 	m.group = nil
+	m.left.Store(nil)
 	m.index.Clear()
+}
+
+// ranges returns those of a reader's state, which must not change them.
+func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, error) {
+	if left := m.left.Load(); left != nil && left.applied == h.applied {
+		return left.table, nil
+	}
+	return ranges.Load(tx)
 }
 
 // update runs fn in a transaction that changes the state that it is given, and the store with
@@ -86,6 +106,7 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 		m.blocks = &metastorev1.BlockDecoder{}
 	default:
 		m.group = known
+		m.left.Store(&leftRanges{known.header.applied, known.ranges})
 	}
 	return err
 }

@@ -31,7 +31,7 @@ type Pinned struct{ *view }
 
 // Pin reads the state of a transaction, which must outlive it and all that it yields.
 func Pin(tx *kv.Tx) (Pinned, error) {
-	v, err := newView(tx, index.NewCache(0).Group())
+	v, err := newView(tx, &memory{index: index.NewCache(0).Group()})
 	return Pinned{v}, err
 }
 

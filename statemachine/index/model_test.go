@@ -555,6 +555,45 @@ func compareEntries(t *testing.T, m *model, r index.Reader) {
 			t.Fatalf("%s: got %q (%v), want %s", name, got, err, want)
 		}
 	}
+	compareSortedEntries(t, m, r)
+}
+
+// compareSortedEntries reads as workers do, in the order of ids: all of each tenant and shard, with
+// some that are named twice and some that do not exist.
+func compareSortedEntries(t *testing.T, m *model, r index.Reader) {
+	t.Helper()
+	type owner struct {
+		tenant string
+		shard  uint32
+	}
+	owned := map[owner][]*metastorev1.BlockMeta{}
+	for _, block := range m.blocks {
+		if block.FormatVersion != inOutbox || block.TenantName() == "" {
+			owned[owner{block.TenantName(), block.Shard}] = append(owned[owner{block.TenantName(), block.Shard}], block)
+		}
+	}
+	for of, blocks := range owned {
+		slices.SortFunc(blocks, func(a, b *metastorev1.BlockMeta) int { return strings.Compare(a.Id, b.Id) })
+		var ids []ulid.ULID
+		var got, want []string
+		for i, block := range blocks {
+			id := ulid.MustParseStrict(block.Id)
+			for range 1 + i%3/2 {
+				ids, want = append(ids, id), append(want, text(block))
+			}
+			if id[6] ^= 0x55; i%7 == 5 {
+				ids = append(ids, id)
+			}
+		}
+		slices.SortFunc(ids, ulid.ULID.Compare)
+		err := r.Entries(t.Context(), of.tenant, of.shard, ids, nil, func(encoded []byte) error {
+			got = append(got, text(decode(t, encoded)))
+			return nil
+		})
+		if err != nil || !slices.Equal(got, want) {
+			t.Fatalf("%v: got %q (%v), want %q", of, got, err, want)
+		}
+	}
 }
 
 func decode(t *testing.T, encoded []byte) *metastorev1.BlockMeta {

@@ -108,6 +108,9 @@ func (r Reader) OutboxEntries(ctx context.Context, tenant string, shardNumber ui
 
 func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]uint64, keyOf func(ulid.ULID) ShardKey, fn func([]byte) error) error {
 	opened := map[uint64]*exportView{} // by partition; nil for those that do not exist
+	neighbours := len(ids) >= worthWalking && slices.IsSortedFunc(ids, ulid.ULID.Compare)
+	leave := func() {}
+	defer func() { leave() }()
 	for i, id := range ids {
 		if i%contextInterval == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -119,7 +122,10 @@ func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]
 			if shard, err = r.openExport(key, hidden); err != nil {
 				return err
 			}
-			opened[key.Partition] = shard
+			if opened[key.Partition] = shard; shard != nil && neighbours {
+				leave() // no later id is of the shard before
+				leave = shard.walk()
+			}
 		}
 		if shard == nil {
 			continue
@@ -143,6 +149,29 @@ type exportView struct {
 	*shardView
 	*exporter
 	hidden hidden
+	// Read rows of ids and of entries.
+	number, entry func(key []byte) []byte
+}
+
+// worthWalking is from how many rows on a seek and steps beat a look for each.
+const worthWalking = 6
+
+// walk is for ids that ascend: the sources of a job are neighbours, and so are their entries. It ends at the first
+// id that is missing, since a cursor steps over all that was deleted behind it.
+func (s *exportView) walk() (leave func()) {
+	numbers, entries := newRowCursor(s.bucket), newRowCursor(s.bucket)
+	s.entry = entries.get
+	s.number = func(key []byte) []byte {
+		number := numbers.get(key)
+		if number == nil {
+			s.number, s.entry = s.bucket.Get, s.bucket.Get
+		}
+		return number
+	}
+	return func() {
+		numbers.cursor.Release()
+		entries.cursor.Release()
+	}
 }
 
 func (r Reader) openExport(key ShardKey, until map[string]uint64) (*exportView, error) {
@@ -153,19 +182,19 @@ func (r Reader) openExport(key ShardKey, until map[string]uint64) (*exportView, 
 	if _, err := r.learn(shard); err != nil {
 		return nil, err
 	}
-	return &exportView{shard, newExporter(shard.terms), shard.hide(until)}, nil
+	return &exportView{shard, newExporter(shard.terms), shard.hide(until), shard.bucket.Get, shard.bucket.Get}, nil
 }
 
 // byID returns a block's encoded metadata, nil if it is not there.
 func (s *exportView) byID(id ulid.ULID) ([]byte, error) {
-	number := s.bucket.Get(idKey(id))
+	number := s.number(idKey(id))
 	if number == nil {
 		return nil, nil
 	}
 	if len(number) != 4 {
 		return nil, fmt.Errorf("%w %s: the number", errEntry, id)
 	}
-	stored := s.bucket.Get(numberedKey(tagBlock, binary.BigEndian.Uint32(number)))
+	stored := s.entry(numberedKey(tagBlock, binary.BigEndian.Uint32(number)))
 	if stored == nil {
 		return nil, fmt.Errorf("%w %s: no block has its number", errEntry, id)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// A packed transfer holds its blocks: they wait for some milliseconds, and an index shard
+// A packed transfer holds its blocks: they wait for about a second, and an index shard
 // of their own would cost more than all else that a job does. The transfers of data formats
 // 1 and 2 name blocks in the index.
 

@@ -84,6 +84,9 @@ func (v View) Blocks(key Key, after Place) iter.Seq2[Place, error] {
 		first := prefix
 		if after != (Place{}) {
 			first = after.append(prefix[:len(prefix):len(prefix)])
+		} else if n, err := decodeNumbers(blocks.Get(row(key.prefix(), tagNumbers, nil))); err == nil {
+			// What was taken lies in front of the oldest, and costs a step each.
+			first = appendTime(prefix[:len(prefix):len(prefix)], n.oldest)
 		}
 		cursor := blocks.PrefixCursor(prefix)
 		defer cursor.Release()

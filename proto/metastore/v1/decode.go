@@ -8,6 +8,10 @@ func DecodeBlock(data []byte) (*BlockMeta, error) {
 	return d.decode(data)
 }
 
+// EncodedBlock returns a message that encodes to the data, which it keeps. Its fields are not set:
+// it is for passing a block on inside of other messages.
+func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: data} }
+
 // BlockDecoder decodes blocks that are needed one after the other into the same memory:
 // a block is valid until the next one is decoded. Strings may be kept. It takes some
 // MiB at most between calls, and is not safe for concurrent use.
@@ -20,10 +24,15 @@ type BlockDecoder struct {
 func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 	d.memory.known = &d.known
 	if len(data) > reusedBytes {
-		once := blockMemory{known: &d.known}
-		return once.decode(data)
+		return d.DecodeNew(data)
 	}
 	return d.memory.decode(data)
+}
+
+// DecodeNew is Decode into memory of its own: the block stays valid.
+func (d *BlockDecoder) DecodeNew(data []byte) (*BlockMeta, error) {
+	once := blockMemory{known: &d.known}
+	return once.decode(data)
 }
 
 // reusedBytes bounds the blocks for which memory is kept.

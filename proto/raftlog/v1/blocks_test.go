@@ -1,0 +1,79 @@
+package raftlogv1_test
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+func someBlocks() []*metastorev1.BlockMeta {
+	return []*metastorev1.BlockMeta{
+		{Id: "first", Tenant: 1, MinTime: -1, StringTable: []string{"", "a", "b"}, Datasets: []*metastorev1.Dataset{{Name: 2, Labels: []int32{1, 1, 2}}}},
+		{},
+		{Id: "last", StringTable: []string{"", "c"}, Datasets: []*metastorev1.Dataset{{TableOfContents: []uint64{1, 1 << 40}}, {}}},
+	}
+}
+
+type message interface {
+	proto.Message
+	MarshalVT() ([]byte, error)
+	UnmarshalVT([]byte) error
+}
+
+// fuzzDecoding demands the message of UnmarshalVT, or its error: replicas of earlier releases use that.
+func fuzzDecoding[M message](f *testing.F, usual M, decode func([]byte, *metastorev1.BlockDecoder) (M, error)) {
+	whole, err := usual.MarshalVT()
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(slices.Concat(whole, whole, []byte{0x78, 1}))
+	for i := range whole {
+		f.Add(whole[:i])
+		f.Add(slices.Concat(whole[:i], []byte{whole[i] ^ 1}, whole[i+1:]))
+	}
+	f.Fuzz(func(t *testing.T, encoded []byte) {
+		want := usual.ProtoReflect().New().Interface().(M)
+		wantErr := want.UnmarshalVT(encoded)
+		got, err := decode(encoded, &metastorev1.BlockDecoder{})
+		if fmt.Sprint(err) != fmt.Sprint(wantErr) || err == nil && !proto.Equal(got, want) {
+			t.Fatalf("%v, %v; want %v, %v", got, err, want, wantErr)
+		}
+	})
+}
+
+func FuzzDecodeTransfers(f *testing.F) {
+	fuzzDecoding(f, &raftlogv1.AcceptTransfers{Transfers: []*raftlogv1.OutgoingTransfer{
+		{Stream: 1, Tenant: "a", Number: 2, Blocks: someBlocks(), DeletedUntil: 3}, {},
+	}}, raftlogv1.DecodeTransfers)
+}
+
+func FuzzDecodeDecision(f *testing.F) {
+	fuzzDecoding(f, &raftlogv1.CompactionDecision{
+		LeaderEpoch: 1, Create: []*raftlogv1.CompactionJob{{Name: "next"}},
+		Complete: []*raftlogv1.JobCompletion{{Job: &raftlogv1.JobRef{Name: "done"}, Sources: []string{"a", "b"}, Blocks: someBlocks(), Missing: []string{"c"}}, {}},
+	}, raftlogv1.DecodeDecision)
+}
+
+// Whoever gets a transfer cannot tell whether its sender had decoded the blocks.
+func TestEncodedBlocksTravelAsOthers(t *testing.T) {
+	plain, passed := &raftlogv1.OutgoingTransfer{Blocks: someBlocks()}, &raftlogv1.OutgoingTransfer{}
+	for _, block := range plain.Blocks {
+		encoded, err := block.MarshalVT()
+		if err != nil {
+			t.Fatal(err)
+		}
+		passed.Blocks = append(passed.Blocks, metastorev1.EncodedBlock(encoded))
+	}
+	want, _ := plain.MarshalVT()
+	fast, _ := passed.MarshalVT()
+	reflected, _ := proto.Marshal(passed)
+	if len(want) == 0 || !bytes.Equal(fast, want) || !bytes.Equal(reflected, want) {
+		t.Errorf("%x and %x, want %x", fast, reflected, want)
+	}
+}
