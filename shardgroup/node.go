@@ -150,7 +150,7 @@ func (n *Node) start(id cluster.Identity) error {
 		Cluster: n.cluster, Clock: n.clock.Clock, Metrics: n.metrics.duties, Compaction: n.options.Compaction,
 		Retention: n.options.Retention, RetentionInterval: n.options.RetentionInterval, Periods: n.options.Periods,
 		Overrides:      n.overrides,
-		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.AcceptTransfers, RemoveBlocks: service{node: n}.removeBlocks,
+		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.acceptOwnTransfers, RemoveBlocks: service{node: n}.removeBlocks,
 		ImportTombstones: service{node: n}.ImportTombstones, StrayInterval: 5 * n.options.HeartbeatInterval,
 		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
 	}, n.log)

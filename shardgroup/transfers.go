@@ -24,6 +24,14 @@ const (
 // AcceptTransfers takes transfers over, through whatever replica. What was accepted
 // before is accepted again, without effect.
 func (s service) AcceptTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
+	if err := checkTransferredBlocks(request); err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return s.acceptOwnTransfers(ctx, request)
+}
+
+// acceptOwnTransfers is AcceptTransfers for the node's own relays, whose blocks are checked and encoded.
+func (s service) acceptOwnTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
 	outcomes, err := s.acceptTransfers(ctx, request)
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
@@ -82,7 +90,12 @@ func checkTransfers(request *nodev1.AcceptTransfersRequest) error {
 	if !request.GetRange().Valid() || request.GetRange().GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return fmt.Errorf("%w: no valid range of tenants", fault.ErrBadRequest)
 	}
-	for _, transfer := range transfers {
+	return nil
+}
+
+// checkTransferredBlocks does the same for their blocks.
+func checkTransferredBlocks(request *nodev1.AcceptTransfersRequest) error {
+	for _, transfer := range request.GetTransfers().GetTransfers() {
 		for _, block := range transfer.GetBlocks() {
 			err := metastorev1.ValidateBlock(block)
 			if err == nil {

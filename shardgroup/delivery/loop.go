@@ -201,6 +201,8 @@ type Plan struct {
 	More bool
 	// There is nothing in the outboxes.
 	Empty bool
+	// Transfers or acks were left for lack of room: the next plan should not wait for more to come.
+	Crowded bool
 }
 
 var (

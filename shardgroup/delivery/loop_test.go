@@ -264,6 +264,30 @@ func TestBatchesByDestination(t *testing.T) {
 	}
 }
 
+// A sender rests after a plan unless it is crowded: else the rest would bound how much gets through.
+func TestCrowdedPlans(t *testing.T) {
+	for what, c := range map[string]struct {
+		bound           func(*delivery.Config)
+		sending, acking bool
+	}{
+		"room for all":        {},
+		"a chain in part":     {bound: func(c *delivery.Config) { c.BatchTransfers = 2 }, sending: true},
+		"too few batches":     {bound: func(c *delivery.Config) { c.Concurrency = 1 }, sending: true},
+		"too few acks a time": {bound: func(c *delivery.Config) { c.Acks = 1 }, acking: true},
+	} {
+		b := newBench(t, c.bound)
+		b.outbox.issue(1, "ax", 1, 2, 3)
+		b.outbox.issue(1, "bx", 1)
+		first := b.plan()
+		for _, batch := range first.Batches {
+			b.deliver(batch)
+		}
+		if second := b.plan(); first.Crowded != c.sending || second.Crowded != c.acking {
+			t.Errorf("%s: crowded %t, then %t", what, first.Crowded, second.Crowded)
+		}
+	}
+}
+
 func TestBatchesAreBoundedInBytes(t *testing.T) {
 	b := newBench(t, func(c *delivery.Config) { c.BatchBytes = 2500 })
 	b.outbox.bytes = 1000

@@ -127,6 +127,7 @@ func (p *planner) serve() (bool, error) {
 	}
 	// Groups that work come first: any number of those that failed may wait.
 	all := seen == len(p.queue)
+	p.plan.Crowded = p.plan.Crowded || len(left[room]) > 0 || len(p.plan.Acks) == p.config.Acks
 	p.queue = slices.Concat(p.queue[seen:], left[room], left[attempt], left[nothing])
 	return all, failed
 }
@@ -176,6 +177,7 @@ func (p *planner) look(pair Pair) (waiting bool, lacking lack, err error) {
 		}
 		next, lacking, err := p.send(c, row, batch)
 		if err != nil || batch != nil && next == nil {
+			p.plan.Crowded = p.plan.Crowded || lacking == room
 			return true, nothing, err
 		}
 		if next == nil {

@@ -46,8 +46,11 @@ func (p *poll) offer(ctx context.Context, slots int) {
 		var all sync.WaitGroup
 		for i, c := range claims {
 			asked[c.group]++
-			all.Go(func() { taken[i] = p.offerGroup(ctx, calls, c) })
+			if i > 0 {
+				all.Go(func() { taken[i] = p.offerGroup(ctx, calls, c) })
+			}
 		}
+		taken[0] = p.offerGroup(ctx, calls, claims[0]) // on a stack that has grown already
 		all.Wait()
 		for _, n := range taken {
 			slots -= n

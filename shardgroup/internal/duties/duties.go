@@ -39,7 +39,8 @@ type Options struct {
 
 	// RecoverLetters recovers a group's dead letters until the context ends.
 	RecoverLetters func(ctx context.Context, groupID uint64)
-	// AcceptTransfers hands transfers to a group through its replica on this node.
+	// AcceptTransfers hands transfers to a group through its replica on this node. It must not look into
+	// their blocks, which are encoded.
 	AcceptTransfers func(context.Context, *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error)
 	// RemoveBlocks takes blocks out of a group's index.
 	RemoveBlocks func(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)

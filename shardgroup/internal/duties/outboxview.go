@@ -58,14 +58,15 @@ func (v outboxView) Chain(pair delivery.Pair) iter.Seq2[delivery.Row, error] {
 	})
 }
 
-// Load is for delivery.
+// Load is for delivery. The blocks stay encoded: they were checked when their job completed, and
+// are again by whoever takes them.
 func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
-	if len(row.GetPacked()) > 0 {
-		blocks, err := outbox.Unpack(row.Transfer)
-		if err != nil {
-			err = fmt.Errorf("%w: transfer %d of stream %d to tenant %.128q: %w", delivery.ErrBroken, row.Number, row.Stream, row.Tenant, err)
-		}
-		return blocks, err
+	var blocks []*metastorev1.BlockMeta
+	for _, encoded := range row.GetPacked() {
+		blocks = append(blocks, metastorev1.EncodedBlock(encoded))
+	}
+	if len(blocks) > 0 {
+		return blocks, nil
 	}
 	ids := make([]ulid.ULID, len(row.GetBlocks()))
 	for i, text := range row.GetBlocks() {
@@ -74,11 +75,9 @@ func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
 			return nil, fmt.Errorf("%w: %w", delivery.ErrBroken, err)
 		}
 	}
-	var blocks []*metastorev1.BlockMeta
 	err := v.Index.OutboxEntries(v.context, row.Tenant, row.Stream, ids, func(encoded []byte) error {
-		block := &metastorev1.BlockMeta{}
-		blocks = append(blocks, block)
-		return block.UnmarshalVT(encoded)
+		blocks = append(blocks, metastorev1.EncodedBlock(encoded))
+		return nil
 	})
 	if err == nil && len(blocks) != len(ids) {
 		err = fmt.Errorf("%w: transfer %d of stream %d to tenant %.128q has %d blocks, the index %d of them: inspect the store",

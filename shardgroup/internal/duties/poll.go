@@ -205,7 +205,9 @@ func (p *polls) decide(asked schedule.Request) (decision, error) {
 		if d.response.Poll, err = d.Answer(view.WorkerJob); err != nil {
 			return err
 		}
-		d.response.Backlog, err = backlog(v, p.group.LogTime(v), config.Compaction)
+		if d.Empty() { // else it is counted once the decision is applied
+			d.response.Backlog, err = backlog(v, p.group.LogTime(v), config.Compaction)
+		}
 		return err
 	})
 	if err != nil {

@@ -32,6 +32,9 @@ const (
 	// A plan is followed by a rest of so many times what it took: what comes meanwhile
 	// is planned for together.
 	outboxRest = 3
+	// The rest after a plan that has sent all it could. Queries see what waits, so nobody misses it,
+	// and the results of several jobs share entries and rows.
+	outboxGather = 500 * time.Millisecond
 	// What one batch may take: a proposal, and the way there.
 	handoverTimeout = raft.ProposalTimeout + time.Second
 	// Between two lines of the log about failures of one group.
@@ -98,7 +101,7 @@ func (r *relay) run(ctx context.Context) {
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		began := time.Now()
-		wait := t.step()
+		wait, rest := t.step()
 		planned := time.Now()
 		timer.Reset(wait)
 		var back func()
@@ -109,7 +112,8 @@ func (r *relay) run(ctx context.Context) {
 		case <-r.kick:
 		case back = <-t.ended:
 		}
-		loops.Pause(ctx, min(outboxRest*planned.Sub(began), outboxInterval)-time.Since(planned))
+		rest = max(rest, min(outboxRest*planned.Sub(began), outboxInterval))
+		loops.Pause(ctx, rest-time.Since(planned))
 		t.take(back)
 	}
 }
@@ -150,12 +154,12 @@ func (t *tenure) take(back func()) {
 	}
 }
 
-// step plans once, sets going what was planned, and returns how long to wait if
-// nothing happens.
-func (t *tenure) step() time.Duration {
+// step plans once, and sets going what was planned. It returns how long to wait if
+// nothing happens, and how long whatever happens.
+func (t *tenure) step() (wait, rest time.Duration) {
 	m := t.duties.options.Cluster.Map()
 	if m == nil {
-		return outboxInterval
+		return outboxInterval, 0
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -176,7 +180,7 @@ func (t *tenure) step() time.Duration {
 	})
 	if err != nil {
 		t.failed("plan", err)
-		return outboxInterval
+		return outboxInterval, 0
 	}
 	for _, batch := range plan.Batches {
 		attempt := t.attempts[batch.Group]
@@ -185,6 +189,7 @@ func (t *tenure) step() time.Duration {
 			started := time.Now()
 			outcomes, err := t.send(m, batch, attempt)
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
+			t.metrics.aged(batch, outcomes, t.group.Clock.Now())
 			t.duties.options.Reached("answered")
 			t.ended <- func() { t.delivered(batch, outcomes, err) }
 		})
@@ -200,6 +205,14 @@ func (t *tenure) step() time.Duration {
 			}
 		})
 	}
+	if len(plan.Batches) > 0 && !plan.More && !plan.Crowded {
+		rest = outboxGather
+	}
+	return nextLook(plan, now), rest
+}
+
+// nextLook is how long after a plan the next one is made if nothing happens.
+func nextLook(plan delivery.Plan, now time.Time) time.Duration {
 	switch wait := plan.Again.Sub(now); {
 	case plan.Empty:
 		return outboxIdle
@@ -220,7 +233,6 @@ func (t *tenure) delivered(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOu
 		var accepted int
 		accepted, err = t.loop.Delivered(now, batch, outcomes)
 		t.metrics.delivered.Add(float64(accepted))
-		t.metrics.aged(batch, outcomes, t.group.Clock.Now())
 		delete(t.attempts, batch.Group)
 		if err != nil {
 			t.failed("refused", fmt.Errorf("group %d: %w", batch.Group, err))
