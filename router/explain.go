@@ -62,7 +62,7 @@ func (r *Router) query(ctx context.Context, name string, s *selection, into merg
 	if fanout.IsOverload(err) {
 		r.overloads.remember(question)
 	} else if err == nil {
-		r.overloads.forget(question)
+		r.overloads.answered(question)
 	}
 	r.report(ctx, name, s, cost.Explain(), err)
 	return err

@@ -71,11 +71,13 @@ func (o *overloads) refuse(question uint64) error {
 	return nil
 }
 
-// forget is for a question that was answered.
-func (o *overloads) forget(question uint64) {
+// answered lets one more try. It does not end the refusals: all who were refused would come at once.
+func (o *overloads) answered(question uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.last, question)
+	if last, refused := o.last[question]; refused {
+		o.last[question] = refusal{until: last.until}
+	}
 }
 
 func (o *overloads) remember(question uint64) {

@@ -61,6 +61,20 @@ func TestOverloadedReadsAreRefusedSoon(t *testing.T) {
 	})
 }
 
+// An answer makes room for one who was refused, not for all.
+func TestAnAnswerLetsOneIn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOverloads()
+		o.remember(1)
+		if o.answered(1); o.refuse(1) != nil || o.refuse(1) == nil {
+			t.Error("want one to pass, and the next refused")
+		}
+		if time.Sleep(overloadLasts + 1); o.refuse(1) != nil || o.refuse(1) != nil {
+			t.Error("refused after the overload")
+		}
+	})
+}
+
 func TestRememberedOverloadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOverloads()

@@ -19,8 +19,11 @@ const (
 	// Up to here an answer takes memory although others wait for some, and of a quarter that
 	// larger ones leave alone.
 	passingShare = 4 << 20
-	// How long a call waits for memory. Who asked will ask again.
+	// How long a call waits for memory, in however many steps. Who asked will ask again.
 	memoryWait = time.Second
+	// How long no other large answer grows while the one beyond the bound is built: halves of answers
+	// would take the room in which that one is sent, and hold up the next. A slow one loses this.
+	headStart = 3 * time.Second
 )
 
 // Memory bounds what the answers of a process take, from when they are built until
@@ -41,6 +44,7 @@ type Memory struct {
 	bound      int64 // of all but the one beyond
 	used       int64 // by all but the one beyond
 	beyond     *Share
+	wentBeyond time.Time
 	waiting    []*waiter
 	refused    uint64
 	collecting bool
@@ -76,6 +80,8 @@ type Share struct {
 	held   int64
 	built  bool
 	closed bool
+	// When it is refused if it waits then, and when it has waited last.
+	due, waited time.Time
 }
 
 // Share begins a call. Close must follow.
@@ -91,8 +97,8 @@ func (s *Share) TryTake(bytes int64) bool {
 	return s.mayPass(bytes) && s.take(bytes)
 }
 
-// Take counts bytes of the answer. It waits a second at most, then returns
-// ErrNoMemory; or the context's error.
+// Take counts bytes of the answer. Waits that follow each other closely take a second together, and
+// then end with ErrNoMemory; or with the context's error.
 func (s *Share) Take(ctx context.Context, bytes int64) error {
 	if s == nil {
 		return nil
@@ -105,8 +111,12 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	}
 	w := &waiter{s, bytes, make(chan struct{})}
 	m.waiting = append(m.waiting, w)
+	if time.Since(s.waited) > memoryWait {
+		s.due = time.Now().Add(memoryWait)
+	}
+	s.waited = time.Now()
+	over := time.NewTimer(time.Until(s.due))
 	m.mu.Unlock()
-	over := time.NewTimer(memoryWait)
 	defer over.Stop()
 	fault := ErrNoMemory
 	select {
@@ -125,6 +135,7 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	m.waiting = slices.Delete(m.waiting, at, at+1)
 	if fault == ErrNoMemory {
 		m.refused++
+		s.waited = time.Time{}
 		// gRPC loses answers of connections that were cut: the collector finds them.
 		if time.Since(m.collected) > memoryWait {
 			m.collect()
@@ -150,6 +161,8 @@ func (s *Share) take(bytes int64) bool {
 	counted := bytes - free
 	switch {
 	case m.beyond == s || counted == 0:
+	case m.beyond != nil && !m.beyond.built && s.held+counted > passingShare && time.Since(m.wentBeyond) < headStart:
+		return false
 	case m.used+m.garbage.bytes()+counted <= m.room(s.held+counted):
 		m.used += counted
 	case m.used+counted <= m.room(s.held+counted):
@@ -158,7 +171,7 @@ func (s *Share) take(bytes int64) bool {
 	case m.beyond != nil || m.used > m.bound: // with compressed answers
 		return false
 	case m.garbage.bytes() <= m.bound/8:
-		m.beyond = s
+		m.beyond, m.wentBeyond = s, time.Now()
 		m.used -= s.held
 	default:
 		m.collect()
@@ -233,6 +246,7 @@ func (m *Memory) serve() {
 		if !w.share.take(w.bytes) {
 			return false
 		}
+		w.share.waited = time.Now()
 		close(w.ready)
 		return true
 	})

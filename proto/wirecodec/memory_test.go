@@ -52,6 +52,48 @@ func TestAnswersWaitForMemory(t *testing.T) {
 	})
 }
 
+// A call that gets a little now and then is refused as soon as one that gets nothing.
+func TestWaitsAddUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(2500 << 10)
+		m.gc = func() {}
+		for i := range 10 {
+			other := m.Share()
+			if !other.TryTake(freeShare + 100<<10) {
+				t.Fatal("no room")
+			}
+			time.AfterFunc(time.Duration(i+1)*memoryWait*2/5, other.Close)
+		}
+		m.Share().TryTake(1 << 20) // goes beyond
+		s, begun := m.Share(), time.Now()
+		var err error
+		for range 8 {
+			if err = s.Take(t.Context(), 100<<10); err != nil {
+				break
+			}
+		}
+		if !errors.Is(err, ErrNoMemory) || time.Since(begun) != memoryWait || s.held == 0 {
+			t.Errorf("%v after %s, with %d bytes", err, time.Since(begun), s.held)
+		}
+	})
+}
+
+// While an answer beyond the bound is built, only ordinary ones grow; but not for long.
+func TestHeadStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(512 << 20)
+		if !m.Share().TryTake(200<<20) || !m.Share().TryTake(passingShare) {
+			t.Fatal("no room")
+		}
+		if m.Share().TryTake(2 * passingShare) {
+			t.Error("a large one grows at once")
+		}
+		if time.Sleep(headStart); !m.Share().TryTake(2 * passingShare) {
+			t.Error("a slow one holds up others for ever")
+		}
+	})
+}
+
 // An answer that was built and waits to be sent lets another one go beyond the bound, if
 // there is room for it.
 func TestBuiltAnswersMakeWay(t *testing.T) {
