@@ -22,8 +22,8 @@ const (
 	// How long a call waits for memory, in however many steps. Who asked will ask again.
 	memoryWait = time.Second
 	// How long no other large answer grows while the one beyond the bound is built: halves of answers
-	// would take the room in which that one is sent, and hold up the next. A slow one loses this.
-	headStart = 3 * time.Second
+	// would take the room in which that one is sent, and hold up the next. Those who wait outlast it.
+	headStart = memoryWait * 9 / 10
 )
 
 // Memory bounds what the answers of a process take, from when they are built until
@@ -80,8 +80,28 @@ type Share struct {
 	held   int64
 	built  bool
 	closed bool
-	// When it is refused if it waits then, and when it has waited last.
-	due, waited time.Time
+	waits  stopwatch
+}
+
+// stopwatch counts the time in which any part of a call waits.
+type stopwatch struct {
+	parts  int
+	since  time.Time
+	before time.Duration
+}
+
+// start returns what was counted so far.
+func (w *stopwatch) start() time.Duration {
+	if w.parts++; w.parts == 1 {
+		w.since = time.Now()
+	}
+	return w.before + time.Since(w.since)
+}
+
+func (w *stopwatch) stop() {
+	if w.parts--; w.parts == 0 {
+		w.before += time.Since(w.since)
+	}
 }
 
 // Share begins a call. Close must follow.
@@ -97,8 +117,8 @@ func (s *Share) TryTake(bytes int64) bool {
 	return s.mayPass(bytes) && s.take(bytes)
 }
 
-// Take counts bytes of the answer. Waits that follow each other closely take a second together, and
-// then end with ErrNoMemory; or with the context's error.
+// Take counts bytes of the answer. Once the call has waited for a second in all, it returns
+// ErrNoMemory; or the context's error.
 func (s *Share) Take(ctx context.Context, bytes int64) error {
 	if s == nil {
 		return nil
@@ -111,11 +131,7 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	}
 	w := &waiter{s, bytes, make(chan struct{})}
 	m.waiting = append(m.waiting, w)
-	if time.Since(s.waited) > memoryWait {
-		s.due = time.Now().Add(memoryWait)
-	}
-	s.waited = time.Now()
-	over := time.NewTimer(time.Until(s.due))
+	over := time.NewTimer(memoryWait - s.waits.start())
 	m.mu.Unlock()
 	defer over.Stop()
 	fault := ErrNoMemory
@@ -133,9 +149,10 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 		return nil
 	}
 	m.waiting = slices.Delete(m.waiting, at, at+1)
+	s.waits.stop()
 	if fault == ErrNoMemory {
 		m.refused++
-		s.waited = time.Time{}
+		s.waits.before = 0
 		// gRPC loses answers of connections that were cut: the collector finds them.
 		if time.Since(m.collected) > memoryWait {
 			m.collect()
@@ -172,6 +189,7 @@ func (s *Share) take(bytes int64) bool {
 		return false
 	case m.garbage.bytes() <= m.bound/8:
 		m.beyond, m.wentBeyond = s, time.Now()
+		time.AfterFunc(headStart, m.headStartEnded)
 		m.used -= s.held
 	default:
 		m.collect()
@@ -240,13 +258,19 @@ func (m *Memory) settle() {
 	m.serve()
 }
 
+func (m *Memory) headStartEnded() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.serve()
+}
+
 // serve gives those who wait what they can have, the first first. It requires the lock.
 func (m *Memory) serve() {
 	m.waiting = slices.DeleteFunc(m.waiting, func(w *waiter) bool {
 		if !w.share.take(w.bytes) {
 			return false
 		}
-		w.share.waited = time.Now()
+		w.share.waits.stop()
 		close(w.ready)
 		return true
 	})

@@ -78,6 +78,28 @@ func TestWaitsAddUp(t *testing.T) {
 	})
 }
 
+// The time in which a call works is no waiting.
+func TestWorkIsNoWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(2500 << 10)
+		m.gc = func() {}
+		m.Share().TryTake(2 << 20) // goes beyond
+		s := m.Share()
+		s.TryTake(freeShare)
+		for i := range 5 {
+			other := m.Share()
+			if !other.TryTake(freeShare + m.bound - s.held) {
+				t.Fatal("no room")
+			}
+			time.AfterFunc(memoryWait/10, other.Close)
+			if err := s.Take(t.Context(), 1<<10); err != nil {
+				t.Fatalf("after %d short waits: %v", i, err)
+			}
+			time.Sleep(memoryWait / 2)
+		}
+	})
+}
+
 // While an answer beyond the bound is built, only ordinary ones grow; but not for long.
 func TestHeadStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -88,8 +110,8 @@ func TestHeadStart(t *testing.T) {
 		if m.Share().TryTake(2 * passingShare) {
 			t.Error("a large one grows at once")
 		}
-		if time.Sleep(headStart); !m.Share().TryTake(2 * passingShare) {
-			t.Error("a slow one holds up others for ever")
+		if err := m.Share().Take(t.Context(), 2*passingShare); err != nil {
+			t.Errorf("a slow one has another refused, although there is room: %v", err)
 		}
 	})
 }
