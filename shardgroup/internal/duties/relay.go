@@ -32,7 +32,7 @@ const (
 	// A plan is followed by a rest of so many times what it took: what comes meanwhile
 	// is planned for together.
 	outboxRest = 3
-	// The rest after a plan that has sent all it could. Queries see what waits, so nobody misses it,
+	// The rest after a plan that has sent something, and lacked no room. Queries see what waits, so nobody misses it,
 	// and the results of several jobs share entries and rows.
 	outboxGather = 500 * time.Millisecond
 	// What one batch may take: a proposal, and the way there.
@@ -285,10 +285,27 @@ func (t *tenure) failed(reason string, err error) {
 func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int) ([]*raftlogv1.AcceptOutcome, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)
 	defer cancel()
-	answer, err := t.duties.handOver(ctx, m, &nodev1.AcceptTransfersRequest{
-		GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: batch.Transfers},
-	}, attempt)
+	transfers := &raftlogv1.AcceptTransfers{Transfers: batch.Transfers}
+	if attempt > 0 {
+		if err := readable(transfers); err != nil {
+			return nil, err
+		}
+	}
+	answer, err := t.duties.handOver(ctx, m, &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: transfers}, attempt)
 	return answer.GetOutcomes().GetOutcomes(), err
+}
+
+// readable calls transfers invalid whose encoded blocks are damaged. Another node would only tell that
+// its call failed.
+func readable(transfers *raftlogv1.AcceptTransfers) error {
+	encoded, err := transfers.MarshalVT()
+	if err == nil {
+		err = new(raftlogv1.AcceptTransfers).UnmarshalVT(encoded)
+	}
+	if err != nil {
+		return status.Errorf(codes.InvalidArgument, "a block in the outbox is damaged: inspect the store: %v", err)
+	}
+	return nil
 }
 
 // handOver asks the node's own replica first, and others after failures.

@@ -34,6 +34,9 @@ const (
 	// How long a record may take, and those that are being made at a stop.
 	recordTimeout     = time.Minute
 	lastRecordTimeout = 5 * time.Second
+	// The store is written out so often without a round, too: it is what tells of a log that lost its
+	// end, and what is inspected after a crash.
+	writeOutInterval = 3 * time.Minute
 )
 
 // records decides when the node makes a round.
@@ -74,6 +77,8 @@ func (h *Host) KeepRecords(life context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(life))
 	defer cancel()
 	context.AfterFunc(life, func() { time.AfterFunc(lastRecordTimeout, cancel) })
+	quiet := time.NewTicker(writeOutInterval)
+	defer quiet.Stop()
 	for {
 		h.metrics.recorded.Set(float64(h.engine.DiskUsage()))
 		select {
@@ -81,6 +86,9 @@ func (h *Host) KeepRecords(life context.Context) {
 			return
 		case <-h.records.due:
 			h.RecordRound(ctx)
+			quiet.Reset(writeOutInterval)
+		case <-quiet.C:
+			_ = h.engine.Sync() // the store tells of failures, and tries again
 		}
 	}
 }
