@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -69,8 +70,9 @@ func TestAnAnswerLetsOneIn(t *testing.T) {
 		if o.answered(1); o.refuse(1) != nil || o.refuse(1) == nil {
 			t.Error("want one to pass, and the next refused")
 		}
-		if time.Sleep(overloadLasts + 1); o.refuse(1) != nil || o.refuse(1) != nil {
-			t.Error("refused after the overload")
+		time.Sleep(overloadLasts + 1)
+		if err := errors.Join(o.refuse(1), o.refuse(1)); err != nil {
+			t.Errorf("after the overload: %v", err)
 		}
 	})
 }
