@@ -23,8 +23,8 @@ const (
 )
 
 // together tells whether faults of two classes may last at the same time: nobody
-// can be killed whose disk hangs. Nor does a node start while most clocks are ahead: if all do, the
-// cluster cannot tell that from a long stop.
+// can be killed whose disk hangs. Nor are nodes restarted while several clocks are ahead: if all
+// are, the cluster cannot tell that from a long stop.
 func (c class) together(other class) bool {
 	switch [2]class{min(c, other), max(c, other)} {
 	case [2]class{process, disk}, [2]class{process, clocks}, [2]class{disk, clocks}, [2]class{clock, clocks}:
