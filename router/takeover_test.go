@@ -38,10 +38,8 @@ func TestNodesKnowClients(t *testing.T) {
 		}
 	}
 	var got []bool
-	for _, e := range cluster.log {
-		if request, ok := e.request.(*nodev1.AddBlockRequest); ok {
-			got = append(got, request.GetFromClient())
-		}
+	for _, e := range cluster.calls("AddBlock") {
+		got = append(got, e.request.(*nodev1.AddBlockRequest).GetFromClient())
 	}
 	if !slices.Equal(got, []bool{false, false, true}) {
 		t.Errorf("from clients: %t, want that of an import, a restored block, and an add", got)
