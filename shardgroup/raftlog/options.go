@@ -16,7 +16,8 @@ import (
 const formatMajorVersion = pebble.FormatValueSeparation
 
 // Entries are written once, read by followers that lag, and removed some rounds of
-// snapshot records later.
+// snapshot records later. Each table has entries of all groups, so a compaction writes the whole
+// log again: it begins only at 16 tables, which count double, about as many as the log keeps.
 func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 	o := &pebble.Options{
 		FS:                 fs,
@@ -32,8 +33,8 @@ func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 		MaxOpenFiles:                256,
 		MemTableSize:                16 << 20,
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       4,
-		L0StopWritesThreshold:       40,
+		L0CompactionThreshold:       32,
+		L0StopWritesThreshold:       64,
 		LBaseMaxBytes:               64 << 20,
 		// Tables that are written out must not make the log's syncs wait behind them.
 		BytesPerSync: 512 << 10,

@@ -155,8 +155,8 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// of stopping every group of the node.
 		MemTableStopWritesThreshold: 4,
 
-		// Reads go through every sublevel of L0: begin to compact at two. Stop writes late,
-		// since a stop here is a stop of all groups.
+		// Reads go through every sublevel of L0, which the storage engine counts double: compact
+		// from the first on. Stop writes late, since a stop here is a stop of all groups.
 		L0CompactionThreshold: 2,
 		L0StopWritesThreshold: 40,
 

@@ -190,7 +190,7 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	// format of the data directory.
 	logDB.Shards = 1
 	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Synced)
-	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog}
+	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog, applied: h.applied}
 	c := config.NodeHostConfig{
 		NodeHostDir:       h.raftDir(),
 		RTTMillisecond:    uint64(tickRTT * h.options.RTT.Milliseconds()),

@@ -19,16 +19,22 @@ type writeOuts struct {
 	engine  *kv.Engine
 	raftDir string
 	log     *raftLogKeeper
+	// Tells up to where the store holds the entries of each replica.
+	applied func() map[raftio.NodeInfo]uint64
+
+	writing sync.Mutex
+	// What was applied when the last write-out began.
+	written map[raftio.NodeInfo]uint64
 
 	noting sync.Mutex
 }
 
 // upTo makes the store durable, which holds a group's entries up to one, and notes that (see admission.go).
-func (w *writeOuts) upTo(groupID, applied uint64) error {
+func (w *writeOuts) upTo(groupID, replicaID, applied uint64) error {
 	if synced, err := readSynced(w.raftDir, groupID); err != nil || synced >= applied {
 		return err
 	}
-	if err := w.engine.Sync(); err != nil {
+	if err := w.writeOut(raftio.NodeInfo{ShardID: groupID, ReplicaID: replicaID}, applied); err != nil {
 		return err
 	}
 	w.noting.Lock()
@@ -39,6 +45,35 @@ func (w *writeOuts) upTo(groupID, applied uint64) error {
 	return writeSynced(w.raftDir, groupID, applied)
 }
 
+// writeOut does nothing if the last one had the entry. The records of a round come here one after the
+// other, and each write-out is a table more to merge, however small.
+func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	if w.written[of] >= entry {
+		return nil
+	}
+	applied := w.applied()
+	if err := w.engine.Sync(); err != nil {
+		return err
+	}
+	w.written = applied
+	return nil
+}
+
+// applied leaves out replicas that cannot tell.
+func (h *Host) applied() map[raftio.NodeInfo]uint64 {
+	all := map[raftio.NodeInfo]uint64{}
+	for _, g := range h.Replicas() {
+		if m := g.machine.Load(); m != nil {
+			if applied, err := m.Open(nil); err == nil {
+				all[raftio.NodeInfo{ShardID: g.GroupID, ReplicaID: g.ID}] = applied
+			}
+		}
+	}
+	return all
+}
+
 // afterReceipt is upTo for the record of a snapshot that came from another node: dragonboat saves that
 // first, and drops the snapshot's data after Sync.
 func (w *writeOuts) afterReceipt(groupID, replicaID, applied uint64) error {
@@ -46,7 +81,7 @@ func (w *writeOuts) afterReceipt(groupID, replicaID, applied uint64) error {
 	if err != nil {
 		return err
 	}
-	return w.upTo(groupID, min(applied, record.OnDiskIndex))
+	return w.upTo(groupID, replicaID, min(applied, record.OnDiskIndex))
 }
 
 // guardedLog is the log as dragonboat gets it.
@@ -58,7 +93,7 @@ type guardedLog struct {
 // SaveSnapshots is called for the records that a replica makes itself.
 func (l guardedLog) SaveSnapshots(updates []raftpb.Update) error {
 	for i := range updates {
-		if err := l.store.upTo(updates[i].ShardID, updates[i].Snapshot.OnDiskIndex); err != nil {
+		if err := l.store.upTo(updates[i].ShardID, updates[i].ReplicaID, updates[i].Snapshot.OnDiskIndex); err != nil {
 			return err
 		}
 	}

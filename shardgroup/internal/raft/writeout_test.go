@@ -95,6 +95,24 @@ func TestNoRecordBeforeItsData(t *testing.T) {
 	}
 }
 
+// The write-out for another group's record serves all that was applied when it began, and nothing later.
+func TestRecordsShareAWriteOut(t *testing.T) {
+	h := openHost(t)
+	g, store := h.Replicas()[0], h.raftLog.store
+	before := applyOne(t, g)
+	if err := store.upTo(g.GroupID+1, 1, 1); err != nil {
+		t.Fatal(err)
+	}
+	after := applyOne(t, g)
+	err := store.upTo(g.GroupID, g.ID, before)
+	if durable := afterCrash(t, h, g); err != nil || durable < before || durable >= after {
+		t.Errorf("the disk has %d, want %d and not %d: %v", durable, before, after, err)
+	}
+	if err := store.upTo(g.GroupID, g.ID, after); err != nil || afterCrash(t, h, g) < after {
+		t.Errorf("%d was not written out: %v", after, err)
+	}
+}
+
 // Sync stops the group, so it writes out only for a record that came from another node.
 func TestSyncWritesOutWhatTheLogReliesOn(t *testing.T) {
 	h := openHost(t)
