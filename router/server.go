@@ -54,6 +54,7 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 		grpc.ConnectionTimeout(3 * time.Second),
 		grpc.MaxConcurrentStreams(options.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
+		grpc.StaticStreamWindowSize(nodeclient.CallWindow), grpc.StaticConnWindowSize(nodeclient.ConnectionWindow),
 		// Clients ping every 20 s, also when idle.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
@@ -86,6 +87,7 @@ func NodeServerOptions(tracing trace.TracerProvider, log *zap.Logger, registerer
 		grpc.MaxRecvMsgSize(nodeclient.MaxNodeMessage), grpc.MaxSendMsgSize(nodeclient.MaxNodeMessage),
 		grpc.MaxConcurrentStreams(maxNodeStreams),
 		grpc.NumStreamWorkers(streamWorkers),
+		grpc.StaticStreamWindowSize(nodeclient.CallWindow), grpc.StaticConnWindowSize(nodeclient.ConnectionWindow),
 		grpc.ConnectionTimeout(3 * time.Second),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: nodeclient.NodePing / 2, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: nodeclient.NodePing, Timeout: nodeclient.NodePingTimeout, MaxConnectionIdle: maxConnectionIdle}),

@@ -126,6 +126,13 @@ func target(address string) (string, []grpc.DialOption) {
 	return "place:///" + name, []grpc.DialOption{grpc.WithResolvers(place)}
 }
 
+// Bytes that a peer may send before they are read. A message that is being read may come whole.
+// They are fixed, because gRPC finds out its own by a ping for nearly each small call.
+const (
+	CallWindow       = 1 << 20
+	ConnectionWindow = 16 << 20
+)
+
 // DialOptions returns what a connection to a node needs, except credentials.
 // Answers of nodes may be a little larger than public ones: each block comes
 // with its sort key. With tracing, which may be nil, nodes hear of the traces
@@ -138,6 +145,7 @@ func DialOptions(tracing trace.TracerProvider) []grpc.DialOption {
 			grpc.MaxCallSendMsgSize(MaxNodeMessage),
 		),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: NodePing, Timeout: NodePingTimeout, PermitWithoutStream: true}),
+		grpc.WithStaticStreamWindowSize(CallWindow), grpc.WithStaticConnWindowSize(ConnectionWindow),
 	}
 	if tracing != nil {
 		options = append(options, grpc.WithStatsHandler(otelgrpc.NewClientHandler(HandlerOptions(tracing)...)))
