@@ -1,6 +1,8 @@
 package index
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
 
 	"github.com/oklog/ulid/v2"
@@ -36,9 +38,9 @@ type exporter struct {
 	scratch, packed []byte
 	err             error
 	// Of the last entry that was encoded as a whole: the next one is like it.
-	kept   []keptDataset
-	labels []int32
-	size   int
+	kept    []keptDataset
+	labels  []int32
+	encoded []byte
 }
 
 func newExporter(t terms) *exporter { return &exporter{terms: t, own: make([]int32, len(t.strings))} }
@@ -89,19 +91,26 @@ func (x *exporter) appendDataset(out []byte, d *keptDataset) []byte {
 	out = appendField(out, datasetName, x.ref(d.name))
 	out = appendField(out, datasetMinTime, uint64(d.Min))
 	out = appendField(out, datasetMaxTime, uint64(d.Max))
-	x.packed = x.packed[:0]
-	sets := labelSets(d.labels)
-	for set, ok := sets.next(); ok; set, ok = sets.next() {
-		x.packed = protowire.AppendVarint(x.packed, uint64(len(set)/2))
-		for _, ref := range set {
-			x.packed = protowire.AppendVarint(x.packed, x.ref(ref))
-		}
-	}
-	if len(x.packed) > 0 {
+	if x.packed = x.appendLabels(x.packed[:0], d.labels); len(x.packed) > 0 {
 		out = protowire.AppendTag(out, datasetLabels, protowire.BytesType)
 		out = protowire.AppendBytes(out, x.packed)
 	}
 	return append(out, d.other...)
+}
+
+func (x *exporter) appendLabels(out []byte, labels []int32) []byte {
+	own, sets := x.own, labelSets(labels)
+	for set, ok := sets.next(); ok; set, ok = sets.next() {
+		out = binary.AppendUvarint(out, uint64(len(set)/2))
+		for _, shared := range set {
+			if uint(shared) < uint(len(own)) && own[shared] != 0 { // as most
+				out = binary.AppendUvarint(out, uint64(own[shared]))
+			} else {
+				out = binary.AppendUvarint(out, x.ref(shared))
+			}
+		}
+	}
+	return out
 }
 
 func (x *exporter) reset() {
@@ -118,12 +127,12 @@ func appendID(out []byte, id ulid.ULID) []byte {
 	return out
 }
 
-// appendField appends a number unless it is 0, as proto3 does.
+// appendField appends a number unless it is 0, as proto3 does. The field is below 16.
 func appendField(out []byte, field protowire.Number, value uint64) []byte {
 	if value == 0 {
 		return out
 	}
-	return protowire.AppendVarint(protowire.AppendTag(out, field, protowire.VarintType), value)
+	return binary.AppendUvarint(append(out, byte(field)<<3|byte(protowire.VarintType)), value)
 }
 
 // whole encodes an entry with all its datasets, but for those that are hidden,
@@ -151,9 +160,8 @@ func (x *exporter) whole(h head, hidden hidden) ([]byte, error) {
 		}
 		x.kept = append(x.kept, keptDataset{d, x.labels[first:len(x.labels):len(x.labels)]})
 	}
-	whole, err := x.block(make([]byte, 0, x.size+x.size/8+128), h, b, x.kept)
-	x.size = len(whole)
-	return whole, err
+	x.encoded, err = x.block(x.encoded[:0], h, b, x.kept)
+	return bytes.Clone(x.encoded), err
 }
 
 // flatten appends all label sets of a dataset. It returns nil if this refers to a series

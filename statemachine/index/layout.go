@@ -115,7 +115,7 @@ const (
 )
 
 func numberedKey(tag byte, number uint32) []byte {
-	return binary.BigEndian.AppendUint32([]byte{tag}, number)
+	return binary.BigEndian.AppendUint32(append(make([]byte, 0, 1+4), tag), number)
 }
 
 // postingsKey is the key of a node's row: tagPostings, or tagMasks.
@@ -123,7 +123,7 @@ func postingsKey(tag byte, level int, number uint32) []byte {
 	return binary.BigEndian.AppendUint32([]byte{tag, byte(level)}, number)
 }
 
-func idKey(id ulid.ULID) []byte { return append([]byte{tagID}, id[:]...) }
+func idKey(id ulid.ULID) []byte { return append(append(make([]byte, 0, 1+len(id)), tagID), id[:]...) }
 
 func tenantKey(tenant string) []byte { return append([]byte{tagTenant}, tenant...) }
 

@@ -16,7 +16,7 @@ import (
 type Writer struct {
 	tx     *kv.Tx
 	cache  *GroupCache
-	shards map[string]*openShard
+	shards map[ShardKey]*openShard
 	// In order of first use, so that flushing does not depend on map order.
 	order []*openShard
 	// See Hide.
@@ -28,7 +28,7 @@ type Writer struct {
 // back in Flush; a transaction that does not commit must be followed by
 // cache.Clear.
 func NewWriter(tx *kv.Tx, cache *GroupCache) *Writer {
-	return &Writer{tx: tx, cache: cache, shards: map[string]*openShard{}}
+	return &Writer{tx: tx, cache: cache, shards: map[ShardKey]*openShard{}}
 }
 
 // Add files a block, at the index of the Raft entry that holds it, in the shard
@@ -48,7 +48,7 @@ func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, e
 
 // Has tells whether a block is there.
 func (w *Writer) Has(key ShardKey, id ulid.ULID) bool {
-	if shard, open := w.shards[shardName(key)]; open {
+	if shard, open := w.shards[key]; open {
 		return shard.has(id)
 	}
 	bucket := w.tx.BucketAt(rootName(key.Keyspace), key.encode())
@@ -139,7 +139,7 @@ func (w *Writer) Tidy(key ShardKey) error {
 
 // glance returns a shard with its record only, nil if there is none.
 func (w *Writer) glance(key ShardKey) (*openShard, error) {
-	if shard, open := w.shards[shardName(key)]; open {
+	if shard, open := w.shards[key]; open {
 		return shard, nil
 	}
 	bucket := w.tx.BucketAt(rootName(key.Keyspace), key.encode())
@@ -153,7 +153,7 @@ func (w *Writer) glance(key ShardKey) (*openShard, error) {
 }
 
 func (w *Writer) exists(key ShardKey) (bool, error) {
-	if _, open := w.shards[shardName(key)]; open {
+	if _, open := w.shards[key]; open {
 		return true, nil
 	}
 	return w.tx.BucketAt(rootName(key.Keyspace), key.encode()) != nil, nil
@@ -167,15 +167,14 @@ func shardName(key ShardKey) string {
 
 // open returns a shard to write to, a new one if there is none.
 func (w *Writer) open(key ShardKey, entry uint64) (*openShard, error) {
-	name := shardName(key)
-	if shard, ok := w.shards[name]; ok {
+	if shard, ok := w.shards[key]; ok {
 		return shard, nil
 	}
 	root, err := w.tx.CreateBucketIfNotExists(rootName(key.Keyspace))
 	if err != nil {
 		return nil, err
 	}
-	shard := &openShard{key: key, name: name, hidden: w.hidden}
+	shard := &openShard{key: key, name: shardName(key), hidden: w.hidden}
 	if shard.bucket = root.Bucket(key.encode()); shard.bucket == nil {
 		if shard.bucket, err = root.CreateBucket(key.encode()); err != nil {
 			return nil, err
@@ -187,13 +186,13 @@ func (w *Writer) open(key ShardKey, entry uint64) (*openShard, error) {
 	} else if err = shard.load(w.cache); err != nil {
 		return nil, shard.wrap(err)
 	}
-	w.shards[name] = shard
+	w.shards[key] = shard
 	w.order = append(w.order, shard)
 	return shard, nil
 }
 
 func (w *Writer) forget(shard *openShard) {
-	delete(w.shards, shard.name)
+	delete(w.shards, shard.key)
 	for i, other := range w.order {
 		if other == shard {
 			w.order = append(w.order[:i:i], w.order[i+1:]...)

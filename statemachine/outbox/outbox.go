@@ -53,7 +53,8 @@ const (
 const streamSize = 1 + 8 + 4
 
 func streamKey(tag byte, shard uint32) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{tag}, clusterv1.StreamPoint(shard))
+	b := append(make([]byte, 0, 48), tag) // with room for what follows in most keys
+	b = binary.BigEndian.AppendUint64(b, clusterv1.StreamPoint(shard))
 	return binary.BigEndian.AppendUint32(b, shard)
 }
 
@@ -348,18 +349,18 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 	var inIndex [][]string
 	for at := x; at > p.Finished; {
 		key := entryKey(shard, tenant, at)
-		stored := w.rows.Get(key)
-		if stored == nil {
+		var transfer *raftlogv1.Transfer
+		var packed int
+		if !w.rows.Peek(key, func(stored []byte) { transfer, packed, err = raftlogv1.DecodeUnpacked(stored) }) {
 			return nil, fmt.Errorf("%w: transfer %d of stream %d to %q is missing", errRow, at, shard, tenant)
 		}
-		transfer, err := decodeTransfer(stored)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%w: %w", errRow, err)
 		}
 		if err := errors.Join(w.rows.Delete(key), w.rows.Delete(orderKey(shard, at, tenant))); err != nil {
 			return nil, err
 		}
-		if len(transfer.GetPacked()) == 0 {
+		if packed == 0 {
 			inIndex = append(inIndex, transfer.GetBlocks())
 		}
 		stream.Transfers--

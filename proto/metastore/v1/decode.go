@@ -1,5 +1,7 @@
 package metastorev1
 
+import "sync"
+
 // DecodeBlock is UnmarshalVT into a new block with a tenth of its allocations: datasets,
 // lists and strings lie in one piece of memory each. Who keeps one string keeps all of
 // the block, and should clone it.
@@ -18,19 +20,42 @@ func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: dat
 type BlockDecoder struct {
 	memory blockMemory
 	known  knownStrings
+	// Of DecodeMore.
+	borrowed []*blockMemory
 }
 
 // Decode is UnmarshalVT.
 func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 	d.memory.known = &d.known
 	if len(data) > reusedBytes {
-		return d.DecodeNew(data)
+		return d.decodeLarge(data)
 	}
 	return d.memory.decode(data)
 }
 
-// DecodeNew is Decode into memory of its own: the block stays valid.
-func (d *BlockDecoder) DecodeNew(data []byte) (*BlockMeta, error) {
+// DecodeMore is Decode for blocks that are needed together: they are valid until Release.
+func (d *BlockDecoder) DecodeMore(data []byte) (*BlockMeta, error) {
+	if len(data) > reusedBytes {
+		return d.decodeLarge(data)
+	}
+	memory := spareMemory.Get().(*blockMemory)
+	memory.known = &d.known
+	d.borrowed = append(d.borrowed, memory)
+	return memory.decode(data)
+}
+
+// Release lets any decoder use the memory of the blocks that DecodeMore returned.
+func (d *BlockDecoder) Release() {
+	for _, memory := range d.borrowed {
+		memory.known = nil
+		spareMemory.Put(memory)
+	}
+	d.borrowed = nil
+}
+
+var spareMemory = sync.Pool{New: func() any { return &blockMemory{} }}
+
+func (d *BlockDecoder) decodeLarge(data []byte) (*BlockMeta, error) {
 	once := blockMemory{known: &d.known}
 	return once.decode(data)
 }

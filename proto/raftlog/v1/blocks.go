@@ -1,8 +1,7 @@
 package raftlogv1
 
 import (
-	"google.golang.org/protobuf/encoding/protowire"
-
+	"github.com/skerrydb/skerry/proto/internal/apart"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -12,16 +11,17 @@ const (
 	transferBlocks   = 6
 	decisionComplete = 4
 	completionBlocks = 4
+	transferPacked   = 6
 )
 
-// DecodeTransfers is UnmarshalVT into a new message, whose blocks the decoder makes: that takes a
-// tenth of the allocations.
+// DecodeTransfers is UnmarshalVT into a new message, whose blocks the decoder makes. They are valid
+// until its Release.
 func DecodeTransfers(data []byte, blocks *metastorev1.BlockDecoder) (*AcceptTransfers, error) {
 	accept := &AcceptTransfers{}
-	if decodeApart(data, accept, acceptTransfers, func(data []byte) bool {
+	if apart.Decode(data, accept, acceptTransfers, func(data []byte) bool {
 		transfer := &OutgoingTransfer{}
 		accept.Transfers = append(accept.Transfers, transfer)
-		return decodeApart(data, transfer, transferBlocks, appendBlock(&transfer.Blocks, blocks))
+		return apart.Decode(data, transfer, transferBlocks, appendBlock(&transfer.Blocks, blocks))
 	}) {
 		return accept, nil
 	}
@@ -32,10 +32,10 @@ func DecodeTransfers(data []byte, blocks *metastorev1.BlockDecoder) (*AcceptTran
 // DecodeDecision is as DecodeTransfers.
 func DecodeDecision(data []byte, blocks *metastorev1.BlockDecoder) (*CompactionDecision, error) {
 	decision := &CompactionDecision{}
-	if decodeApart(data, decision, decisionComplete, func(data []byte) bool {
+	if apart.Decode(data, decision, decisionComplete, func(data []byte) bool {
 		completion := &JobCompletion{}
 		decision.Complete = append(decision.Complete, completion)
-		return decodeApart(data, completion, completionBlocks, appendBlock(&completion.Blocks, blocks))
+		return apart.Decode(data, completion, completionBlocks, appendBlock(&completion.Blocks, blocks))
 	}) {
 		return decision, nil
 	}
@@ -45,32 +45,20 @@ func DecodeDecision(data []byte, blocks *metastorev1.BlockDecoder) (*CompactionD
 
 func appendBlock(to *[]*metastorev1.BlockMeta, blocks *metastorev1.BlockDecoder) func([]byte) bool {
 	return func(data []byte) bool {
-		block, err := blocks.DecodeNew(data)
+		block, err := blocks.DecodeMore(data)
 		*to = append(*to, block)
 		return err == nil
 	}
 }
 
-// decodeApart gives the messages in one field to a function, and all other fields to the message.
-// It reports false at any fault: UnmarshalVT of the whole then decides, and words it.
-func decodeApart(data []byte, message interface{ UnmarshalVT([]byte) error }, apart protowire.Number, take func([]byte) bool) bool {
-	for len(data) > 0 {
-		number, kind, size := protowire.ConsumeField(data)
-		if size < 0 || kind == protowire.StartGroupType {
-			return false
-		}
-		field := data[:size]
-		data = data[size:]
-		if number != apart || kind != protowire.BytesType {
-			if message.UnmarshalVT(field) != nil {
-				return false
-			}
-			continue
-		}
-		_, _, tag := protowire.ConsumeTag(field)
-		if inner, _ := protowire.ConsumeBytes(field[tag:]); !take(inner) {
-			return false
-		}
+// DecodeUnpacked is UnmarshalVT into a new transfer that leaves the packed blocks out, and counts them.
+func DecodeUnpacked(data []byte) (transfer *Transfer, packed int, err error) {
+	transfer = &Transfer{}
+	if apart.Decode(data, transfer, transferPacked, func([]byte) bool { packed++; return true }) {
+		return transfer, packed, nil
 	}
-	return true
+	transfer = &Transfer{}
+	err = transfer.UnmarshalVT(data)
+	packed, transfer.Packed = len(transfer.Packed), nil
+	return transfer, packed, err
 }

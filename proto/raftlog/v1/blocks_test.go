@@ -40,7 +40,9 @@ func fuzzDecoding[M message](f *testing.F, usual M, decode func([]byte, *metasto
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		want := usual.ProtoReflect().New().Interface().(M)
 		wantErr := want.UnmarshalVT(encoded)
-		got, err := decode(encoded, &metastorev1.BlockDecoder{})
+		decoder := &metastorev1.BlockDecoder{}
+		defer decoder.Release() // the next blocks come into used memory
+		got, err := decode(encoded, decoder)
 		if fmt.Sprint(err) != fmt.Sprint(wantErr) || err == nil && !proto.Equal(got, want) {
 			t.Fatalf("%v, %v; want %v, %v", got, err, want, wantErr)
 		}
@@ -58,6 +60,30 @@ func FuzzDecodeDecision(f *testing.F) {
 		LeaderEpoch: 1, Create: []*raftlogv1.CompactionJob{{Name: "next"}},
 		Complete: []*raftlogv1.JobCompletion{{Job: &raftlogv1.JobRef{Name: "done"}, Sources: []string{"a", "b"}, Blocks: someBlocks(), Missing: []string{"c"}}, {}},
 	}, raftlogv1.DecodeDecision)
+}
+
+func FuzzDecodePoll(f *testing.F) {
+	fuzzDecoding(f, &metastorev1.PollCompactionJobsRequest{JobCapacity: 2, StatusUpdates: []*metastorev1.CompactionJobStatusUpdate{
+		{Name: "done", Token: 3, CompactedBlocks: &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Blocks: []string{"a"}}, NewBlocks: someBlocks()}},
+		{CompactedBlocks: &metastorev1.CompactedBlocks{}}, {},
+	}}, func(data []byte, _ *metastorev1.BlockDecoder) (*metastorev1.PollCompactionJobsRequest, error) {
+		request := &metastorev1.PollCompactionJobsRequest{}
+		return request, metastorev1.DecodePoll(data, request)
+	})
+}
+
+func FuzzDecodeUnpacked(f *testing.F) {
+	fuzzDecoding(f, &raftlogv1.Transfer{Previous: 1, Blocks: []string{"a", "b"}, Bytes: 3, Packed: [][]byte{{1, 2, 3}, {}}, MaxTime: -1},
+		func(data []byte, _ *metastorev1.BlockDecoder) (*raftlogv1.Transfer, error) {
+			whole := &raftlogv1.Transfer{}
+			_ = whole.UnmarshalVT(data)
+			transfer, packed, err := raftlogv1.DecodeUnpacked(data)
+			if err == nil && (packed != len(whole.Packed) || transfer.Packed != nil) {
+				return nil, fmt.Errorf("%d packed blocks are counted, %d kept", packed, len(transfer.Packed))
+			}
+			transfer.Packed = whole.Packed
+			return transfer, err
+		})
 }
 
 // Whoever gets a transfer cannot tell whether its sender had decoded the blocks.

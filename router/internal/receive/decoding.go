@@ -47,6 +47,9 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 		if add, ok := d.message.(*metastorev1.AddBlockRequest); ok && d.addBlock(data, add) {
 			return nil
 		}
+		if poll, ok := d.message.(*metastorev1.PollCompactionJobsRequest); ok && decodePoll(data, poll) {
+			return nil
+		}
 		d.fault = c.Codec.Unmarshal(data, d.message)
 		return nil
 	}
@@ -80,6 +83,20 @@ func (d *decoding) addBlock(data mem.BufferSlice, request *metastorev1.AddBlockR
 		return false
 	}
 	request.Block, d.block = block, encoded[:len(encoded):len(encoded)]
+	return true
+}
+
+// decodePoll reports false if the request is large, or has a fault.
+func decodePoll(data mem.BufferSlice, request *metastorev1.PollCompactionJobsRequest) bool {
+	if data.Len() > maxReceivedBlock {
+		return false
+	}
+	received := data.MaterializeToBuffer(mem.DefaultBufferPool())
+	defer received.Free()
+	if metastorev1.DecodePoll(received.ReadOnlyData(), request) != nil {
+		request.Reset()
+		return false
+	}
 	return true
 }
 

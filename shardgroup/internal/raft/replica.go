@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -272,15 +273,11 @@ func (g *Replica) ProposeAnd(ctx context.Context, command *raftlogv1.Command, ap
 
 // sendEntry proposes one entry and waits for its results.
 func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) {
-	encoded, err := entry.MarshalVT()
-	if err != nil {
-		return nil, err
-	}
 	start := time.Now()
 	another := g.leader.another()
-	request, err := g.host.Propose(g.session, encoded, ProposalTimeout)
+	request, err := g.submit(entry)
 	if err != nil {
-		return nil, fmt.Errorf("group %d: %w", g.GroupID, fromRaft(err))
+		return nil, err
 	}
 	defer request.Release()
 	// Dragonboat's own time stands still while a disk does.
@@ -316,6 +313,24 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 		return nil, fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
 	}
 }
+
+// submit gives an entry to dragonboat, which copies it.
+func (g *Replica) submit(entry *raftlogv1.Entry) (*dragonboat.RequestState, error) {
+	buffer := entryBuffers.Get().(*[]byte)
+	defer entryBuffers.Put(buffer)
+	size := entry.SizeVT()
+	*buffer = slices.Grow((*buffer)[:0], size)[:size]
+	if _, err := entry.MarshalToSizedBufferVT(*buffer); err != nil {
+		return nil, err
+	}
+	request, err := g.host.Propose(g.session, *buffer, ProposalTimeout)
+	if err != nil {
+		return nil, fmt.Errorf("group %d: %w", g.GroupID, fromRaft(err))
+	}
+	return request, nil
+}
+
+var entryBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Read answers a query of package statemachine from a state that holds
 // everything that was acknowledged before the call, on whatever replica.
