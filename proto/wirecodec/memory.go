@@ -21,9 +21,11 @@ const (
 	passingShare = 4 << 20
 	// How long a call waits for memory, in however many steps. Who asked will ask again.
 	memoryWait = time.Second
-	// How long no other large answer grows while the one beyond the bound is built: halves of answers
-	// would take the room in which that one is sent, and hold up the next. Those who wait outlast it.
-	headStart = memoryWait * 9 / 10
+	// A call that wants no more than this has little to lose. It waits until it is so old, so that
+	// its refusal arrives within a second; but for a collection of garbage in any case.
+	beginningShare = 3 * passingShare
+	beginningAge   = 800 * time.Millisecond
+	leastWait      = 100 * time.Millisecond
 )
 
 // Memory bounds what the answers of a process take, from when they are built until
@@ -44,7 +46,7 @@ type Memory struct {
 	bound      int64 // of all but the one beyond
 	used       int64 // by all but the one beyond
 	beyond     *Share
-	wentBeyond time.Time
+	large      largeAnswers
 	waiting    []*waiter
 	refused    uint64
 	collecting bool
@@ -59,7 +61,11 @@ type waiter struct {
 }
 
 // NewMemory makes a memory of so many bytes.
-func NewMemory(bytes int64) *Memory { return &Memory{gc: runtime.GC, bound: bytes * 2 / 5} }
+func NewMemory(bytes int64) *Memory {
+	m := &Memory{gc: runtime.GC, bound: bytes * 2 / 5}
+	m.large.expected = m.room(bytes) / 2 // two at first
+	return m
+}
 
 // Used is what answers take; Waiting how many calls wait for more; Refused how many
 // have waited in vain.
@@ -80,6 +86,8 @@ type Share struct {
 	held   int64
 	built  bool
 	closed bool
+	begun  time.Time
+	grew   time.Time // zero until it is large
 	waits  stopwatch
 }
 
@@ -105,7 +113,7 @@ func (w *stopwatch) stop() {
 }
 
 // Share begins a call. Close must follow.
-func (m *Memory) Share() *Share { return &Share{memory: m, free: freeShare} }
+func (m *Memory) Share() *Share { return &Share{memory: m, free: freeShare, begun: time.Now()} }
 
 // TryTake is Take that does not wait: it reports false instead.
 func (s *Share) TryTake(bytes int64) bool {
@@ -117,8 +125,8 @@ func (s *Share) TryTake(bytes int64) bool {
 	return s.mayPass(bytes) && s.take(bytes)
 }
 
-// Take counts bytes of the answer. Once the call has waited for a second in all, it returns
-// ErrNoMemory; or the context's error.
+// Take counts bytes of the answer. Once the call has waited for a second in all, or less if it has
+// little yet, it returns ErrNoMemory; or the context's error.
 func (s *Share) Take(ctx context.Context, bytes int64) error {
 	if s == nil {
 		return nil
@@ -131,7 +139,7 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	}
 	w := &waiter{s, bytes, make(chan struct{})}
 	m.waiting = append(m.waiting, w)
-	over := time.NewTimer(memoryWait - s.waits.start())
+	over := time.NewTimer(min(memoryWait-s.waits.start(), s.patience(bytes)))
 	m.mu.Unlock()
 	defer over.Stop()
 	fault := ErrNoMemory
@@ -144,6 +152,7 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.serve() // an answer may have stalled meanwhile
 	at := slices.Index(m.waiting, w)
 	if at < 0 { // it has just got them
 		return nil
@@ -161,11 +170,19 @@ func (s *Share) Take(ctx context.Context, bytes int64) error {
 	return fault
 }
 
+// patience is how long the call may wait this time. It requires the lock.
+func (s *Share) patience(bytes int64) time.Duration {
+	if s.held+bytes > beginningShare {
+		return memoryWait
+	}
+	return max(leastWait, beginningAge-time.Since(s.begun))
+}
+
 // mayPass tells whether the call may have more although others wait: what is small may, and
-// who has begun to be large is in line. It requires the lock.
+// what is large already; who is about to be large is in line. It requires the lock.
 func (s *Share) mayPass(bytes int64) bool {
 	m := s.memory
-	return len(m.waiting) == 0 || s.held+bytes <= passingShare || m.beyond == s
+	return len(m.waiting) == 0 || s.held+bytes <= passingShare || s.large() || m.beyond == s
 }
 
 // take requires the lock.
@@ -176,27 +193,29 @@ func (s *Share) take(bytes int64) bool {
 	}
 	free := min(bytes, s.free)
 	counted := bytes - free
+	size := s.held + counted
 	switch {
 	case m.beyond == s || counted == 0:
-	case m.beyond != nil && !m.beyond.built && s.held+counted > passingShare && time.Since(m.wentBeyond) < headStart:
+	case size > passingShare && !s.large() && !m.large.admit(size, m.room(size)):
 		return false
-	case m.used+m.garbage.bytes()+counted <= m.room(s.held+counted):
+	case m.used+m.garbage.bytes()+counted <= m.room(size):
 		m.used += counted
-	case m.used+counted <= m.room(s.held+counted):
+	case m.used+counted <= m.room(size):
 		m.collect()
 		return false
 	case m.beyond != nil || m.used > m.bound: // with compressed answers
 		return false
 	case m.garbage.bytes() <= m.bound/8:
-		m.beyond, m.wentBeyond = s, time.Now()
-		time.AfterFunc(headStart, m.headStartEnded)
+		m.beyond = s
 		m.used -= s.held
 	default:
 		m.collect()
 		return false
 	}
 	s.free -= free
-	s.held += counted
+	if s.held = size; size > passingShare && !s.built {
+		m.large.grown(s)
+	}
 	return true
 }
 
@@ -220,6 +239,7 @@ func (s *Share) Close() {
 		return
 	}
 	s.closed = true
+	m.large.ended(s)
 	if m.beyond == s {
 		m.beyond = nil
 	} else {
@@ -238,6 +258,7 @@ func (s *Share) keep(bytes int64) {
 	if s.closed {
 		return
 	}
+	m.large.ended(s)
 	rest := max(0, s.held-bytes)
 	s.held -= rest
 	s.built = true
@@ -255,12 +276,6 @@ func (m *Memory) settle() {
 		m.beyond = nil
 		m.used += s.held
 	}
-	m.serve()
-}
-
-func (m *Memory) headStartEnded() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	m.serve()
 }
 

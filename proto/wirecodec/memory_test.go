@@ -26,14 +26,16 @@ func TestAnswersWaitForMemory(t *testing.T) {
 		must(take(second, 700)) // goes beyond
 		must(take(second, 700))
 		begun := time.Now()
-		if err := take(third, 500); !errors.Is(err, ErrNoMemory) || time.Since(begun) != memoryWait {
+		if err := take(third, 500); !errors.Is(err, ErrNoMemory) || time.Since(begun) != beginningAge {
 			t.Errorf("a third one: %v after %s", err, time.Since(begun))
 		}
 		must(take(third, 128)) // what is small never waits
 		if third.TryTake(500 << 10) {
 			t.Error("there was room for a third one")
 		}
-		time.AfterFunc(memoryWait/2, second.Close)
+		third.Close()
+		third = m.Share()
+		time.AfterFunc(beginningAge/2, second.Close)
 		must(take(third, 500))
 		if _, waiting, refused := m.Used(); waiting != 0 || refused != 1 {
 			t.Errorf("%d wait, %d were refused", waiting, refused)
@@ -62,7 +64,7 @@ func TestWaitsAddUp(t *testing.T) {
 			if !other.TryTake(freeShare + 100<<10) {
 				t.Fatal("no room")
 			}
-			time.AfterFunc(time.Duration(i+1)*memoryWait*2/5, other.Close)
+			time.AfterFunc(time.Duration(i+1)*beginningAge*2/5, other.Close)
 		}
 		m.Share().TryTake(1 << 20) // goes beyond
 		s, begun := m.Share(), time.Now()
@@ -72,13 +74,13 @@ func TestWaitsAddUp(t *testing.T) {
 				break
 			}
 		}
-		if !errors.Is(err, ErrNoMemory) || time.Since(begun) != memoryWait || s.held == 0 {
+		if !errors.Is(err, ErrNoMemory) || time.Since(begun) != beginningAge || s.held == 0 {
 			t.Errorf("%v after %s, with %d bytes", err, time.Since(begun), s.held)
 		}
 	})
 }
 
-// The time in which a call works is no waiting.
+// Short waits do not end a call, however long it has worked.
 func TestWorkIsNoWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(2500 << 10)
@@ -91,7 +93,7 @@ func TestWorkIsNoWaiting(t *testing.T) {
 			if !other.TryTake(freeShare + m.bound - s.held) {
 				t.Fatal("no room")
 			}
-			time.AfterFunc(memoryWait/10, other.Close)
+			time.AfterFunc(leastWait/2, other.Close)
 			if err := s.Take(t.Context(), 1<<10); err != nil {
 				t.Fatalf("after %d short waits: %v", i, err)
 			}
@@ -100,20 +102,77 @@ func TestWorkIsNoWaiting(t *testing.T) {
 	})
 }
 
-// While an answer beyond the bound is built, only ordinary ones grow; but not for long.
-func TestHeadStart(t *testing.T) {
+// Large answers begin only if those before leave room for one like them, and if there is, they do.
+func TestLargeAnswersBeginIfTheyMayFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(1000 << 20) // 300 MiB for large ones
+		m.gc = func() {}
+		atOnce := func(size int64) int {
+			var begun []*Share
+			for s := m.Share(); s.TryTake(2 * passingShare); s = m.Share() {
+				begun = append(begun, s)
+			}
+			for _, s := range begun {
+				if err := s.Take(t.Context(), freeShare+size-2*passingShare); err != nil {
+					t.Fatalf("one that has begun does not get %d bytes: %v", size, err)
+				}
+				s.Close()
+			}
+			m.garbage = garbage{}
+			return len(begun)
+		}
+		if n := atOnce(200 << 20); n != 2 {
+			t.Errorf("%d begin at first", n)
+		}
+		if n := atOnce(30 << 20); n != 1 {
+			t.Errorf("%d begin after huge ones", n)
+		}
+		for range 3 {
+			atOnce(30 << 20)
+		}
+		if n := atOnce(30 << 20); n != 10 {
+			t.Errorf("%d begin after some that take a tenth of the room", n)
+		}
+	})
+}
+
+// While a huge answer is built only ordinary ones grow, unless it stands still.
+func TestStalledAnswersHoldUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(512 << 20)
-		if !m.Share().TryTake(200<<20) || !m.Share().TryTake(passingShare) {
+		if !m.Share().TryTake(100<<20) || !m.Share().TryTake(passingShare) {
 			t.Fatal("no room")
 		}
 		if m.Share().TryTake(2 * passingShare) {
-			t.Error("a large one grows at once")
+			t.Error("a large one begins at once")
 		}
 		if err := m.Share().Take(t.Context(), 2*passingShare); err != nil {
-			t.Errorf("a slow one has another refused, although there is room: %v", err)
+			t.Errorf("another is refused, although there is room: %v", err)
 		}
 	})
+}
+
+// Work counts against the second of a call that has little yet, and not against that of a large one.
+func TestWhenRefusalsCome(t *testing.T) {
+	for _, c := range []struct {
+		bytes         int64
+		work, refused time.Duration
+	}{
+		{2 * passingShare, 0, beginningAge},
+		{2 * passingShare, beginningAge / 2, beginningAge},
+		{2 * passingShare, time.Minute, time.Minute + leastWait},
+		{2 * beginningShare, time.Minute, time.Minute + memoryWait},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := NewMemory(10 << 20)
+			m.Share().TryTake(20 << 20) // goes beyond
+			s, begun := m.Share(), time.Now()
+			time.Sleep(c.work)
+			if err := s.Take(t.Context(), c.bytes); !errors.Is(err, ErrNoMemory) || time.Since(begun) != c.refused {
+				t.Errorf("%+v: %v after %s", c, err, time.Since(begun))
+			}
+		})
+	}
 }
 
 // An answer that was built and waits to be sent lets another one go beyond the bound, if
