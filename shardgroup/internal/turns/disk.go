@@ -29,7 +29,7 @@ func (d *diskBound) more(now time.Time, usual, most int) int {
 		d.extra = 0
 	case busy > one*3/4:
 		d.extra /= 2
-	case busy < one/4:
+	case busy < one/2:
 		d.extra = min(2*d.extra+1, most)
 	}
 	d.begun, d.used = now, used

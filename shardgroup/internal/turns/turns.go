@@ -4,12 +4,16 @@
 //	Begin ─► short turn ─► long turn ─► long turn … ─► End
 //	           └ most reads end here
 //
-// While there are writes, reads leave them a quarter of the processors, at least one. Reads that
-// wait for a disk need no processor: more of them have a turn while the process is idle.
+// Each kind has places of its own: one for each processor, and two for short reads. While there are
+// writes, each leaves them a quarter of the processors, at least one. Reads that wait for a disk need
+// no processor: more of them have a turn while the process is idle.
+//
+// A long read works in slices, and between them lets all else in the process go first: writes,
+// Raft, and calls that have just come in.
 //
 // Nobody can tell from a read's text what it costs. So each begins as a short one, and
 // one that has used up a short turn goes on in long ones. Short turns come first: a long one
-// ends as soon as somebody waits for a short one. Among reads of one kind
+// ends as soon as somebody has to wait for a short one. Among reads of one kind
 //
 //   - the tenant that had the least time so far comes first;
 //   - of one tenant, the read that had the least, in powers of two: what is nearly done
@@ -39,6 +43,10 @@ const (
 	leastTurn = 500 * time.Microsecond
 	// Writes count as under way for so long after the last one.
 	writing = 50 * time.Millisecond
+	// How long a long read works before it yields. If others then take long, its next slice is a
+	// part of that time, so that it ends however busy the process is.
+	leastSlice, longestSlice = 250 * time.Microsecond, 2500 * time.Microsecond
+	slicePart                = 4
 	// What a tenant saves up at most while it takes less than others.
 	savedMost = 100 * time.Millisecond
 	// Of so many turns one goes to the read that came first.
@@ -61,12 +69,13 @@ type Turns struct {
 	processors, most int
 	wrote            atomic.Int64
 	now              func() time.Time
+	yield            func()
 
 	mu      sync.Mutex
 	arrived uint64
 	given   uint64
 	disk    diskBound
-	working int
+	working [kinds]int
 	waiting [kinds][]*Read
 	hurry   atomic.Bool        // somebody waits for a short turn
 	tenants map[string]*tenant // those that have reads
@@ -83,7 +92,7 @@ type tenant struct {
 
 // New lets at most so many reads work at a time.
 func New(most int) *Turns {
-	return &Turns{processors: runtime.GOMAXPROCS(0), most: most, now: time.Now, disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
+	return &Turns{processors: runtime.GOMAXPROCS(0), most: most, now: time.Now, yield: yield, disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
 }
 
 // Wrote says that there are writes.
@@ -93,7 +102,7 @@ func (t *Turns) Wrote() { t.wrote.Store(t.now().UnixNano()) }
 func (t *Turns) Working() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.working
+	return t.working[short] + t.working[long]
 }
 
 // Waiting is the number of reads that wait for a turn.
@@ -103,14 +112,19 @@ func (t *Turns) Waiting() int {
 	return len(t.waiting[short]) + len(t.waiting[long])
 }
 
-// places is how many reads may work at a time, if some wait.
-func (t *Turns) places() int {
-	places := 2 * t.processors
-	if t.now().UnixNano()-t.wrote.Load() < int64(writing) {
-		places = max(1, t.processors-max(1, t.processors/4))
-		places += t.disk.more(t.now(), places, t.most)
+// mayBegin tells whether a read of a kind waits, and has a place. It requires the lock.
+func (t *Turns) mayBegin(k kind) bool {
+	if len(t.waiting[k]) == 0 || t.working[short]+t.working[long] >= t.most {
+		return false
 	}
-	return min(places, t.most)
+	now, places := t.now(), t.processors
+	switch {
+	case now.UnixNano()-t.wrote.Load() < int64(writing):
+		places = max(1, places-max(1, places/4))
+	case k == short:
+		places *= 2
+	}
+	return t.working[k] < places || t.working[k] < places+t.disk.more(now, places, t.most)
 }
 
 // Read is the context of one read. Whoever works for the read, and only that one
@@ -124,7 +138,8 @@ type Read struct {
 	kind    kind
 	working bool
 	spent   time.Duration // in turns that ended
-	begun   time.Time     // of this turn
+	begun   time.Time     // of this turn; later by the time that others had meanwhile
+	slice   time.Duration // of this turn, after which it yields next
 	turn    chan struct{}
 }
 
@@ -183,11 +198,23 @@ func (r *Read) Err() error {
 	if r.spent+length > r.allowed {
 		return ErrSpent
 	}
-	if length < leastTurn || length < r.length() {
-		return nil
+	if length >= leastTurn && length >= r.length() {
+		r.pass()
+		return r.wait()
 	}
-	r.pass()
-	return r.wait()
+	if r.kind == long && length >= r.slice {
+		r.yield(length)
+	}
+	return nil
+}
+
+// yield ends a slice, after so much of the turn.
+func (r *Read) yield(length time.Duration) {
+	t := r.turns
+	from := t.now()
+	t.yield()
+	others := t.now().Sub(from)
+	r.begun, r.slice = r.begun.Add(others), length+min(max(others/slicePart, leastSlice), longestSlice)
 }
 
 // Pause lets others work while the function waits for something.
@@ -238,23 +265,26 @@ func (r *Read) stop() {
 	r.spent += length
 	r.tenant.had += length
 	r.working = false
-	r.turns.working--
+	r.turns.working[r.kind]--
 }
 
 // wait returns when it is the read's turn, or the context has ended.
 func (r *Read) wait() error {
 	select {
 	case <-r.turn:
-		return nil
 	default:
+		select {
+		case <-r.turn:
+		case <-r.Context.Done():
+			r.turns.leave(r)
+			return r.Context.Err()
+		}
 	}
-	select {
-	case <-r.turn:
-		return nil
-	case <-r.Context.Done():
-		r.turns.leave(r)
-		return r.Context.Err()
+	r.begun = r.turns.now() // waiting for a processor is no work
+	if r.kind == long {
+		r.yield(0) // reads that hand turns to each other would keep it
 	}
+	return nil
 }
 
 // leave takes a read out of the queue.
@@ -281,9 +311,13 @@ func (t *Turns) take(k kind, i int) *Read {
 
 // fill gives free places away. It requires the lock.
 func (t *Turns) fill() {
-	for len(t.waiting[short])+len(t.waiting[long]) > 0 && t.working < t.places() {
-		r := t.take(t.next())
-		t.working++
+	for {
+		shorts, longs := t.mayBegin(short), t.mayBegin(long)
+		if !shorts && !longs {
+			break
+		}
+		r := t.take(t.next(shorts, longs))
+		t.working[r.kind]++
 		t.level = max(t.level, r.tenant.had)
 		r.working, r.begun = true, t.now()
 		r.turn <- struct{}{}
@@ -291,20 +325,22 @@ func (t *Turns) fill() {
 	t.hurry.Store(len(t.waiting[short]) > 0)
 }
 
-// next finds who is most entitled, by kind and place in the queue.
-func (t *Turns) next() (kind, int) {
-	t.given++
-	if t.given%oldestEach == 0 {
-		k, first := short, t.first(short, (*Read).earlier)
-		if other := t.first(long, (*Read).earlier); first < 0 || other >= 0 && t.waiting[long][other].earlier(t.waiting[short][first]) {
-			k, first = long, other
+// next finds who is most entitled among the kinds that may begin, by kind and place in the queue.
+func (t *Turns) next(shorts, longs bool) (kind, int) {
+	k := short
+	if !shorts {
+		k = long
+	}
+	if t.given++; t.given%oldestEach != 0 {
+		return k, t.first(k, (*Read).before)
+	}
+	first := t.first(k, (*Read).earlier)
+	if shorts && longs {
+		if other := t.first(long, (*Read).earlier); t.waiting[long][other].earlier(t.waiting[short][first]) {
+			return long, other
 		}
-		return k, first
 	}
-	if len(t.waiting[short]) > 0 {
-		return short, t.first(short, (*Read).before)
-	}
-	return long, t.first(long, (*Read).before)
+	return k, first
 }
 
 // first is -1 if nobody waits.

@@ -21,14 +21,14 @@ type machine struct {
 	steps  atomic.Int64 // of all reads
 
 	mu    sync.Mutex
-	most  int // that worked at a time
+	most  [kinds]int // that worked at a time
 	ended []string
 	took  map[string]time.Duration
 }
 
 func newMachine(t *testing.T, processors int, busy bool) *machine {
 	m := &machine{Turns: New(64), t: t, took: map[string]time.Duration{}}
-	m.processors = processors
+	m.processors, m.yield = processors, func() {}
 	begun := time.Now()
 	m.disk.processorTime = func() time.Duration { return time.Duration(processors) * time.Since(begun) }
 	if busy {
@@ -51,7 +51,9 @@ func (m *machine) read(tenant, name string, cost time.Duration) {
 		defer r.End()
 		for done := time.Duration(0); done < cost; done += step {
 			m.mu.Lock()
-			m.most = max(m.most, m.Working())
+			m.Turns.mu.Lock()
+			m.most[r.kind] = max(m.most[r.kind], m.working[r.kind])
+			m.Turns.mu.Unlock()
 			m.mu.Unlock()
 			time.Sleep(step)
 			m.steps.Add(1)
@@ -72,8 +74,8 @@ func (m *machine) read(tenant, name string, cost time.Duration) {
 
 func TestLongReadsLeaveProcessorsToWrites(t *testing.T) {
 	for _, c := range []struct {
-		processors, busy, quiet int
-	}{{1, 1, 2}, {2, 1, 4}, {4, 3, 8}, {16, 12, 32}} {
+		processors, busy int
+	}{{1, 1}, {2, 1}, {4, 3}, {16, 12}} {
 		for _, busy := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
 				m := newMachine(t, c.processors, busy)
@@ -81,7 +83,11 @@ func TestLongReadsLeaveProcessorsToWrites(t *testing.T) {
 					m.read("a", fmt.Sprint(i), 30*time.Millisecond)
 				}
 				m.ending.Wait()
-				if want := map[bool]int{true: c.busy, false: c.quiet}[busy]; m.most != want {
+				want := [kinds]int{short: 2 * c.processors, long: c.processors}
+				if busy {
+					want = [kinds]int{c.busy, c.busy}
+				}
+				if m.most != want {
 					t.Errorf("%d processors, writes %t: %d reads at a time, want %d", c.processors, busy, m.most, want)
 				}
 			})
@@ -101,13 +107,54 @@ func TestShortReadsPassLongOnes(t *testing.T) {
 			m.read("a", name, 500*time.Microsecond)
 			time.Sleep(50 * time.Millisecond)
 			m.mu.Lock()
-			if took := m.took[name]; took == 0 || took > longTurn+time.Millisecond {
+			if took := m.took[name]; took != 500*time.Microsecond {
 				t.Errorf("%s took %s beside long ones", name, took)
 			}
 			m.mu.Unlock()
 		}
 		m.ending.Wait()
 	})
+}
+
+// With one place in all, a long read gives it to a short one soon.
+func TestShortReadsTakeTheOnlyPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 2, false)
+		m.Turns.most = 1
+		m.read("a", "long", time.Second)
+		time.Sleep(500 * time.Millisecond)
+		m.read("a", "short", step)
+		m.ending.Wait()
+		if took := m.took["short"]; took > leastTurn+2*step {
+			t.Errorf("it took %s", took)
+		}
+	})
+}
+
+// Long reads yield after each slice, and short ones never. What others then take is not the read's time, and
+// leaves it a part of the processor.
+func TestLongReadsYield(t *testing.T) {
+	const cost = 100 * time.Millisecond
+	for _, c := range []struct {
+		others      time.Duration
+		least, most int
+	}{{0, 300, 400}, {4 * time.Millisecond, 90, 110}, {time.Second, 40, 50}} {
+		synctest.Test(t, func(t *testing.T) {
+			m, yields := newMachine(t, 2, false), 0
+			m.yield = func() {
+				yields++
+				time.Sleep(c.others)
+			}
+			m.read("a", "short", shortTurn-step)
+			if m.ending.Wait(); yields > 0 {
+				t.Error("a short read yields")
+			}
+			m.read("a", "long", cost)
+			if m.ending.Wait(); yields < c.least || yields > c.most {
+				t.Errorf("others take %s: %d yields, want %d to %d", c.others, yields, c.least, c.most)
+			}
+		})
+	}
 }
 
 func TestTenantsShareAlike(t *testing.T) {
@@ -134,7 +181,7 @@ func TestReadsMayWaitForTheDiskTogether(t *testing.T) {
 		share time.Duration // of a step that is work
 		least int           // reads at a time
 		most  int
-	}{{20, 5, 15}, {1, 1, 1}} {
+	}{{20, 10, 20}, {1, 1, 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMachine(t, 2, true)
 			m.disk.processorTime = func() time.Duration { return time.Duration(m.steps.Load()) * step / c.share }
@@ -142,8 +189,8 @@ func TestReadsMayWaitForTheDiskTogether(t *testing.T) {
 				m.read("a", fmt.Sprint(i), 100*time.Millisecond)
 			}
 			m.ending.Wait()
-			if m.most < c.least || m.most > c.most {
-				t.Errorf("one part of %d is work: %d reads at a time, want %d to %d", c.share, m.most, c.least, c.most)
+			if most := m.most[long]; most < c.least || most > c.most {
+				t.Errorf("one part of %d is work: %d reads at a time, want %d to %d", c.share, most, c.least, c.most)
 			}
 		})
 	}
