@@ -18,9 +18,9 @@ const (
 	hintAge = 5 * time.Second
 	// A group that failed is left alone for that time.
 	failureRest = 2 * time.Second
-	// A group of which an offer got nothing is offered nothing for that time: what
-	// is not due now is hardly due at once. For the longer time it comes after all
-	// others: it may be paused, or its blocks wait after failures.
+	// A group of which an offer got nothing is offered nothing for that time, unless it
+	// tells of more: what is not due now is hardly due at once. For the longer time it comes
+	// after all others: it may be paused, or its blocks wait after failures.
 	dryRest     = time.Second
 	dryRestLong = 10 * time.Second
 	// Work that waits that long without an offer is no longer left behind more
@@ -134,8 +134,11 @@ func (b *backlogs) learn(group uint64, levels []*nodev1.LevelBacklog) {
 
 func (g *backlog) learn(levels []*nodev1.LevelBacklog) {
 	now := time.Now()
-	if jobsOf(levels) > jobsOf(g.levels) {
+	switch {
+	case jobsOf(levels) > jobsOf(g.levels):
 		g.dry = time.Time{}
+	case now.Sub(g.dry) < dryRest && moreBlocks(levels, g.levels):
+		g.dry = now.Add(-dryRest) // they may fill a job
 	}
 	g.levels = slices.SortedFunc(slices.Values(levels), func(x, y *nodev1.LevelBacklog) int { return cmp.Compare(x.GetLevel(), y.GetLevel()) })
 	g.learnt, g.failure, g.probing = now, time.Time{}, false
@@ -145,6 +148,14 @@ func (g *backlog) learn(levels []*nodev1.LevelBacklog) {
 	case g.waiting.IsZero():
 		g.waiting = now
 	}
+}
+
+// moreBlocks tells whether some level has more than it had.
+func moreBlocks(has, had []*nodev1.LevelBacklog) bool {
+	return slices.ContainsFunc(has, func(l *nodev1.LevelBacklog) bool {
+		at := slices.IndexFunc(had, func(k *nodev1.LevelBacklog) bool { return k.GetLevel() == l.GetLevel() })
+		return at < 0 && blocksOf(l) > 0 || at >= 0 && blocksOf(l) > blocksOf(had[at])
+	})
 }
 
 func blocksOf(l *nodev1.LevelBacklog) uint64 {

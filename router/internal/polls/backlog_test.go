@@ -4,10 +4,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"go.uber.org/zap"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 func TestShare(t *testing.T) {
@@ -32,6 +34,26 @@ func TestShare(t *testing.T) {
 			t.Errorf("%d slots for %v: got %v, want %v", test.slots, test.wants, got, test.want)
 		}
 	}
+}
+
+// A group that had no job to give rests, until it tells of more blocks at some level.
+func TestMoreBlocksEndARest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		queued := func(first, second uint64) []*nodev1.LevelBacklog {
+			return []*nodev1.LevelBacklog{{Level: 1, BlocksQueued: first}, {Level: 2, BlocksQueued: second}}
+		}
+		b := newBacklogs()
+		b.groups[2] = &backlog{}
+		b.offered(claim{group: 2}, 0, queued(9, 9))
+		b.learn(2, queued(9, 8))
+		if claims := b.claim(4, nil, true); len(claims) > 0 {
+			t.Errorf("nothing came, and it is offered %v", claims)
+		}
+		b.learn(2, queued(0, 10))
+		if claims := b.claim(4, nil, true); len(claims) != 1 {
+			t.Errorf("blocks came, and it is offered %v", claims)
+		}
+	})
 }
 
 // The slots of unknown results are free in the worker's own count; a name
