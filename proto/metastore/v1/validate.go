@@ -130,8 +130,8 @@ func validateDataset(dataset *Dataset, strings int) error {
 			return fmt.Errorf("labels: a set announces %d pairs, %d references follow", pairs, len(refs))
 		}
 		for _, ref := range refs[:2*pairs] {
-			if err := validateRef("labels", ref, strings); err != nil {
-				return err
+			if !validRef(ref, strings) {
+				return validateRef("labels", ref, strings)
 			}
 		}
 		rest = refs[2*pairs:]
@@ -139,9 +139,11 @@ func validateDataset(dataset *Dataset, strings int) error {
 	return nil
 }
 
-// validateRef accepts 0 also when the table is empty: it stands for "".
+// validRef accepts 0 also when the table is empty: it stands for "".
+func validRef(ref int32, strings int) bool { return ref == 0 || ref > 0 && int(ref) < strings }
+
 func validateRef(field string, ref int32, strings int) error {
-	if ref == 0 || ref > 0 && int(ref) < strings {
+	if validRef(ref, strings) {
 		return nil
 	}
 	return fmt.Errorf("%s refers to string %d of %d", field, ref, strings)
