@@ -2,6 +2,7 @@ package raft
 
 import (
 	"io"
+	"sync/atomic"
 	"time"
 
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
@@ -21,6 +22,7 @@ type machine struct {
 	clock *clock.Group
 	// Told how much of the log was applied.
 	applied func(entries, bytes int)
+	updated *atomic.Uint64
 	store   *writeOuts
 	// See refusals.go.
 	room      func() (free, kept uint64)
@@ -53,7 +55,8 @@ func (r *machine) Update(entries []dbsm.Entry) ([]dbsm.Entry, error) {
 	r.metrics.fsmEntries.Observe(float64(len(entries)))
 	results, err := r.Machine.Update(entries)
 	r.metrics.fsmApply.WithLabelValues(commandLabel(entries)).Observe(time.Since(start).Seconds())
-	if err == nil {
+	if err == nil && len(entries) > 0 {
+		r.updated.Store(entries[len(entries)-1].Index)
 		err = r.tellTime()
 	}
 	r.applied(len(entries), bytes)

@@ -78,6 +78,8 @@ type Replica struct {
 	log atomic.Pointer[dragonboat.ReadonlyLogReader]
 	// What it applies; nil before it runs.
 	machine atomic.Pointer[statemachine.Machine]
+	// The last entry of the last update that has ended; 0 before the first.
+	updated atomic.Uint64
 	// Heartbeats in a row that counted on entries that are not in the log, see intake.
 	doubts atomic.Int32
 	// Bounds a read index round.
@@ -229,7 +231,7 @@ func (h *Host) machineFactory(g *Replica, db *kv.DB) dbsm.CreateOnDiskStateMachi
 		state.BeforeFormat(h.options.BeforeFormat)
 		g.machine.Store(state)
 		recovered := func(err error) error { return h.recovered(g, err) }
-		return &machine{Machine: state, room: h.options.Room, recovered: recovered, groupID: shardID, replicaID: replicaID, raftDir: h.raftDir(), store: h.raftLog.store, metrics: h.metrics, clock: g.Clock, applied: func(entries, bytes int) {
+		return &machine{Machine: state, room: h.options.Room, recovered: recovered, groupID: shardID, replicaID: replicaID, raftDir: h.raftDir(), store: h.raftLog.store, metrics: h.metrics, clock: g.Clock, updated: &g.updated, applied: func(entries, bytes int) {
 			g.metrics.bytes.Add(float64(bytes))
 			g.changes.Add(1)
 			work := workOf(entries, bytes)

@@ -19,7 +19,7 @@ type writeOuts struct {
 	engine  *kv.Engine
 	raftDir string
 	log     *raftLogKeeper
-	// Tells up to where the store holds the entries of each replica.
+	// Tells of each replica an entry up to which the store holds all.
 	applied func() map[raftio.NodeInfo]uint64
 
 	writing sync.Mutex
@@ -61,15 +61,11 @@ func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
 	return nil
 }
 
-// applied leaves out replicas that cannot tell.
+// applied goes by updates that have ended: the store shows a commit before Sync knows of it.
 func (h *Host) applied() map[raftio.NodeInfo]uint64 {
 	all := map[raftio.NodeInfo]uint64{}
 	for _, g := range h.Replicas() {
-		if m := g.machine.Load(); m != nil {
-			if applied, err := m.Open(nil); err == nil {
-				all[raftio.NodeInfo{ShardID: g.GroupID, ReplicaID: g.ID}] = applied
-			}
-		}
+		all[raftio.NodeInfo{ShardID: g.GroupID, ReplicaID: g.ID}] = g.updated.Load()
 	}
 	return all
 }
