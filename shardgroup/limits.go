@@ -18,7 +18,7 @@ import (
 // the store at a time, how long, and the memory of the answers that these build.
 //
 //	enter ─► read index round ─► turns ─► read the store, take memory ─► leave
-//	  └ refused when full          └ see package turns   └ waits a second, then refused
+//	  └ refused when full          └ see package turns   └ waits a second at most
 //
 // All reads of data come by here, whichever router asks. What is for one tenant stands in
 // bounds.
@@ -161,7 +161,7 @@ type growing struct {
 }
 
 const (
-	// Steps in which an answer takes memory: as much as it has, within these bounds.
+	// Steps in which an answer takes memory: a quarter of what it has, within these bounds.
 	leastGrowth, mostGrowth = 2 << 10, 4 << 20
 	// What a byte of an answer takes, with what holds blocks of 300 bytes together, in quarters.
 	quartersPerByte = 7
@@ -174,7 +174,7 @@ func (g *growing) to(bytes uint64) error {
 	if bytes <= g.taken {
 		return nil
 	}
-	step := max(bytes-g.taken, min(max(g.taken, leastGrowth), mostGrowth))
+	step := max(bytes-g.taken, min(max(g.taken/4, leastGrowth), mostGrowth))
 	memory := int64(step * quartersPerByte / 4)
 	if !g.share.TryTake(memory) {
 		// Others may work meanwhile: perhaps they are who has it.

@@ -22,7 +22,7 @@ const (
 	// How long a call waits for memory, in however many steps. Who asked will ask again.
 	memoryWait = time.Second
 	// A call that wants no more than this has little to lose. It waits until it is so old, so that
-	// its refusal arrives within a second; but for a collection of garbage in any case.
+	// its refusal arrives within a second, but a little in any case.
 	beginningShare = 3 * passingShare
 	beginningAge   = 800 * time.Millisecond
 	leastWait      = 100 * time.Millisecond
@@ -46,24 +46,30 @@ type Memory struct {
 	bound      int64 // of all but the one beyond
 	used       int64 // by all but the one beyond
 	beyond     *Share
-	large      largeAnswers
+	growing    [classes]growing
 	waiting    []*waiter
 	refused    uint64
 	collecting bool
 	collected  time.Time
 }
 
-// waiter is a call that waits for more.
+// waiter is a call that wants more.
 type waiter struct {
 	share *Share
 	bytes int64
-	ready chan struct{} // closed when it has them
+	// More may follow.
+	grows bool
+	// There would be room, but for garbage.
+	collects bool
+	ready    chan struct{} // closed when it has them
 }
 
 // NewMemory makes a memory of so many bytes.
 func NewMemory(bytes int64) *Memory {
 	m := &Memory{gc: runtime.GC, bound: bytes * 2 / 5}
-	m.large.expected = m.room(bytes) / 2 // two at first
+	usual := min(passingShare, m.bound/16)
+	m.growing[ordinary] = growing{expected: usual, most: usual}
+	m.growing[large] = growing{expected: m.room(bytes) * 2 / 5, most: bytes} // two at first
 	return m
 }
 
@@ -87,7 +93,8 @@ type Share struct {
 	built  bool
 	closed bool
 	begun  time.Time
-	grew   time.Time // zero until it is large
+	class  class
+	grew   time.Time
 	waits  stopwatch
 }
 
@@ -122,86 +129,117 @@ func (s *Share) TryTake(bytes int64) bool {
 	}
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
-	return s.mayPass(bytes) && s.take(bytes)
+	w := waiter{share: s, bytes: bytes, grows: true}
+	return w.mayPass() && w.take()
 }
 
-// Take counts bytes of the answer. Once the call has waited for a second in all, or less if it has
-// little yet, it returns ErrNoMemory; or the context's error.
+// Take counts bytes of an answer that may grow further. Once the call has waited for a second in all, or
+// less if it has little yet, it returns ErrNoMemory; or the context's error.
 func (s *Share) Take(ctx context.Context, bytes int64) error {
+	return (&waiter{share: s, bytes: bytes, grows: true}).wait(ctx)
+}
+
+// TakeComplete is Take for bytes whose work is done: they need only room.
+func (s *Share) TakeComplete(ctx context.Context, bytes int64) error {
+	return (&waiter{share: s, bytes: bytes}).wait(ctx)
+}
+
+func (w *waiter) wait(ctx context.Context) error {
+	s := w.share
 	if s == nil {
 		return nil
 	}
 	m := s.memory
 	m.mu.Lock()
-	if s.mayPass(bytes) && s.take(bytes) {
-		m.mu.Unlock()
+	defer m.mu.Unlock()
+	if w.mayPass() && w.take() {
 		return nil
 	}
-	w := &waiter{s, bytes, make(chan struct{})}
+	w.ready = make(chan struct{})
 	m.waiting = append(m.waiting, w)
-	over := time.NewTimer(min(memoryWait-s.waits.start(), s.patience(bytes)))
-	m.mu.Unlock()
+	last := time.Now().Add(memoryWait - s.waits.start())
+	served := w.sleep(ctx, min(time.Until(last), w.patience()))
+	if !served && w.collects && m.used <= m.bound/2 { // no overload
+		served = w.sleep(ctx, time.Until(last))
+	}
+	if served {
+		return nil
+	}
+	m.waiting = slices.DeleteFunc(m.waiting, func(other *waiter) bool { return other == w })
+	s.waits.stop()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	m.refused++
+	s.waits.before = 0
+	// gRPC loses answers of connections that were cut: the collector finds them.
+	if time.Since(m.collected) > memoryWait {
+		m.collect()
+	}
+	return ErrNoMemory
+}
+
+// sleep lets go of the lock meanwhile, and reports whether the bytes came.
+func (w *waiter) sleep(ctx context.Context, longest time.Duration) bool {
+	m := w.share.memory
+	over := time.NewTimer(longest)
 	defer over.Stop()
-	fault := ErrNoMemory
+	m.mu.Unlock()
 	select {
 	case <-w.ready:
-		return nil
 	case <-over.C:
 	case <-ctx.Done():
-		fault = ctx.Err()
 	}
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	m.serve() // an answer may have stalled meanwhile
-	at := slices.Index(m.waiting, w)
-	if at < 0 { // it has just got them
-		return nil
-	}
-	m.waiting = slices.Delete(m.waiting, at, at+1)
-	s.waits.stop()
-	if fault == ErrNoMemory {
-		m.refused++
-		s.waits.before = 0
-		// gRPC loses answers of connections that were cut: the collector finds them.
-		if time.Since(m.collected) > memoryWait {
-			m.collect()
-		}
-	}
-	return fault
+	return !slices.Contains(m.waiting, w)
 }
 
-// patience is how long the call may wait this time. It requires the lock.
-func (s *Share) patience(bytes int64) time.Duration {
-	if s.held+bytes > beginningShare {
-		return memoryWait
+// patience is how long the call may wait this time, unless it is for the garbage collector.
+func (w *waiter) patience() time.Duration {
+	if s := w.share; w.grows && s.held+w.bytes <= beginningShare {
+		return max(leastWait, beginningAge-time.Since(s.begun))
 	}
-	return max(leastWait, beginningAge-time.Since(s.begun))
+	return memoryWait
 }
 
-// mayPass tells whether the call may have more although others wait: what is small may, and
-// what is large already; who is about to be large is in line. It requires the lock.
-func (s *Share) mayPass(bytes int64) bool {
-	m := s.memory
-	return len(m.waiting) == 0 || s.held+bytes <= passingShare || s.large() || m.beyond == s
+// class is that of the answer once it has the bytes. It requires the lock.
+func (w *waiter) class() class {
+	s := w.share
+	if !w.grows {
+		return s.class
+	}
+	return max(s.class, classOf(s.held+w.bytes-s.free))
+}
+
+// mayPass tells whether the call may have more although others wait: only those who want to join a class
+// are in line. It requires the lock.
+func (w *waiter) mayPass() bool {
+	s, joins := w.share, w.class()
+	return joins == s.class || s.memory.beyond == s ||
+		!slices.ContainsFunc(s.memory.waiting, func(other *waiter) bool { return other.class() == joins })
 }
 
 // take requires the lock.
-func (s *Share) take(bytes int64) bool {
-	m := s.memory
+func (w *waiter) take() bool {
+	s, m := w.share, w.share.memory
 	if s.closed {
 		return true // nobody waits for the answer any more
 	}
-	free := min(bytes, s.free)
-	counted := bytes - free
+	w.collects = false
+	class := w.class()
+	free := min(w.bytes, s.free)
+	counted := w.bytes - free
 	size := s.held + counted
 	switch {
 	case m.beyond == s || counted == 0:
-	case size > passingShare && !s.large() && !m.large.admit(size, m.room(size)):
+	case class > s.class && !m.growing[class].admit(m.used-s.held, m.room(size)):
 		return false
 	case m.used+m.garbage.bytes()+counted <= m.room(size):
 		m.used += counted
 	case m.used+counted <= m.room(size):
 		m.collect()
+		w.collects = true
 		return false
 	case m.beyond != nil || m.used > m.bound: // with compressed answers
 		return false
@@ -210,12 +248,12 @@ func (s *Share) take(bytes int64) bool {
 		m.used -= s.held
 	default:
 		m.collect()
+		w.collects = true
 		return false
 	}
 	s.free -= free
-	if s.held = size; size > passingShare && !s.built {
-		m.large.grown(s)
-	}
+	s.held = size
+	m.grown(s, class)
 	return true
 }
 
@@ -239,7 +277,7 @@ func (s *Share) Close() {
 		return
 	}
 	s.closed = true
-	m.large.ended(s)
+	m.growing[s.class].leave(s)
 	if m.beyond == s {
 		m.beyond = nil
 	} else {
@@ -258,7 +296,7 @@ func (s *Share) keep(bytes int64) {
 	if s.closed {
 		return
 	}
-	m.large.ended(s)
+	m.growing[s.class].leave(s)
 	rest := max(0, s.held-bytes)
 	s.held -= rest
 	s.built = true
@@ -282,7 +320,7 @@ func (m *Memory) settle() {
 // serve gives those who wait what they can have, the first first. It requires the lock.
 func (m *Memory) serve() {
 	m.waiting = slices.DeleteFunc(m.waiting, func(w *waiter) bool {
-		if !w.share.take(w.bytes) {
+		if !w.take() {
 			return false
 		}
 		w.share.waits.stop()

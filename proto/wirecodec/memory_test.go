@@ -61,12 +61,14 @@ func TestWaitsAddUp(t *testing.T) {
 		m.gc = func() {}
 		for i := range 10 {
 			other := m.Share()
-			if !other.TryTake(freeShare + 100<<10) {
+			if other.TakeComplete(t.Context(), freeShare+100<<10) != nil {
 				t.Fatal("no room")
 			}
 			time.AfterFunc(time.Duration(i+1)*beginningAge*2/5, other.Close)
 		}
-		m.Share().TryTake(1 << 20) // goes beyond
+		if m.Share().TakeComplete(t.Context(), 1<<20) != nil || m.beyond == nil {
+			t.Fatal("none goes beyond")
+		}
 		s, begun := m.Share(), time.Now()
 		var err error
 		for range 8 {
@@ -148,6 +150,52 @@ func TestStalledAnswersHoldUpNobody(t *testing.T) {
 		}
 		if err := m.Share().Take(t.Context(), 2*passingShare); err != nil {
 			t.Errorf("another is refused, although there is room: %v", err)
+		}
+	})
+}
+
+// What is complete is not taken for the beginning of a huge answer.
+func TestCompleteAnswersNeedOnlyRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(512 << 20)
+		m.Share().TryTake(100 << 20)
+		begun, s := time.Now(), m.Share()
+		if err := s.TakeComplete(t.Context(), 2*passingShare); err != nil || time.Since(begun) > 0 || s.class != small {
+			t.Errorf("%v after %s", err, time.Since(begun))
+		}
+	})
+}
+
+// A call that is old already waits for a slow collection of garbage all the same.
+func TestCollectionsAreWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(10 << 20)
+		m.gc = func() { time.Sleep(3 * leastWait) }
+		m.garbage.doomed = m.bound
+		s := m.Share()
+		time.Sleep(time.Minute)
+		if err := s.Take(t.Context(), 1<<20); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// Of a burst of ordinary answers those begin that can all end. Small ones pass the others.
+func TestBurstsBeginAsFarAsTheyFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMemory(500 << 20) // 200 MiB for all
+		m.gc = func() {}
+		var begun []*Share
+		for s := m.Share(); s.TryTake(2 * freeShare); s = m.Share() {
+			begun = append(begun, s)
+		}
+		if len(begun) != 50 || !m.Share().TryTake(freeShare) {
+			t.Fatalf("%d begin, or a small one does not", len(begun))
+		}
+		for _, s := range begun {
+			if !s.TryTake(passingShare-freeShare) || s.memory.beyond != nil {
+				t.Fatal("one that has begun does not fit")
+			}
 		}
 	})
 }

@@ -40,7 +40,7 @@ func (s *server) boundAnswers(bytes int64) {
 			Name: "skerry_answers_waiting", Help: "Questions that wait for memory for their answers, a second at most.",
 		}, func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "skerry_answers_refused_total", Help: "Questions refused because others had the memory for answers for more than a second. Growth: raise -limits.max-answers-bytes, or ask for less at once.",
+			Name: "skerry_answers_refused_total", Help: "Questions refused because others had the memory for answers. Growth: raise -limits.max-answers-bytes, or ask for less at once.",
 		}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }),
 	)
 }

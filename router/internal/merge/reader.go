@@ -220,7 +220,7 @@ func TakeIn(ctx context.Context, node nodev1.NodeServiceClient, bytes int) error
 
 // takeMemory counts bytes of the call's answer.
 func takeMemory(ctx context.Context, bytes int) error {
-	if err := wirecodec.ShareOf(ctx).Take(ctx, int64(bytes)); err == wirecodec.ErrNoMemory {
+	if err := wirecodec.ShareOf(ctx).TakeComplete(ctx, int64(bytes)); err == wirecodec.ErrNoMemory {
 		return fanout.Overloaded(status.Error(codes.ResourceExhausted, err.Error()))
 	} else if err != nil {
 		return status.FromContextError(err).Err()
