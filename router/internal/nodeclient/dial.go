@@ -126,7 +126,8 @@ func target(address string) (string, []grpc.DialOption) {
 	return "place:///" + name, []grpc.DialOption{grpc.WithResolvers(place)}
 }
 
-// Bytes that a peer may send before they are read. A message that is being read may come whole.
+// Bytes that a peer may send for a call before they are read, and that may be under way on a
+// connection. A message that is being read may come whole.
 // They are fixed, because gRPC finds out its own by a ping for nearly each small call.
 const (
 	CallWindow       = 1 << 20

@@ -13,7 +13,7 @@
 //
 // Nobody can tell from a read's text what it costs. So each begins as a short one, and
 // one that has used up a short turn goes on in long ones. Short turns come first: a long one
-// ends as soon as somebody has to wait for a short one. Among reads of one kind
+// ends as soon as a short one needs its place. Among reads of one kind
 //
 //   - the tenant that had the least time so far comes first;
 //   - of one tenant, the read that had the least, in powers of two: what is nearly done
@@ -77,7 +77,7 @@ type Turns struct {
 	disk    diskBound
 	working [kinds]int
 	waiting [kinds][]*Read
-	hurry   atomic.Bool        // somebody waits for a short turn
+	hurry   atomic.Bool        // a short read waits for a place that a long one has
 	tenants map[string]*tenant // those that have reads
 	// What the tenant had whose turn began last: one that comes later begins with it,
 	// neither owed for the past nor in debt.
@@ -124,7 +124,7 @@ func (t *Turns) mayBegin(k kind) bool {
 	case k == short:
 		places *= 2
 	}
-	return t.working[k] < places || t.working[k] < places+t.disk.more(now, places, t.most)
+	return t.working[k] < places || t.working[k] < places+t.disk.more(now, min(places, t.processors), t.most)
 }
 
 // Read is the context of one read. Whoever works for the read, and only that one
@@ -322,7 +322,7 @@ func (t *Turns) fill() {
 		r.working, r.begun = true, t.now()
 		r.turn <- struct{}{}
 	}
-	t.hurry.Store(len(t.waiting[short]) > 0)
+	t.hurry.Store(len(t.waiting[short]) > 0 && t.working[short]+t.working[long] >= t.most)
 }
 
 // next finds who is most entitled among the kinds that may begin, by kind and place in the queue.
