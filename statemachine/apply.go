@@ -253,7 +253,7 @@ func (u *update) openCompaction() (*compaction, error) {
 	if c.jobs, err = jobs.NewWriter(u.tx); err != nil {
 		return nil, err
 	}
-	c.outbox, err = u.knownOutbox.Writer(u.tx)
+	c.outbox, err = outbox.NewWriter(u.tx)
 	return c, err
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
-	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
 	"github.com/skerrydb/skerry/statemachine/tombstones"
@@ -266,7 +265,7 @@ func (u *update) exchange(lost, gained *clusterv1.Range) error {
 			return err
 		}
 	}
-	u.knownQueue, u.knownTombstones, u.knownOutbox = queue.NewKnown(), tombstones.NewKnown(), outbox.NewKnown()
+	u.knownQueue, u.knownTombstones = queue.NewKnown(), tombstones.NewKnown()
 	var err error
 	u.ranges, err = ranges.Load(u.tx)
 	return err

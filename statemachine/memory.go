@@ -8,7 +8,6 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
-	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
 	"github.com/skerrydb/skerry/statemachine/tombstones"
@@ -22,7 +21,6 @@ import (
 //	what the last update left (group)     the next update           some thousand keys of each table
 //	its ranges (left)                     readers of that state     all of them
 //	what was read of index shards         all states, by version    the node's Cache
-//	strings of blocks                     ever                      1 MiB
 //	the store's own: where queues begin,  all states, by version    the store
 //	buckets that are there
 //
@@ -58,7 +56,6 @@ type groupState struct {
 	made            bool
 	knownQueue      *queue.Known
 	knownTombstones *tombstones.Known
-	knownOutbox     *outbox.Known
 }
 
 func newMemory(db *kv.DB, cache *Cache) *memory {
@@ -119,7 +116,7 @@ func (m *memory) replace(fn func() error) error {
 }
 
 func loadGroupState(tx *kv.Tx) (*groupState, error) {
-	s := &groupState{knownQueue: queue.NewKnown(), knownTombstones: tombstones.NewKnown(), knownOutbox: outbox.NewKnown()}
+	s := &groupState{knownQueue: queue.NewKnown(), knownTombstones: tombstones.NewKnown()}
 	var err error
 	if s.header, err = loadHeader(tx); err != nil {
 		return nil, err

@@ -26,7 +26,6 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/ordered"
-	"github.com/skerrydb/skerry/statemachine/recent"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -165,8 +164,6 @@ type pair struct {
 type table[K, T comparable] struct {
 	known map[K]*known[K, T]
 	order []*known[K, T]
-	// What writers before knew.
-	earlier *recent.Map[K, T]
 }
 
 // known is what a row says, and what it will.
@@ -180,18 +177,14 @@ func (t *table[K, T]) get(key K, row []byte, rows *kv.Bucket, decode func([]byte
 	if k := t.known[key]; k != nil {
 		return &k.now, nil
 	}
-	stored := t.earlier.Get(key)
-	if stored == nil {
-		read, err := decode(rows.Get(row))
-		if err != nil {
-			return nil, err
-		}
-		stored = &read
+	stored, err := decode(rows.Get(row))
+	if err != nil {
+		return nil, err
 	}
 	if t.known == nil {
 		t.known = map[K]*known[K, T]{}
 	}
-	k := &known[K, T]{key, *stored, *stored}
+	k := &known[K, T]{key, stored, stored}
 	t.known[key], t.order = k, append(t.order, k)
 	return &k.now, nil
 }
@@ -205,36 +198,14 @@ func (t *table[K, T]) flush(write func(key K, now T) error) error {
 			}
 			k.stored = k.now
 		}
-		remembered := k.now
-		t.earlier.Put(k.key, &remembered)
 	}
-	t.earlier.Age()
 	return nil
 }
 
-// Known is what writers have read, kept so that the next one need not read it again. It
-// is of one table, for one writer at a time, and to be thrown away if a transaction does
-// not commit, or if somebody else has changed the table.
-type Known struct {
-	streams *recent.Map[uint32, Stream]
-	pairs   *recent.Map[pair, Progress]
-}
-
-// Streams and pairs that are known at least, and at most twice as many.
-const knownStreams, knownPairs = 512, 4096
-
-// NewKnown returns one of which nothing is known.
-func NewKnown() *Known {
-	return &Known{recent.New[uint32, Stream](knownStreams), recent.New[pair, Progress](knownPairs)}
-}
-
 // NewWriter returns a writer for a writable transaction. Call Flush before it commits.
-func NewWriter(tx *kv.Tx) (*Writer, error) { return NewKnown().Writer(tx) }
-
-// Writer is NewWriter for who knows what writers before have read.
-func (k *Known) Writer(tx *kv.Tx) (*Writer, error) {
+func NewWriter(tx *kv.Tx) (*Writer, error) {
 	rows, err := tx.CreateBucketIfNotExists(rowsName)
-	return &Writer{rows: rows, streams: table[uint32, Stream]{earlier: k.streams}, pairs: table[pair, Progress]{earlier: k.pairs}}, err
+	return &Writer{rows: rows}, err
 }
 
 // stream returns what is known of a stream, to be changed.

@@ -6,7 +6,7 @@ import "sync"
 // lists and strings lie in one piece of memory each. Who keeps one string keeps all of
 // the block, and should clone it.
 func DecodeBlock(data []byte) (*BlockMeta, error) {
-	d := &blockMemory{}
+	d := &blockMemory{whole: string(data)}
 	return d.decode(data)
 }
 
@@ -15,20 +15,18 @@ func DecodeBlock(data []byte) (*BlockMeta, error) {
 func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: data} }
 
 // BlockDecoder decodes blocks that are needed one after the other into the same memory:
-// a block is valid until the next one is decoded. Strings may be kept. It takes some
-// MiB at most between calls, and is not safe for concurrent use.
+// a block is valid until the next one is decoded. Strings may be kept. It takes a
+// few MiB at most between calls, and is not safe for concurrent use.
 type BlockDecoder struct {
 	memory blockMemory
-	known  knownStrings
 	// Of DecodeMore.
 	borrowed []*blockMemory
 }
 
 // Decode is UnmarshalVT.
 func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
-	d.memory.known = &d.known
 	if len(data) > reusedBytes {
-		return d.decodeLarge(data)
+		return new(blockMemory).decode(data)
 	}
 	return d.memory.decode(data)
 }
@@ -36,10 +34,9 @@ func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 // DecodeMore is Decode for blocks that are needed together: they are valid until Release.
 func (d *BlockDecoder) DecodeMore(data []byte) (*BlockMeta, error) {
 	if len(data) > reusedBytes {
-		return d.decodeLarge(data)
+		return new(blockMemory).decode(data)
 	}
 	memory := spareMemory.Get().(*blockMemory)
-	memory.known = &d.known
 	d.borrowed = append(d.borrowed, memory)
 	return memory.decode(data)
 }
@@ -47,7 +44,6 @@ func (d *BlockDecoder) DecodeMore(data []byte) (*BlockMeta, error) {
 // Release lets any decoder use the memory of the blocks that DecodeMore returned.
 func (d *BlockDecoder) Release() {
 	for _, memory := range d.borrowed {
-		memory.known = nil
 		spareMemory.Put(memory)
 	}
 	d.borrowed = nil
@@ -55,49 +51,13 @@ func (d *BlockDecoder) Release() {
 
 var spareMemory = sync.Pool{New: func() any { return &blockMemory{} }}
 
-func (d *BlockDecoder) decodeLarge(data []byte) (*BlockMeta, error) {
-	once := blockMemory{known: &d.known}
-	return once.decode(data)
-}
-
 // reusedBytes bounds the blocks for which memory is kept.
 const reusedBytes = 64 << 10
-
-// Bounds of knownStrings: longer strings, and more bytes, with what a map takes for each.
-const (
-	knownStringBytes  = 256
-	knownStringsBytes = 256 << 10
-	knownStringCost   = 64
-)
-
-// knownStrings remembers strings that come again and again, so that they need not be
-// made anew. It takes about 1 MiB at most.
-type knownStrings struct {
-	known map[string]string
-	bytes int
-}
-
-func (s *knownStrings) of(b []byte) string {
-	if known, ok := s.known[string(b)]; ok {
-		return known
-	}
-	made := string(b)
-	if len(b) > knownStringBytes {
-		return made
-	}
-	if s.known == nil || s.bytes > knownStringsBytes {
-		s.known, s.bytes = map[string]string{}, 0
-	}
-	s.known[made] = made
-	s.bytes += len(b) + knownStringCost
-	return made
-}
 
 // blockMemory is what a block is decoded into. It goes over the data twice: to count,
 // and to fill what is there, or made.
 type blockMemory struct {
-	// Where strings come from; if that is nil they are parts of whole, all of the data.
-	known *knownStrings
+	// All of the data, if strings are to be parts of it.
 	whole string
 
 	block    BlockMeta
@@ -157,16 +117,13 @@ func (d *blockMemory) fill(data []byte) bool {
 		b.StringTable = d.table
 	}
 	d.labels, d.contents = room(d.labels, c.labels), room(d.contents, c.contents)
-	if d.known == nil {
-		d.whole = string(data)
-	}
 	r := fieldReader{data: data}
 	for r.next() {
 		switch r.tag {
 		case 1<<3 | wireVarint:
 			b.FormatVersion = uint32(r.number)
 		case blockID:
-			b.Id = d.string(&r, false)
+			b.Id = d.string(&r)
 		case 3<<3 | wireVarint:
 			b.Tenant = int32(r.number)
 		case 4<<3 | wireVarint:
@@ -187,7 +144,7 @@ func (d *blockMemory) fill(data []byte) bool {
 			d.dataset(dataset, r.bytes())
 			b.Datasets = append(b.Datasets, dataset)
 		case blockStrings:
-			b.StringTable = append(b.StringTable, d.string(&r, true))
+			b.StringTable = append(b.StringTable, d.string(&r))
 		case 12<<3 | wireVarint:
 			b.MetadataOffset = r.number
 		}
@@ -225,16 +182,12 @@ func (d *blockMemory) dataset(to *Dataset, data []byte) {
 	}
 }
 
-// string returns a field's text; recurs tells of what comes in other blocks, too.
-func (d *blockMemory) string(r *fieldReader, recurs bool) string {
-	switch {
-	case d.known == nil:
-		return d.whole[r.from:r.at]
-	case recurs:
-		return d.known.of(r.bytes())
-	default:
+// string returns a field's text.
+func (d *blockMemory) string(r *fieldReader) string {
+	if d.whole == "" {
 		return string(r.bytes())
 	}
+	return d.whole[r.from:r.at]
 }
 
 // countBlock reports false for data that is not just what an encoder writes.

@@ -63,11 +63,16 @@ func FuzzDecodeBlock(f *testing.F) {
 // A block that is as it is written takes few allocations.
 func TestDecodeBlockAllocations(t *testing.T) {
 	encoded := realBlocks(t)[0]
+	block, err := metastorev1.DecodeBlock(encoded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts := 1 + len(block.GetStringTable()) // each on its own, so that it may be kept
 	var decoder metastorev1.BlockDecoder
 	for name, test := range map[string]struct {
 		decode func([]byte) (*metastorev1.BlockMeta, error)
 		most   float64
-	}{"once": {metastorev1.DecodeBlock, 8}, "again": {decoder.Decode, 1}} {
+	}{"once": {metastorev1.DecodeBlock, 8}, "again": {decoder.Decode, float64(texts)}} {
 		if got := testing.AllocsPerRun(100, func() {
 			if _, err := test.decode(encoded); err != nil {
 				t.Fatal(err)
