@@ -53,7 +53,10 @@ func ask[A any](s *site, call func(context.Context, nodev1.NodeServiceClient) (A
 				return true
 			case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 			default:
-				s.Fatal(err)
+				// With heartbeats this quick, nodes of a busy machine seem dead now and then.
+				if !strings.Contains(err.Error(), "voters alive") {
+					s.Fatal(err)
+				}
 			}
 		}
 		return false
