@@ -16,8 +16,8 @@ const (
 	// What each call may have without being counted: small answers never wait for
 	// large ones.
 	freeShare = 128 << 10
-	// Up to here an answer takes memory although others wait for some, and of a quarter that
-	// larger ones leave alone.
+	// Up to here an answer is ordinary: it does not wait in line with larger ones, and takes of a
+	// quarter that these leave alone.
 	passingShare = 4 << 20
 	// How long a call waits for memory, in however many steps. Who asked will ask again.
 	memoryWait = time.Second
@@ -34,7 +34,7 @@ const (
 // An answer's size is not known before it is built, so calls take more and more. Were
 // all of them to wait for each other, none would end. So one at a time goes on beyond the
 // bound: two fifths are for all, the rest is kept for that one and for what is about to be
-// collected.
+// collected. Which answers may begin to grow at all, growing decides.
 //
 // What was sent still is in memory until the garbage collector takes it. So it counts until
 // then, and who needs it sends for the collector.
