@@ -132,7 +132,7 @@ func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompaction
 		w.report(update, out)
 	}
 	if !in.GetReportsOnly() && !w.paused {
-		w.fill(int(in.GetPoll().GetJobCapacity()), out)
+		w.fill(int(in.GetPoll().GetJobCapacity()+out.Freed), out)
 	}
 	out.Backlog = w.backlog()
 	return out, nil

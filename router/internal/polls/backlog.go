@@ -97,6 +97,23 @@ func (b *backlogs) follow(m *clusterv1.Map) {
 	})
 }
 
+func (g *backlog) stale(now time.Time) bool {
+	return !g.probing && now.Sub(g.learnt) >= hintAge && now.Sub(g.failure) >= failureRest
+}
+
+// current tells whether slots can be divided without a probe, and a group answered its last call.
+func (b *backlogs) current(group uint64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	for _, g := range b.groups {
+		if g.stale(now) {
+			return false
+		}
+	}
+	return b.groups[group] != nil && !b.groups[group].learnt.IsZero()
+}
+
 // stale returns groups to probe, those first that were not heard of for longest;
 // learn or failed must follow for each.
 func (b *backlogs) stale(most int) []uint64 {
@@ -105,7 +122,7 @@ func (b *backlogs) stale(most int) []uint64 {
 	now := time.Now()
 	var found []uint64
 	for id, g := range b.groups {
-		if !g.probing && now.Sub(g.learnt) >= hintAge && now.Sub(g.failure) >= failureRest {
+		if g.stale(now) {
 			found = append(found, id)
 		}
 	}
@@ -199,6 +216,15 @@ func (b *backlogs) failed(c claim) {
 	}
 }
 
+// withdrawn ends a claim that was not offered.
+func (b *backlogs) withdrawn(c claim) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if g := b.groups[c.group]; g != nil {
+		g.claimed = max(0, g.claimed-c.slots)
+	}
+}
+
 // want is a reason to offer slots to a group.
 type want struct {
 	group uint64
@@ -244,8 +270,9 @@ func (w want) same(v want) bool {
 
 // claim divides slots among groups, never more than there are. asked counts the
 // offers of this poll; a round of a poll is its first or not. Each claim must be
-// ended by offered or failed.
-func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool) []claim {
+// ended by offered, failed or withdrawn. The work of a group that is called anyway
+// counts as older, by as much as hints may be.
+func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool, called uint64) []claim {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -260,7 +287,7 @@ func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool) []cla
 			give(group, 1)
 		}
 	}
-	wants := b.wants(asked, now)
+	wants := b.wants(asked, called, now)
 	for i := 0; i < len(wants) && left > 0; {
 		next := i + 1
 		for next < len(wants) && wants[next].same(wants[i]) {
@@ -323,7 +350,7 @@ func (b *backlogs) overdue(slots int, now time.Time) []uint64 {
 }
 
 // wants lists what is worth an offer, the most urgent first.
-func (b *backlogs) wants(asked map[uint64]int, now time.Time) []want {
+func (b *backlogs) wants(asked map[uint64]int, called uint64, now time.Time) []want {
 	var wants []want
 	for id, g := range b.groups {
 		if g.learnt.IsZero() || asked[id] >= offersEach || now.Sub(g.dry) < dryRest {
@@ -332,6 +359,9 @@ func (b *backlogs) wants(asked map[uint64]int, now time.Time) []want {
 		claimed, fruitful := uint64(g.claimed), now.Sub(g.dry) >= dryRestLong
 		for _, l := range g.levels {
 			w := want{group: id, level: l.GetLevel(), oldest: l.GetOldest()}
+			if id == called {
+				w.oldest -= int64(hintAge)
+			}
 			jobs := l.GetJobsWaiting()
 			under := min(jobs, claimed)
 			jobs, claimed = jobs-under, claimed-under

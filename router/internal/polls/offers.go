@@ -2,6 +2,7 @@ package polls
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +19,8 @@ const (
 	offerRounds = 6
 	// Offers to one group in one poll.
 	offersEach = 3
+	// Reports that may go with an offer: more could take so long that its jobs are lost.
+	reportsWithOffer = 128
 	// Groups whose backlog one poll asks for.
 	probesMax = 32
 	// A group that does not answer must not eat up the poll's time.
@@ -28,24 +31,24 @@ const (
 // offer fills slots with jobs, the most urgent first. It never fails: what was
 // obtained is the worker's.
 func (p *poll) offer(ctx context.Context, slots int) {
-	known := p.backlogs
 	m := p.fanout.Source.Map()
 	if slots <= 0 || m == nil {
 		return
 	}
-	known.follow(m)
+	p.backlogs.follow(m)
 	calls := make(chan struct{}, p.options.Calls)
 	p.probe(ctx, calls)
-	asked := map[uint64]int{}
 	for round := 0; round < offerRounds && slots > 0 && ctx.Err() == nil; round++ {
-		claims := known.claim(slots, asked, round == 0)
-		if len(claims) == 0 {
+		if len(p.claims) == 0 {
+			p.claim(slots, 0)
+		}
+		claims := p.claims
+		if p.claims = nil; len(claims) == 0 {
 			return
 		}
 		taken := make([]int, len(claims))
 		var all sync.WaitGroup
 		for i, c := range claims {
-			asked[c.group]++
 			if i > 0 {
 				all.Go(func() { taken[i] = p.offerGroup(ctx, calls, c) })
 			}
@@ -58,26 +61,92 @@ func (p *poll) offer(ctx context.Context, slots int) {
 	}
 }
 
+// claim divides slots for the next round. A group that is called anyway, if not 0, goes before its like.
+func (p *poll) claim(slots int, called uint64) {
+	first := p.asked == nil
+	if first {
+		p.asked = map[uint64]int{}
+	}
+	p.claims = p.backlogs.claim(slots, p.asked, first, called)
+	for _, c := range p.claims {
+		p.asked[c.group]++
+	}
+}
+
+// withdraw ends the claims that were not offered.
+func (p *poll) withdraw() {
+	for _, c := range p.claims {
+		p.backlogs.withdrawn(c)
+	}
+	p.claims = nil
+}
+
+// reportWithOffer sends the reports in one call with an offer, which saves the group a Raft entry, and tells
+// whether they were taken. It does so only if one group gets them all: no other can fail the poll then, and lose
+// the jobs with it.
+func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
+	m := p.fanout.Source.Map()
+	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer {
+		return false
+	}
+	parts := fanout.Cover(m, p.reports.spans)
+	if p.backlogs.follow(m); len(parts) != 1 || !p.backlogs.current(parts[0].Group) {
+		return false
+	}
+	group, mine := parts[0].Group, p.reports.of(parts[0])
+	if len(p.queue(mine)) > 1 {
+		return false
+	}
+	p.claim(slots, group)
+	at := slices.IndexFunc(p.claims, func(c claim) bool { return c.group == group })
+	if at < 0 {
+		return false
+	}
+	c := p.claims[at]
+	p.claims = slices.Delete(p.claims, at, at+1)
+	// The other half is for the reports alone.
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	defer cancel()
+	answer, err := p.sendOffer(ctx, make(chan struct{}, 1), c, p.updatesAt(mine))
+	if err != nil {
+		return false
+	}
+	p.takeOffered(c, p.reported(mine, answer), answer)
+	return true
+}
+
 // offerGroup offers slots to one group and returns how many it took.
 func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, c claim) (taken int) {
-	known := p.backlogs
+	answer, err := p.sendOffer(ctx, calls, c, nil)
+	if err != nil {
+		return 0
+	}
+	return p.takeOffered(c, 0, answer)
+}
+
+// sendOffer makes the call. If it fails, it ends the claim.
+func (p *poll) sendOffer(ctx context.Context, calls chan struct{}, c claim, updates []*metastorev1.CompactionJobStatusUpdate) (answer *nodev1.PollCompactionResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
 	defer cancel()
-	var answer *nodev1.PollCompactionResponse
-	err := p.fanout.Group(ctx, fanout.OfferCall, c.group, calls, untouched, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
+	err = p.fanout.Group(ctx, fanout.OfferCall, c.group, calls, untouched, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
 		answer, err = node.PollCompaction(ctx, &nodev1.PollCompactionRequest{
-			GroupId: c.group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(c.slots)},
+			GroupId: c.group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(c.slots), StatusUpdates: updates},
 		})
 		return nil, err
 	})
 	if err != nil {
-		known.failed(c)
+		p.backlogs.failed(c)
 		p.missed(err, "offer")
 		p.metrics.offers.WithLabelValues("failed").Inc()
-		return 0
 	}
-	taken = p.take(c.group, c.slots, answer.GetPoll())
-	if known.offered(c, taken, answer.GetBacklog()) {
+	return answer, err
+}
+
+// takeOffered keeps the jobs of an answer and ends the claim. The group may also have filled slots that reports freed.
+func (p *poll) takeOffered(c claim, freed int, answer *nodev1.PollCompactionResponse) (taken int) {
+	taken = p.take(c.group, c.slots+freed, answer.GetPoll())
+	if p.backlogs.offered(c, taken, answer.GetBacklog()) {
 		p.metrics.offers.WithLabelValues("taken").Inc()
 	} else {
 		p.metrics.offers.WithLabelValues("empty").Inc()

@@ -159,25 +159,45 @@ func (p *poll) unreported(err error) {
 }
 
 func (p *poll) reportPart(ctx context.Context, node nodev1.NodeServiceClient, group uint64, mine []int) error {
-	updates := make([]*metastorev1.CompactionJobStatusUpdate, len(mine))
-	for i, at := range mine {
-		updates[i] = p.updates[at]
-	}
 	answer, err := node.PollCompaction(ctx, &nodev1.PollCompactionRequest{
-		GroupId: group, ReportsOnly: true, Poll: &metastorev1.PollCompactionJobsRequest{StatusUpdates: updates},
+		GroupId: group, ReportsOnly: true, Poll: &metastorev1.PollCompactionJobsRequest{StatusUpdates: p.updatesAt(mine)},
 	})
 	if err != nil {
 		return err
 	}
 	p.backlogs.learn(group, answer.GetBacklog())
+	p.reported(mine, answer)
+	return nil
+}
+
+func (p *poll) updatesAt(places []int) []*metastorev1.CompactionJobStatusUpdate {
+	updates := make([]*metastorev1.CompactionJobStatusUpdate, len(places))
+	for i, at := range places {
+		updates[i] = p.updates[at]
+	}
+	return updates
+}
+
+// reported keeps what a group answered to some updates, and returns the slots that they freed. A lease that
+// comes with its job is a new one.
+func (p *poll) reported(mine []int, answer *nodev1.PollCompactionResponse) (freed int) {
 	p.metrics.updates.WithLabelValues("routed").Add(float64(len(mine)))
+	given := map[string]bool{}
+	for _, job := range answer.GetPoll().GetCompactionJobs() {
+		given[job.GetName()] = true
+	}
+	freed = min(int(answer.GetFreed()), len(mine))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.heard++
-	p.freed += min(int(answer.GetFreed()), len(mine))
-	p.renewed = append(p.renewed, answer.GetPoll().GetAssignments()...)
+	p.freed += freed
+	for _, lease := range answer.GetPoll().GetAssignments() {
+		if !given[lease.GetName()] {
+			p.renewed = append(p.renewed, lease)
+		}
+	}
 	for _, at := range mine {
 		p.answered[at] = true
 	}
-	return nil
+	return freed
 }

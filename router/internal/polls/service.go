@@ -79,15 +79,19 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	deadline, _ := inner.Deadline()
 	budget := deadline.Sub(start)
 
+	slots := int(min(request.GetJobCapacity(), pollSlotsMax))
+	defer p.withdraw()
 	reporting, stop := context.WithDeadline(inner, start.Add(budget*5/8))
-	p.report(reporting)
+	if !p.reportWithOffer(reporting, slots) {
+		p.report(reporting)
+	}
 	stop()
 	if err := p.checkReports(ctx); err != nil {
 		outcomes.WithLabelValues(p.failure(err)).Inc()
 		return nil, err
 	}
 	offering, stop := context.WithDeadline(inner, start.Add(budget*15/16))
-	p.offer(offering, int(min(request.GetJobCapacity(), pollSlotsMax))+p.freed)
+	p.offer(offering, slots+p.freed-len(p.jobs))
 	stop()
 	if p.heard == 0 && p.unserved > 0 {
 		outcomes.WithLabelValues("unserved").Inc()
@@ -107,6 +111,10 @@ type poll struct {
 	updates []*metastorev1.CompactionJobStatusUpdate
 	points  []fanout.Span // of their jobs; none of those that no group gets
 	reports reports
+	// Offers so far by group; nil before the first round.
+	asked map[uint64]int
+	// Of the round, and not offered yet.
+	claims []claim
 
 	mu       sync.Mutex
 	answered []bool // by update

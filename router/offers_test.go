@@ -1,0 +1,143 @@
+package router
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
+)
+
+// busyGroups is a cluster in which jobs wait in two groups, whose blocks came at two moments, and a router that knows
+// it. A worker has a job of each.
+func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [2]uint64, [2]*metastorev1.CompactionJobStatusUpdate) {
+	c := newFakeCluster(t, 4, 1, 3)
+	r := c.start(t, Options{})
+	groups, updates := twoGroups(c)
+	for i, group := range groups {
+		c.queue(group, 0, 40, int64(oldest[i]))
+		c.mu.Lock()
+		c.work(group).fill(20, &nodev1.PollCompactionResponse{})
+		c.mu.Unlock()
+	}
+	mustPoll(t, r, 1)
+	return c, r, groups, updates
+}
+
+// withOffers counts the calls with reports that also had slots, and those that had none.
+func withOffers(c *fakeCluster) (with, without int) {
+	for _, e := range c.calls(fanout.ReportCall) {
+		if e.request.(*nodev1.PollCompactionRequest).GetReportsOnly() {
+			without++
+		} else {
+			with++
+		}
+	}
+	return with, without
+}
+
+func TestReportsOfOneGroupTakeTheOfferAlong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, groups, updates := busyGroups(t, time.Hour+time.Second, time.Hour)
+		offers, had := len(c.calls(fanout.OfferCall)), c.assigned(groups[0], 0)
+		_, done := c.running("tenant", 1)
+		_, lost := c.running("tenant", 1)
+		lost.Token++
+		answer := mustPoll(t, r, 3, updates[0], succeeded(done), lost)
+		// Three slots and the one that was freed; a lease is renewed.
+		if len(answer.CompactionJobs) != 4 || len(answer.Assignments) != 5 || answer.Assignments[0].Name != updates[0].Name {
+			t.Errorf("answer: %v", answer)
+		}
+		with, without := withOffers(c)
+		if more := len(c.calls(fanout.OfferCall)) - offers; with != 1 || without != 0 || more != 0 {
+			t.Errorf("%d reports with an offer, %d without, %d offers alone", with, without, more)
+		}
+		if got := c.assigned(groups[0], 0) - had - 2; got != 4 {
+			t.Errorf("%d jobs are of the group that was called", got)
+		}
+	})
+}
+
+func TestMuchOlderWorkGoesBeforeTheGroupThatIsCalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, groups, updates := busyGroups(t, time.Hour+time.Minute, time.Hour)
+		had := c.assigned(groups[1], 0)
+		mustPoll(t, r, 3, updates[0])
+		if with, _ := withOffers(c); with > 0 || c.assigned(groups[1], 0) != had+3 {
+			t.Errorf("%d reports had an offer, the older group gave %d jobs", with, c.assigned(groups[1], 0)-had)
+		}
+	})
+}
+
+// Either group could fail the poll after the other gave jobs.
+func TestReportsOfTwoGroupsTakeNoOfferAlong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
+		answer := mustPoll(t, r, 3, succeeded(updates[0]), succeeded(updates[1]))
+		if with, without := withOffers(c); with != 0 || without != 2 || len(answer.CompactionJobs) != 3 {
+			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, len(answer.CompactionJobs))
+		}
+	})
+}
+
+// A poll that fails must not have taken jobs, nor keep others from them.
+func TestFailedPollsTakeNoJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, groups, updates := busyGroups(t, time.Hour, time.Hour+time.Minute)
+		had := c.assigned(groups[0], 0)
+		c.setBefore(dead(groups[1]))
+		for _, reports := range [][]*metastorev1.CompactionJobStatusUpdate{{succeeded(updates[1])}, {updates[0], succeeded(updates[1])}} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := pollJobs(ctx, r, 19, reports...)
+			cancel()
+			if wantCode(t, err, codes.Unavailable); c.assigned(groups[0], 0) != had {
+				t.Fatalf("%d jobs are lost", c.assigned(groups[0], 0)-had)
+			}
+		}
+		c.setBefore(nil)
+		if mustPoll(t, r, 4); c.assigned(groups[0], 0) != had+4 {
+			t.Errorf("the oldest group gave %d jobs of 4", c.assigned(groups[0], 0)-had)
+		}
+	})
+}
+
+func TestReportsAreRepeatedWithoutTheOffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
+		var hung atomic.Bool
+		c.mu.Lock()
+		c.beforePoll = func(ctx context.Context, _ uint64) error {
+			if !hung.Swap(true) {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}
+		c.mu.Unlock()
+		answer := mustPoll(t, r, 3, succeeded(updates[0]))
+		if with, without := withOffers(c); with != 1 || without != 1 || len(answer.CompactionJobs) != 3 {
+			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, len(answer.CompactionJobs))
+		}
+	})
+}
+
+// Slots that one group can always fill do not keep a router from looking at the others.
+func TestBusyWorkersFindOtherGroups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, groups, updates := busyGroups(t, time.Hour, time.Hour+time.Minute)
+		c.queue(groups[1], 0, 1, 1)
+		had := c.assigned(groups[1], 0)
+		for range 8 {
+			<-time.After(time.Second)
+			mustPoll(t, r, 1, updates[0])
+		}
+		if c.assigned(groups[1], 0) == had {
+			t.Error("the group with the oldest work was not found")
+		}
+	})
+}
