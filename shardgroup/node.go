@@ -117,7 +117,7 @@ func (n *Node) start(id cluster.Identity) error {
 	n.engine, err = kv.OpenEngine(filepath.Join(n.options.DataDir, "store"), kv.EngineOptions{
 		// The Raft log is the write-ahead log.
 		Durability: kv.NoWAL, MaxOpenFiles: n.options.TableFiles,
-		CacheBytes: n.options.CacheBytes, MemTableBytes: n.options.MemTableBytes, CompactAfter: raft.CompactAfter,
+		CacheBytes: n.options.CacheBytes, MemTableBytes: n.options.MemTableBytes, CompactAfter: raft.CompactAfter, CompactPace: raft.CompactPace,
 		Logger: n.log.Named("store"),
 	})
 	if err != nil {

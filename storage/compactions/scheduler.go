@@ -24,11 +24,16 @@ type Scheduler struct {
 	db    pebble.DBForCompaction
 	after time.Duration
 	look  *time.Timer // grants what became allowed while compactions run
-	begin *time.Timer // ends the time without compactions, nil without one
+	begin *time.Timer // ends a time without compactions
+	pace  Pace
 
 	mu       sync.Mutex
 	held     bool // nothing may run yet
+	gathered int  // flushes since it is held for them
+	// Until when what the store calls optional waits.
+	resting  time.Time
 	running  int  // compactions that run, or are being offered
+	deferred bool // such a compaction waits
 	granting bool
 	again    bool // something changed since the grants began
 	closed   bool
@@ -50,6 +55,8 @@ func New(after time.Duration) *Scheduler {
 	s.settled.L = &s.mu
 	s.look = time.AfterFunc(time.Hour, s.grant)
 	s.look.Stop()
+	s.begin = time.AfterFunc(time.Hour, s.release)
+	s.begin.Stop()
 	return s
 }
 
@@ -57,22 +64,36 @@ func New(after time.Duration) *Scheduler {
 // have to wait for that. Each start may leave a table more in L0, so a process that crashes again
 // and again comes near the number at which they do.
 func Open(dir string, options *pebble.Options, after time.Duration) (*pebble.DB, error) {
+	return OpenPaced(dir, options, after, Pace{})
+}
+
+// OpenPaced is Open of a store that compacts at a pace.
+func OpenPaced(dir string, options *pebble.Options, after time.Duration, pace Pace) (*pebble.DB, error) {
 	s := New(after)
+	s.pace = pace
 	options.Experimental.CompactionScheduler = s
+	// Not by AddEventListener, which silences what Pebble does about events that nobody listens to.
 	listener := *options.EventListener
-	stalled := listener.WriteStallBegin
-	listener.WriteStallBegin = func(i pebble.WriteStallBeginInfo) {
-		s.pressed()
-		if stalled != nil {
-			stalled(i)
-		}
-	}
+	listener.WriteStallBegin = both(func(pebble.WriteStallBeginInfo) { s.pressed() }, listener.WriteStallBegin)
+	listener.FlushEnd = both(s.flushed, listener.FlushEnd)
+	listener.CompactionEnd = both(s.compacted, listener.CompactionEnd)
 	options.EventListener = &listener
 	db, err := pebble.Open(dir, options)
 	if err == nil && after > 0 && int(db.Metrics().Levels[0].Sublevels) >= options.L0StopWritesThreshold/2 {
 		s.pressed()
 	}
 	return db, err
+}
+
+// both calls one function, and another if there is one.
+func both[T any](first, second func(T)) func(T) {
+	if second == nil {
+		return first
+	}
+	return func(info T) {
+		first(info)
+		second(info)
+	}
 }
 
 // Register implements pebble.CompactionScheduler.
@@ -82,14 +103,14 @@ func (s *Scheduler) Register(_ int, db pebble.DBForCompaction) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.held = true
-		s.begin = time.AfterFunc(s.after, s.release)
+		s.begin.Reset(s.after)
 	}
 }
 
 // release lets compactions begin.
 func (s *Scheduler) release() {
 	s.mu.Lock()
-	s.held = false
+	s.held, s.gathered = false, 0
 	s.mu.Unlock()
 	s.grant()
 }
@@ -110,9 +131,7 @@ func (s *Scheduler) Unregister() {
 	defer s.mu.Unlock()
 	s.closed = true
 	s.look.Stop()
-	if s.begin != nil {
-		s.begin.Stop()
-	}
+	s.begin.Stop()
 	for s.granting {
 		s.settled.Wait()
 	}
@@ -128,6 +147,11 @@ func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	}
 	if s.running >= s.db.GetAllowedWithoutPermission() {
 		s.again = true // what is being offered may not be taken
+		return false, nil
+	}
+	if s.rests() { // only an offer tells of which kind it is
+		s.again = true
+		s.look.Reset(0)
 		return false, nil
 	}
 	s.running++
@@ -179,7 +203,7 @@ func (s *Scheduler) grant() {
 	}
 	s.granting = false
 	s.settled.Broadcast()
-	if s.running > 0 && !s.closed {
+	if (s.running > 0 || s.deferred) && !s.closed {
 		s.look.Reset(lookEvery)
 	} else {
 		s.look.Stop()
@@ -190,10 +214,13 @@ func (s *Scheduler) grant() {
 // Meanwhile it counts as running, so that not more run than are allowed.
 func (s *Scheduler) offer() bool {
 	s.running++
+	rests := s.rests()
 	s.mu.Unlock()
-	waiting, _ := s.db.GetWaitingCompaction()
-	taken := waiting && s.db.Schedule(s)
+	waiting, kind := s.db.GetWaitingCompaction()
+	deferred := waiting && kind.Optional && rests
+	taken := waiting && !deferred && s.db.Schedule(s)
 	s.mu.Lock()
+	s.deferred = deferred
 	if !taken {
 		s.running--
 	}

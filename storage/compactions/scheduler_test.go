@@ -17,7 +17,8 @@ import (
 type store struct {
 	scheduler *Scheduler
 	allowed   atomic.Int64
-	answered  func() // called when the store has looked what waits, before it answers
+	optional  atomic.Bool // what waits is
+	answered  func()      // called when the store has looked what waits, before it answers
 
 	mu      sync.Mutex
 	waiting int
@@ -39,7 +40,7 @@ func (s *store) GetWaitingCompaction() (bool, pebble.WaitingCompaction) {
 	waits := s.waiting > 0
 	s.mu.Unlock()
 	s.answered()
-	return waits, pebble.WaitingCompaction{}
+	return waits, pebble.WaitingCompaction{Optional: s.optional.Load()}
 }
 
 func (s *store) Schedule(pebble.CompactionGrantHandle) bool {

@@ -49,11 +49,14 @@ type namespace struct {
 
 	buckets bucketCache
 	heads   heads
+	hot     hotRows
 }
 
 // replaced runs fn, which replaces all rows for those who begin later.
 func (ns *namespace) replaced(fn func() error) error {
-	return ns.heads.forget(func() error { return ns.buckets.change(fn) })
+	return ns.hot.replace(func() error {
+		return ns.heads.forget(func() error { return ns.buckets.change(fn) })
+	})
 }
 
 // firstTxID is what a reader of a namespace that was never written sees.
@@ -80,7 +83,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	if d.unlocked != nil {
 		opts.Logger.Warn("store opened without a lock", zap.String("directory", dir), zap.Error(d.unlocked))
 	}
-	store, err := compactions.Open(d.join(dirData), pebbleOptions(opts, fs.FS, events), opts.CompactAfter)
+	store, err := compactions.OpenPaced(d.join(dirData), pebbleOptions(opts, fs.FS, events), opts.CompactAfter, opts.CompactPace)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("kv: open %s: %w", dir, err), fs.free(), d.close())
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/storage/compactions"
 	_ "github.com/skerrydb/skerry/storage/malloc" // for the block cache
 )
 
@@ -62,6 +63,9 @@ type EngineOptions struct {
 	// a start to end wants the processors. Zero: at once. At most a minute.
 	CompactAfter time.Duration
 
+	// CompactPace spares compactions that bring little. Zero: each runs when it is due.
+	CompactPace compactions.Pace
+
 	// MaxOpenFiles bounds the file descriptors held for tables. Zero: 1000.
 	MaxOpenFiles int
 
@@ -85,6 +89,7 @@ const (
 	minMemTableBytes     = 64 << 10
 	maxMemTableBytes     = 2 << 30
 	maxCompactAfter      = time.Minute
+	maxCompactRest       = 1000
 	defaultMaxOpenFiles  = 1000
 	minOpenFiles         = 16
 )
@@ -106,6 +111,9 @@ func (o EngineOptions) Validate() error {
 	}
 	if o.CompactAfter < 0 || o.CompactAfter > maxCompactAfter {
 		fault("compact after %v outside 0 to %v", o.CompactAfter, maxCompactAfter)
+	}
+	if p := o.CompactPace; p.Gather < 0 || p.Gather > maxCompactAfter || p.Rest < 0 || p.Rest > maxCompactRest {
+		fault("compact pace gathers for %v outside 0 to %v, or rests %d times outside 0 to %d", p.Gather, maxCompactAfter, p.Rest, maxCompactRest)
 	}
 	if o.MaxOpenFiles != 0 && o.MaxOpenFiles < minOpenFiles {
 		fault("max open files %d below %d", o.MaxOpenFiles, minOpenFiles)

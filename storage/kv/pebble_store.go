@@ -204,18 +204,19 @@ func (v *pebbleView) Close() error {
 type getter struct {
 	it     *pebble.Iterator
 	last   []byte // the row read before
-	rising int    // how many rows in a row came in ascending order
+	rising int    // how many rows came in ascending order lately
 }
 
-// risingMin is how many rows must rise before the iterator is used: few do in random order.
+// risingMin is how many rows must rise before the iterator is used: few do in random order. A row that falls
+// takes as many away, of twice as many at most: so one run may follow another.
 const risingMin = 4
 
 // iterator returns the iterator to read a row with, nil if this is better read without.
 func (g *getter) iterator(v *pebbleView, key []byte) (*pebble.Iterator, error) {
 	if bytes.Compare(g.last, key) < 0 {
-		g.rising++
+		g.rising = min(g.rising+1, 2*risingMin+1)
 	} else {
-		g.rising = 0
+		g.rising = max(g.rising-risingMin, 0)
 	}
 	g.last = append(g.last[:0], key...)
 	if g.rising <= risingMin {

@@ -59,6 +59,7 @@ func TestOverBolt(t *testing.T) {
 		"ReadersDoNotBlock":         TestReadersDoNotBlock,
 		"ManyDeletedRanges":         TestManyDeletedRanges,
 		"Lending":                   TestLending,
+		"HotRows":                   TestHotRowsAreThoseOfTheTransaction,
 	} {
 		t.Run(name, test)
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/raftlog"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/compactions"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -176,6 +177,9 @@ func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error
 // CompactAfter is how long a start has the processors for itself: what its stores were
 // left to compact comes after it has applied its log.
 const CompactAfter = 3 * time.Second
+
+// CompactPace is that of the store of states. A round of records writes out several tables in a row, most of them small.
+var CompactPace = compactions.Pace{Gather: 3 * time.Second, Rest: 20}
 
 // raftQueueBytes bounds the entries that wait in one connection's queue, and in
 // that of a replica for what it receives; one message may exceed it. It must hold
