@@ -290,12 +290,7 @@ func (d *decided) waiting(key queue.Key, ids []ulid.ULID, job *raftlogv1.Compact
 		batch, err := d.queue.Batch(key, ids[0])
 		return slices.Equal(batch.GetBlocks(), job.GetSources()), err
 	}
-	for _, id := range ids {
-		if !d.queue.Has(key, id) {
-			return false, nil
-		}
-	}
-	return true, nil
+	return d.queue.HasAll(key, ids)
 }
 
 func keyOf(job *raftlogv1.CompactionJob) queue.Key {

@@ -37,9 +37,7 @@ type exporter struct {
 	// Dataset and labels under way.
 	scratch, packed []byte
 	err             error
-	// Of the last entry that was encoded as a whole: the next one is like it.
-	kept    []keptDataset
-	labels  []int32
+	// The last entry that was encoded as a whole: the next one is like it.
 	encoded []byte
 }
 
@@ -65,52 +63,72 @@ func (x *exporter) ref(shared int32) uint64 {
 // block appends an encoded entry with the given datasets.
 func (x *exporter) block(out []byte, h head, b body, kept []keptDataset) ([]byte, error) {
 	defer x.reset()
+	out = x.appendHead(out, &h, &b)
+	for i := range kept {
+		x.beginDataset(&kept[i].dataset)
+		sets := labelSets(kept[i].labels)
+		for set, ok := sets.next(); ok; set, ok = sets.next() {
+			x.addSet(set)
+		}
+		out = x.endDataset(out, &kept[i].dataset)
+	}
+	return x.appendStrings(out), x.err
+}
+
+// appendHead appends what comes before a block's datasets.
+func (x *exporter) appendHead(out []byte, h *head, b *body) []byte {
 	out = append(out, b.other...)
 	out = protowire.AppendTag(out, blockID, protowire.BytesType)
 	out = appendID(protowire.AppendVarint(out, ulid.EncodedSize), h.id)
 	out = appendField(out, blockTenant, x.ref(b.tenant))
 	out = appendField(out, blockMinTime, uint64(h.Min))
 	out = appendField(out, blockMaxTime, uint64(h.Max))
-	out = appendField(out, blockCreatedBy, x.ref(b.creator))
-	for i := range kept {
-		x.scratch = x.appendDataset(x.scratch[:0], &kept[i])
-		out = protowire.AppendTag(out, blockDatasets, protowire.BytesType)
-		out = protowire.AppendBytes(out, x.scratch)
-	}
-	out = protowire.AppendTag(out, blockStringTable, protowire.BytesType)
-	out = protowire.AppendString(out, "")
-	for _, shared := range x.used {
-		out = protowire.AppendTag(out, blockStringTable, protowire.BytesType)
-		out = protowire.AppendString(out, x.terms.strings[shared])
-	}
-	return out, x.err
+	return appendField(out, blockCreatedBy, x.ref(b.creator))
 }
 
-func (x *exporter) appendDataset(out []byte, d *keptDataset) []byte {
-	out = appendField(out, datasetTenant, x.ref(d.tenant))
+// beginDataset begins one without labels.
+func (x *exporter) beginDataset(d *dataset) {
+	out := appendField(x.scratch[:0], datasetTenant, x.ref(d.tenant))
 	out = appendField(out, datasetName, x.ref(d.name))
 	out = appendField(out, datasetMinTime, uint64(d.Min))
-	out = appendField(out, datasetMaxTime, uint64(d.Max))
-	if x.packed = x.appendLabels(x.packed[:0], d.labels); len(x.packed) > 0 {
-		out = protowire.AppendTag(out, datasetLabels, protowire.BytesType)
-		out = protowire.AppendBytes(out, x.packed)
-	}
-	return append(out, d.other...)
+	x.scratch, x.packed = appendField(out, datasetMaxTime, uint64(d.Max)), x.packed[:0]
 }
 
-func (x *exporter) appendLabels(out []byte, labels []int32) []byte {
-	own, sets := x.own, labelSets(labels)
-	for set, ok := sets.next(); ok; set, ok = sets.next() {
-		out = binary.AppendUvarint(out, uint64(len(set)/2))
-		for _, shared := range set {
-			if uint(shared) < uint(len(own)) && own[shared] != 0 { // as most
-				out = binary.AppendUvarint(out, uint64(own[shared]))
-			} else {
-				out = binary.AppendUvarint(out, x.ref(shared))
-			}
+// addSet adds a label set to the dataset under way.
+func (x *exporter) addSet(set []int32) {
+	own, out := x.own, binary.AppendUvarint(x.packed, uint64(len(set)/2))
+	for _, shared := range set {
+		if uint(shared) < uint(len(own)) && uint32(own[shared]-1) < 0x7f { // as most: known, and of one byte
+			out = append(out, byte(own[shared]))
+		} else {
+			out = binary.AppendUvarint(out, x.ref(shared))
 		}
 	}
+	x.packed = out
+}
+
+// endDataset appends the dataset under way.
+func (x *exporter) endDataset(out []byte, d *dataset) []byte {
+	if len(x.packed) > 0 {
+		x.scratch = appendLength(x.scratch, datasetLabels, len(x.packed))
+	}
+	out = appendLength(out, blockDatasets, len(x.scratch)+len(x.packed)+len(d.other))
+	return append(append(append(out, x.scratch...), x.packed...), d.other...)
+}
+
+// appendStrings appends the table of what the block refers to.
+func (x *exporter) appendStrings(out []byte) []byte {
+	out = appendLength(out, blockStringTable, 0)
+	for _, shared := range x.used {
+		text := x.terms.strings[shared]
+		out = append(appendLength(out, blockStringTable, len(text)), text...)
+	}
 	return out
+}
+
+// appendLength begins a field of bytes. The field is below 16.
+func appendLength(out []byte, field protowire.Number, length int) []byte {
+	return binary.AppendUvarint(append(out, byte(field)<<3|byte(protowire.BytesType)), uint64(length))
 }
 
 func (x *exporter) reset() {
@@ -142,7 +160,8 @@ func (x *exporter) whole(h head, hidden hidden) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.kept, x.labels = x.kept[:0], x.labels[:0]
+	defer x.reset()
+	out := x.appendHead(x.encoded[:0], &h, &b)
 	for {
 		d, more, err := b.next(h)
 		if err != nil {
@@ -154,29 +173,16 @@ func (x *exporter) whole(h head, hidden hidden) ([]byte, error) {
 		if hidden.hides(h, d) {
 			continue
 		}
-		first := len(x.labels)
-		if x.labels = x.terms.flatten(x.labels, d); x.labels == nil {
-			return nil, fmt.Errorf("%s: %w", h.id, errUnknownSeries)
+		x.beginDataset(&d)
+		for r := (reader{rest: d.series}); len(r.rest) > 0; {
+			number := r.number()
+			if r.failed || int(number) >= x.terms.series.len() {
+				return nil, fmt.Errorf("%s: %w", h.id, errUnknownSeries)
+			}
+			x.addSet(x.terms.series.set(number))
 		}
-		x.kept = append(x.kept, keptDataset{d, x.labels[first:len(x.labels):len(x.labels)]})
+		out = x.endDataset(out, &d)
 	}
-	x.encoded, err = x.block(x.encoded[:0], h, b, x.kept)
-	return bytes.Clone(x.encoded), err
-}
-
-// flatten appends all label sets of a dataset. It returns nil if this refers to a series
-// that the shard does not know.
-func (t terms) flatten(to []int32, d dataset) []int32 {
-	if to == nil {
-		to = []int32{}
-	}
-	for r := (reader{rest: d.series}); len(r.rest) > 0; {
-		number := r.number()
-		if r.failed || int(number) >= t.series.len() {
-			return nil
-		}
-		set := t.series.set(number)
-		to = append(append(to, int32(len(set)/2)), set...)
-	}
-	return to
+	x.encoded = x.appendStrings(out)
+	return bytes.Clone(x.encoded), x.err
 }

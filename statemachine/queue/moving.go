@@ -19,6 +19,7 @@ func (w *Writer) Install(row, value []byte) error {
 	if err != nil {
 		return err
 	}
+	delete(w.fronts, key)
 	switch tag {
 	case tagNumbers:
 		k, err := w.of(key)

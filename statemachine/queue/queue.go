@@ -18,7 +18,7 @@ type Writer struct {
 	recounted [Levels]bool
 	tables    [5]*kv.Bucket // opened when needed
 	key       []byte        // the row in use: the store copies it
-	found     map[string][]byte
+	fronts    map[Key]*front
 }
 
 // The tables, in the order they are made.
@@ -73,6 +73,7 @@ func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 	if err != nil || w.waits(k, id) {
 		return err
 	}
+	delete(w.fronts, key) // it may come into the front
 	var room [placeSize]byte
 	if err := w.blocks().Put(w.row(k, tagID, id[:]), appendTime(room[:0], at)); err != nil {
 		return err
@@ -92,23 +93,7 @@ func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 
 // Has tells whether a block waits.
 func (w *Writer) Has(key Key, id ulid.ULID) bool {
-	return w.find(row(key.prefix(), tagID, id[:])) != nil
-}
-
-// find returns the row of a block's id, nil if it does not wait. Who asks whether a block
-// waits often takes it next.
-func (w *Writer) find(idRow []byte) []byte {
-	if known := w.found[string(idRow)]; known != nil {
-		return known
-	}
-	stored := w.blocks().Get(idRow)
-	if stored != nil {
-		if w.found == nil {
-			w.found = map[string][]byte{}
-		}
-		w.found[string(idRow)] = stored
-	}
-	return stored
+	return w.blocks().Get(row(key.prefix(), tagID, id[:])) != nil
 }
 
 // Take removes blocks; those that do not wait are passed over.
@@ -119,19 +104,21 @@ func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	}
 	taken := 0
 	for _, id := range ids {
-		idRow := row(k.prefix, tagID, id[:])
-		stored := w.find(idRow)
-		if stored == nil {
-			continue
-		}
-		delete(w.found, string(idRow))
-		if len(stored) != 8 {
-			return errRow
-		}
-		if err := w.blocks().Delete(row(k.prefix, tagBlock, Place{decodeTime(stored), id}.append(nil))); err != nil {
+		at, waits, err := w.cameAt(k, id)
+		if err != nil {
 			return err
 		}
-		if err := w.blocks().Delete(idRow); err != nil {
+		if !waits {
+			continue
+		}
+		if f := w.fronts[key]; f != nil {
+			delete(f.came, id)
+		}
+		var room [placeSize]byte
+		if err := w.blocks().Delete(w.row(k, tagBlock, Place{at, id}.append(room[:0]))); err != nil {
+			return err
+		}
+		if err := w.blocks().Delete(w.row(k, tagID, id[:])); err != nil {
 			return err
 		}
 		taken++
@@ -139,16 +126,13 @@ func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	if taken == 0 {
 		return nil
 	}
-	if int(k.now.blocks) == taken {
-		return w.change(k, -taken, 0)
+	var oldest int64
+	if int(k.now.blocks) != taken {
+		if oldest, err = w.oldestLeft(k); err != nil {
+			return err
+		}
 	}
-	first := row(k.prefix, tagBlock, nil)
-	// What was taken before lies in front of what was the oldest, and costs a step each.
-	found, _ := w.blocks().Cursor().Seek(appendTime(first[:len(first):len(first)], k.now.oldest))
-	if len(found) != len(first)+placeSize || string(found[:len(first)]) != string(first) {
-		return errRow // the numbers say that there are blocks left
-	}
-	return w.change(k, -taken, decodeTime(found[len(first):]))
+	return w.change(k, -taken, oldest)
 }
 
 // move keeps the row of a key in an order for keys with at least so many blocks.
