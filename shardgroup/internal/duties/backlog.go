@@ -37,39 +37,56 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 		if err != nil {
 			return nil, err
 		}
-		silent, leftAt, err := silentJobs(v, level.GetLevel(), now)
-		if err != nil {
-			return nil, err
-		}
-		level.JobsWaiting += silent
-		level.JobsInProgress -= min(level.JobsInProgress, silent)
-		newAt, err := oldestNewJob(v, level.GetLevel())
-		if err != nil {
-			return nil, err
-		}
-		level.DueSince = earlier(leftAt, newAt)
 		level.BlocksQueued, level.BlocksReturned = total.Blocks, total.Returned
-		for key, err := range v.Queue.Oldest(level.GetLevel()) {
-			if err != nil {
-				return nil, err
-			}
-			level.Oldest = key.Oldest
-			if n < len(config.Levels) {
-				if due := planner.Time(key.Oldest).Add(config.Levels[n].AgeMax); due < now {
-					level.DueSince = earlier(level.DueSince, int64(due))
-				}
-			}
-			break
+		if level.GetJobsWaiting()+level.GetJobsInProgress()+total.Blocks+total.Returned == 0 {
+			continue
 		}
-		if level.GetJobsWaiting()+level.GetJobsInProgress()+level.GetBlocksQueued()+level.GetBlocksReturned() > 0 {
-			waiting = append(waiting, level)
+		if err := addTimes(v, level, now, config); err != nil {
+			return nil, err
 		}
+		waiting = append(waiting, level)
 	}
 	deletions, err := dueDeletions(v, now, config)
 	if deletions > 0 {
 		waiting = append(waiting, &nodev1.LevelBacklog{Level: queue.Levels, JobsWaiting: deletions})
 	}
 	return waiting, err
+}
+
+// addTimes says of a level that has its totals since when its work waits, and counts silent jobs as
+// waiting. It walks no list that the totals call empty.
+func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config) (err error) {
+	n := level.GetLevel()
+	if level.GetJobsWaiting() > 0 {
+		if level.DueSince, err = oldestNewJob(v, n); err != nil {
+			return err
+		}
+	}
+	if level.GetJobsInProgress() > 0 {
+		silent, since, err := silentJobs(v, n, now)
+		if err != nil {
+			return err
+		}
+		level.JobsWaiting += silent
+		level.JobsInProgress -= min(level.JobsInProgress, silent)
+		level.DueSince = earlier(level.DueSince, since)
+	}
+	if level.GetBlocksQueued() == 0 {
+		return nil
+	}
+	for key, err := range v.Queue.Oldest(n) {
+		if err != nil {
+			return err
+		}
+		level.Oldest = key.Oldest
+		if int(n) < len(config.Levels) {
+			if due := planner.Time(key.Oldest).Add(config.Levels[n].AgeMax); due < now {
+				level.DueSince = earlier(level.DueSince, int64(due))
+			}
+		}
+		break
+	}
+	return nil
 }
 
 // dueDeletions tells how many jobs without blocks the tombstones make that are

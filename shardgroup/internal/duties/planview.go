@@ -3,6 +3,7 @@ package duties
 import (
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -14,6 +15,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
@@ -174,10 +176,21 @@ func (v PlanView) Completed(name string) (uint64, bool, error) {
 
 // Jobs is for planning.
 func (v PlanView) Jobs(level uint32, status schedule.Status, failuresMin uint32) iter.Seq2[schedule.Job, error] {
-	jobs := settled(v, v.View.Jobs.List(level, status == schedule.InProgress, failuresMin), func(s *raftlogv1.JobState) (string, uint32) {
+	totals, err := v.View.Jobs.Totals()
+	if err != nil {
+		return failing[schedule.Job](err)
+	}
+	inProgress := status == schedule.InProgress
+	// The totals spare most looks: few jobs have failed, and some levels have none.
+	if !slices.ContainsFunc(totals, func(t jobs.Total) bool {
+		return t.Level == level && t.InProgress == inProgress && t.Failures >= failuresMin
+	}) {
+		return func(func(schedule.Job, error) bool) {}
+	}
+	list := settled(v, v.View.Jobs.List(level, inProgress, failuresMin), func(s *raftlogv1.JobState) (string, uint32) {
 		return s.GetJob().GetTenant(), s.GetJob().GetShard()
 	})
-	return listed(jobs, planJob)
+	return listed(list, planJob)
 }
 
 // JobsCount is for planning.
