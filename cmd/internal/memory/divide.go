@@ -5,7 +5,7 @@
 //	       └─ Go: the rest, as the limit of its garbage collector
 //
 // The kernel kills a process that needs more than its limit, whatever it could free: only the garbage
-// collector can be told to work harder as the limit comes near. Without a limit the package changes nothing.
+// collector can be told to work harder as the limit comes near. Without a limit nothing is divided.
 package memory
 
 // Sizes are the settings that decide what a node needs at most. 0 is automatic.

@@ -28,6 +28,9 @@ func (s *server) divideMemory() {
 	s.settings.CacheBytes, s.settings.MemtableBytes = plan.StoreCache, plan.Memtable
 	s.settings.IndexCacheBytes, s.settings.AnswersBytesMax = plan.IndexCache, plan.Answers
 	s.boundAnswers(plan.Answers)
+	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
+		plan.KeepHeadroom()
+	}
 }
 
 func (s *server) boundAnswers(bytes int64) {
