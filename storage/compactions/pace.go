@@ -20,7 +20,9 @@ const (
 	// Tables that are gathered at most: reads go through each.
 	gatherMax = 6
 	// The longest rest: deleted rows take disk.
-	restMax = 10 * time.Minute
+	restMax = 3 * time.Minute
+	// How often to look whether a rest is over, or what waits has become needed.
+	lookResting = time.Second
 	// Pebble's word for a compaction of a table with many deleted rows.
 	denseReason = "tombstone-density"
 )

@@ -67,13 +67,13 @@ func TestOnlyOptionalCompactionsRest(t *testing.T) {
 			pass(time.Second)
 			s.is(t, 0, 2)
 			s.optional.Store(false) // nobody tells
-			pass(lookEvery)
+			pass(lookResting)
 			s.is(t, 1, 1)
 			s.optional.Store(true)
 			s.end()
-			pass(rest - 2*time.Second)
+			pass(rest - 3*time.Second)
 			s.is(t, 0, 1)
-			pass(time.Second)
+			pass(time.Second + lookResting)
 			s.is(t, 1, 0)
 		})
 	}

@@ -10,7 +10,7 @@ import (
 
 // Scheduler lets one Pebble store run as many compactions at a time as its options
 // allow, as the scheduler does that Pebble brings along. That one looks ten times a
-// second whether more are allowed; this one does so only while compactions run, since
+// second whether more are allowed; this one does so only while compactions run or rest (see Pace), since
 // a store where none runs is granted the next when it asks. So stores at rest wake no
 // processor, which is a good part of what a node at rest takes.
 //
@@ -165,7 +165,7 @@ func (s *Scheduler) UpdateGetAllowedWithoutPermission() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.again = true
-	if s.running > 0 && !s.closed {
+	if (s.running > 0 || s.deferred) && !s.closed {
 		s.look.Reset(0)
 	}
 }
@@ -203,10 +203,13 @@ func (s *Scheduler) grant() {
 	}
 	s.granting = false
 	s.settled.Broadcast()
-	if (s.running > 0 || s.deferred) && !s.closed {
-		s.look.Reset(lookEvery)
-	} else {
+	switch {
+	case s.closed || s.running == 0 && !s.deferred:
 		s.look.Stop()
+	case s.running > 0:
+		s.look.Reset(lookEvery)
+	default:
+		s.look.Reset(lookResting)
 	}
 }
 

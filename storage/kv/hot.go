@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -98,7 +99,7 @@ func (h *hotRows) keep(key, value []byte, turn uint64) {
 	if h.rows == nil || h.bytes+cost > maxHotBytes {
 		h.rows, h.bytes = map[string]*hotRow{}, 0
 	}
-	h.rows[string(key)] = &hotRow{bytes.Clone(value), after(turn)}
+	h.rows[string(key)] = &hotRow{slices.Clip(bytes.Clone(value)), after(turn)}
 	h.bytes += cost
 }
 
@@ -112,17 +113,14 @@ func (h *hotRows) wrote(key, value []byte, exists bool) {
 	defer h.mu.Unlock()
 	h.bytes -= hotCost(len(key), len(row.value))
 	cost := hotCost(len(key), len(value))
-	if cost > maxHotRowBytes {
+	if !exists || cost > maxHotRowBytes { // what is deleted is seldom asked for again
 		delete(h.rows, string(key))
 		return
 	}
 	if h.bytes+cost > maxHotBytes {
 		h.rows, h.bytes = map[string]*hotRow{string(key): row}, 0
 	}
-	row.value, row.since = nil, after(h.turn.Load())
-	if exists {
-		row.value = append([]byte{}, value...)
-	}
+	row.value, row.since = slices.Clip(append([]byte{}, value...)), after(h.turn.Load())
 	h.bytes += cost
 }
 

@@ -97,23 +97,6 @@ func (b *backlogs) follow(m *clusterv1.Map) {
 	})
 }
 
-func (g *backlog) stale(now time.Time) bool {
-	return !g.probing && now.Sub(g.learnt) >= hintAge && now.Sub(g.failure) >= failureRest
-}
-
-// current tells whether slots can be divided without a probe, and a group answered its last call.
-func (b *backlogs) current(group uint64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := time.Now()
-	for _, g := range b.groups {
-		if g.stale(now) {
-			return false
-		}
-	}
-	return b.groups[group] != nil && !b.groups[group].learnt.IsZero()
-}
-
 // stale returns groups to probe, those first that were not heard of for longest;
 // learn or failed must follow for each.
 func (b *backlogs) stale(most int) []uint64 {
@@ -122,7 +105,7 @@ func (b *backlogs) stale(most int) []uint64 {
 	now := time.Now()
 	var found []uint64
 	for id, g := range b.groups {
-		if g.stale(now) {
+		if !g.probing && now.Sub(g.learnt) >= hintAge && now.Sub(g.failure) >= failureRest {
 			found = append(found, id)
 		}
 	}
@@ -216,15 +199,6 @@ func (b *backlogs) failed(c claim) {
 	}
 }
 
-// withdrawn ends a claim that was not offered.
-func (b *backlogs) withdrawn(c claim) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if g := b.groups[c.group]; g != nil {
-		g.claimed = max(0, g.claimed-c.slots)
-	}
-}
-
 // want is a reason to offer slots to a group.
 type want struct {
 	group uint64
@@ -270,9 +244,8 @@ func (w want) same(v want) bool {
 
 // claim divides slots among groups, never more than there are. asked counts the
 // offers of this poll; a round of a poll is its first or not. Each claim must be
-// ended by offered, failed or withdrawn. The work of a group that is called anyway
-// counts as older, by as much as hints may be.
-func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool, called uint64) []claim {
+// ended by offered or failed.
+func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool) []claim {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -287,7 +260,7 @@ func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool, calle
 			give(group, 1)
 		}
 	}
-	wants := b.wants(asked, called, now)
+	wants := b.wants(asked, now)
 	for i := 0; i < len(wants) && left > 0; {
 		next := i + 1
 		for next < len(wants) && wants[next].same(wants[i]) {
@@ -350,7 +323,7 @@ func (b *backlogs) overdue(slots int, now time.Time) []uint64 {
 }
 
 // wants lists what is worth an offer, the most urgent first.
-func (b *backlogs) wants(asked map[uint64]int, called uint64, now time.Time) []want {
+func (b *backlogs) wants(asked map[uint64]int, now time.Time) []want {
 	var wants []want
 	for id, g := range b.groups {
 		if g.learnt.IsZero() || asked[id] >= offersEach || now.Sub(g.dry) < dryRest {
@@ -359,9 +332,6 @@ func (b *backlogs) wants(asked map[uint64]int, called uint64, now time.Time) []w
 		claimed, fruitful := uint64(g.claimed), now.Sub(g.dry) >= dryRestLong
 		for _, l := range g.levels {
 			w := want{group: id, level: l.GetLevel(), oldest: l.GetOldest()}
-			if id == called {
-				w.oldest -= int64(hintAge)
-			}
 			jobs := l.GetJobsWaiting()
 			under := min(jobs, claimed)
 			jobs, claimed = jobs-under, claimed-under

@@ -46,11 +46,11 @@ func TestMoreBlocksEndARest(t *testing.T) {
 		b.groups[2] = &backlog{}
 		b.offered(claim{group: 2}, 0, queued(9, 9))
 		b.learn(2, queued(9, 8))
-		if claims := b.claim(4, nil, true, 0); len(claims) > 0 {
+		if claims := b.claim(4, nil, true); len(claims) > 0 {
 			t.Errorf("nothing came, and it is offered %v", claims)
 		}
 		b.learn(2, queued(0, 10))
-		if claims := b.claim(4, nil, true, 0); len(claims) != 1 {
+		if claims := b.claim(4, nil, true); len(claims) != 1 {
 			t.Errorf("blocks came, and it is offered %v", claims)
 		}
 	})
