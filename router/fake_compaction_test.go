@@ -25,6 +25,8 @@ type fakeWork struct {
 	paused bool
 	// Gives one job more than it may.
 	generous bool
+	// Fills no slots in a call with reports, as earlier releases.
+	apart bool
 }
 
 // fakeKey is what waits to become a job.
@@ -131,7 +133,8 @@ func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompaction
 	for _, update := range in.GetPoll().GetStatusUpdates() {
 		w.report(update, out)
 	}
-	if !in.GetReportsOnly() && !w.paused {
+	out.Filled = in.GetAlsoFill() && !w.apart
+	if (!in.GetReportsOnly() || out.Filled) && !w.paused {
 		w.fill(int(in.GetPoll().GetJobCapacity()+out.Freed), out)
 	}
 	out.Backlog = w.backlog()

@@ -33,10 +33,10 @@ func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [
 // withOffers counts the calls with reports that also had slots, and those that had none.
 func withOffers(c *fakeCluster) (with, without int) {
 	for _, e := range c.calls(fanout.ReportCall) {
-		if e.request.(*nodev1.PollCompactionRequest).GetReportsOnly() {
-			without++
-		} else {
+		if e.request.(*nodev1.PollCompactionRequest).GetAlsoFill() {
 			with++
+		} else {
+			without++
 		}
 	}
 	return with, without
@@ -93,9 +93,7 @@ func TestFailedPollsTakeNoJobs(t *testing.T) {
 		had := c.assigned(groups[0], 0)
 		c.setBefore(dead(groups[1]))
 		for _, reports := range [][]*metastorev1.CompactionJobStatusUpdate{{succeeded(updates[1])}, {updates[0], succeeded(updates[1])}} {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, err := pollJobs(ctx, r, 19, reports...)
-			cancel()
+			_, err := pollJobs(t.Context(), r, 19, reports...)
 			if wantCode(t, err, codes.Unavailable); c.assigned(groups[0], 0) != had {
 				t.Fatalf("%d jobs are lost", c.assigned(groups[0], 0)-had)
 			}
@@ -122,6 +120,39 @@ func TestReportsAreRepeatedWithoutTheOffer(t *testing.T) {
 		answer := mustPoll(t, r, 3, succeeded(updates[0]))
 		if with, without := withOffers(c); with != 1 || without != 1 || len(answer.CompactionJobs) != 3 {
 			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, len(answer.CompactionJobs))
+		}
+		// A group that is slow would lose jobs poll after poll.
+		mustPoll(t, r, 3, updates[0])
+		if with, _ := withOffers(c); with != 1 {
+			t.Errorf("%d reports with an offer", with)
+		}
+	})
+}
+
+func TestGroupsThatOnlyTakeTheReportsGetTheOfferApart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, groups, updates := busyGroups(t, time.Hour, time.Hour+time.Minute)
+		c.mu.Lock()
+		c.work(groups[0]).apart = true
+		c.mu.Unlock()
+		had := c.assigned(groups[0], 0)
+		for range 4 {
+			mustPoll(t, r, 4, updates[0])
+		}
+		if with, without := withOffers(c); with != 4 || without != 0 || c.assigned(groups[0], 0) != had+16 {
+			t.Errorf("%d reports with an offer, %d without, %d jobs", with, without, c.assigned(groups[0], 0)-had)
+		}
+	})
+}
+
+func TestHurriedPollsSendNoOfferWithReports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r, _, updates := busyGroups(t, time.Hour, time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		answer, err := pollJobs(ctx, r, 3, updates[0])
+		if with, _ := withOffers(c); err != nil || with != 0 || len(answer.CompactionJobs) != 3 {
+			t.Errorf("%d reports with an offer, %v, %v", with, answer, err)
 		}
 	})
 }

@@ -285,6 +285,14 @@ func TestReportsOnly(t *testing.T) {
 	if b := answer.GetBacklog(); len(b) != 1 || b[0].GetJobsWaiting() != 1 || b[0].GetJobsInProgress() != 1 {
 		t.Errorf("backlog %v", b)
 	}
+	if answer.GetFilled() {
+		t.Error("slots are said to be filled")
+	}
+	request.AlsoFill = true
+	wantEntries(t, node, 1, func() { answer, err = node.Service().PollCompaction(t.Context(), request) })
+	if err != nil || !answer.GetFilled() || len(answer.GetPoll().GetCompactionJobs()) != 1 || len(answer.GetPoll().GetAssignments()) != 2 || answer.GetFreed() != 1 {
+		t.Errorf("also to be filled: got %v, %v", answer, err)
+	}
 }
 
 func TestPollsAreBounded(t *testing.T) {

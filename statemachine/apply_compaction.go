@@ -380,6 +380,9 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 		if err != nil {
 			return err
 		}
+		if held == nil {
+			continue // it yielded to a result of this decision
+		}
 		if err := d.tombstones.Carry(held, job.GetName()); err != nil {
 			return err
 		}

@@ -158,3 +158,26 @@ func TestImportedTombstonesYieldToResults(t *testing.T) {
 	}
 	r.check()
 }
+
+// A job that the same decision makes goes without the tombstone that a result took away.
+func TestTombstoneOfANewJobYieldsToAResult(t *testing.T) {
+	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
+	r := claimed(t)
+	wantStatus(t, r.apply(addCommand(source)), raftlogv1.Result_STATUS_OK)
+	completion := r.startJob([]*metastorev1.BlockMeta{source})
+	completion.Job.Revision, completion.Blocks = r.applied, []*metastorev1.BlockMeta{result}
+	importedYielding(t, r, &raftlogv1.Tombstone{Name: "imported: x", Tenant: "acme", Shard: 1, Level: 2, Blocks: []string{result.Id}})
+	epoch, token := r.leadership()
+	r.decide(&raftlogv1.CompactionDecision{
+		LeaderEpoch: epoch, LastToken: token, Complete: []*raftlogv1.JobCompletion{completion},
+		Create: []*raftlogv1.CompactionJob{{Name: "job", Tenant: "acme", Shard: 1, Tombstones: []string{"imported: x"}}},
+	}, raftlogv1.Result_STATUS_OK)
+	want(t, found(t, r, "acme"), []string{result.Id})
+	if ids, _ := toDelete(t, r); !slices.Equal(ids, []string{source.Id}) {
+		t.Errorf("to be deleted: %s", ids)
+	}
+	r.decide(&raftlogv1.CompactionDecision{
+		LeaderEpoch: epoch, LastToken: token, Release: []*raftlogv1.JobRelease{{Job: &raftlogv1.JobRef{Name: "job", Revision: r.applied}}},
+	}, raftlogv1.Result_STATUS_OK)
+	r.check()
+}

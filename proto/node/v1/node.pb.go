@@ -5328,7 +5328,10 @@ type PollCompactionRequest struct {
 	// Reports about jobs of this group, and the slots to fill.
 	Poll *v12.PollCompactionJobsRequest `protobuf:"bytes,2,opt,name=poll,proto3" json:"poll,omitempty"`
 	// Take the reports only; slots are filled by later calls.
-	ReportsOnly   bool `protobuf:"varint,3,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`
+	ReportsOnly bool `protobuf:"varint,3,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`
+	// With reports_only: fill the poll's slots all the same, if that can be done in the
+	// same decision. Earlier releases never do.
+	AlsoFill      bool `protobuf:"varint,4,opt,name=also_fill,json=alsoFill,proto3" json:"also_fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5384,13 +5387,22 @@ func (x *PollCompactionRequest) GetReportsOnly() bool {
 	return false
 }
 
+func (x *PollCompactionRequest) GetAlsoFill() bool {
+	if x != nil {
+		return x.AlsoFill
+	}
+	return false
+}
+
 type PollCompactionResponse struct {
 	state protoimpl.MessageState          `protogen:"open.v1"`
 	Poll  *v12.PollCompactionJobsResponse `protobuf:"bytes,1,opt,name=poll,proto3" json:"poll,omitempty"`
 	// Slots that the reports freed: those of jobs that are not the worker's any more.
 	Freed uint32 `protobuf:"varint,2,opt,name=freed,proto3" json:"freed,omitempty"`
 	// What waits in the group now, lowest level first; levels without are left out.
-	Backlog       []*LevelBacklog `protobuf:"bytes,3,rep,name=backlog,proto3" json:"backlog,omitempty"`
+	Backlog []*LevelBacklog `protobuf:"bytes,3,rep,name=backlog,proto3" json:"backlog,omitempty"`
+	// What also_fill asked for was done: the slots were filled as far as work is due.
+	Filled        bool `protobuf:"varint,4,opt,name=filled,proto3" json:"filled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5444,6 +5456,13 @@ func (x *PollCompactionResponse) GetBacklog() []*LevelBacklog {
 		return x.Backlog
 	}
 	return nil
+}
+
+func (x *PollCompactionResponse) GetFilled() bool {
+	if x != nil {
+		return x.Filled
+	}
+	return false
 }
 
 // LevelBacklog is what waits at one level of compaction. The level above all that
@@ -9392,15 +9411,17 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06ranges\x18\x02 \x01(\v2 .skerry.raftlog.v1.ReplaceRangesR\x06ranges\"e\n" +
 	"\x15ReplaceRangesResponse\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\tR\arefusal\x122\n" +
-	"\acurrent\x18\x02 \x03(\v2\x18.skerry.cluster.v1.RangeR\acurrent\"\x92\x01\n" +
+	"\acurrent\x18\x02 \x03(\v2\x18.skerry.cluster.v1.RangeR\acurrent\"\xaf\x01\n" +
 	"\x15PollCompactionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12;\n" +
 	"\x04poll\x18\x02 \x01(\v2'.metastore.v1.PollCompactionJobsRequestR\x04poll\x12!\n" +
-	"\freports_only\x18\x03 \x01(\bR\vreportsOnly\"\xa4\x01\n" +
+	"\freports_only\x18\x03 \x01(\bR\vreportsOnly\x12\x1b\n" +
+	"\talso_fill\x18\x04 \x01(\bR\balsoFill\"\xbc\x01\n" +
 	"\x16PollCompactionResponse\x12<\n" +
 	"\x04poll\x18\x01 \x01(\v2(.metastore.v1.PollCompactionJobsResponseR\x04poll\x12\x14\n" +
 	"\x05freed\x18\x02 \x01(\rR\x05freed\x126\n" +
-	"\abacklog\x18\x03 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\abacklog\"\xf4\x01\n" +
+	"\abacklog\x18\x03 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\abacklog\x12\x16\n" +
+	"\x06filled\x18\x04 \x01(\bR\x06filled\"\xf4\x01\n" +
 	"\fLevelBacklog\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12!\n" +
 	"\fjobs_waiting\x18\x02 \x01(\x04R\vjobsWaiting\x12(\n" +

@@ -27,6 +27,8 @@ const (
 	// urgent work of other groups: it gets one slot of overdueShare.
 	patience     = 30 * time.Second
 	overdueShare = 4
+	// A group whose call with both reports and an offer failed gets them apart for that time.
+	apartFor = 30 * time.Second
 )
 
 // dueAfter is when the blocks of a level are due for sure, even if few: a little
@@ -67,12 +69,8 @@ type backlog struct {
 	waiting time.Time
 	// The last offer that led to nothing, and the last call that failed.
 	dry, failure time.Time
-}
-
-// claim is an offer of slots to a group.
-type claim struct {
-	group uint64
-	slots int
+	// The last failure of an offer that came with reports.
+	apart time.Time
 }
 
 func newBacklogs() *backlogs { return &backlogs{groups: map[uint64]*backlog{}} }
@@ -97,6 +95,14 @@ func (b *backlogs) follow(m *clusterv1.Map) {
 	})
 }
 
+func (g *backlog) stale(now time.Time) bool {
+	return !g.probing && now.Sub(g.learnt) >= hintAge && now.Sub(g.failure) >= failureRest
+}
+
+func (g *backlog) overdue(now time.Time) bool {
+	return !g.learnt.IsZero() && !g.waiting.IsZero() && now.Sub(g.waiting) > patience
+}
+
 // stale returns groups to probe, those first that were not heard of for longest;
 // learn or failed must follow for each.
 func (b *backlogs) stale(most int) []uint64 {
@@ -105,7 +111,7 @@ func (b *backlogs) stale(most int) []uint64 {
 	now := time.Now()
 	var found []uint64
 	for id, g := range b.groups {
-		if !g.probing && now.Sub(g.learnt) >= hintAge && now.Sub(g.failure) >= failureRest {
+		if g.stale(now) {
 			found = append(found, id)
 		}
 	}
@@ -199,157 +205,21 @@ func (b *backlogs) failed(c claim) {
 	}
 }
 
-// want is a reason to offer slots to a group.
-type want struct {
-	group uint64
-	level uint32
-	// Jobs wait; else blocks.
-	jobs bool
-	// An offer hardly comes back empty.
-	sure    bool
-	claimed int
-	oldest  int64
-	slots   int
-}
-
-// order puts waiting jobs before blocks of the same level, whose jobs only a later
-// offer brings, and what may lead to nothing behind everything.
-func (w want) order(v want) int {
-	return cmp.Or(
-		first(w.sure, v.sure),
-		cmp.Compare(w.level, v.level),
-		first(w.jobs, v.jobs),
-		// Polls at the same time shall not ask the same group.
-		cmp.Compare(w.claimed, v.claimed),
-		cmp.Compare(w.oldest, v.oldest),
-		cmp.Compare(w.group, v.group),
-	)
-}
-
-func first(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
-}
-
-// same tells whether wants share what is left, instead of one coming first. What
-// surely leads to jobs is not spread: each group's part costs it a Raft entry.
-func (w want) same(v want) bool {
-	return !w.sure && !v.sure && !w.jobs && !v.jobs && w.level == v.level
-}
-
-// claim divides slots among groups, never more than there are. asked counts the
-// offers of this poll; a round of a poll is its first or not. Each claim must be
-// ended by offered or failed.
-func (b *backlogs) claim(slots int, asked map[uint64]int, firstRound bool) []claim {
+// withdrawn ends a claim that the group did not look at.
+func (b *backlogs) withdrawn(c claim, levels []*nodev1.LevelBacklog) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now := time.Now()
-	shares := map[uint64]int{}
-	left := slots
-	give := func(group uint64, n int) {
-		shares[group] += n
-		left -= n
-	}
-	if firstRound {
-		for _, group := range b.overdue(slots, now) {
-			give(group, 1)
-		}
-	}
-	wants := b.wants(asked, now)
-	for i := 0; i < len(wants) && left > 0; {
-		next := i + 1
-		for next < len(wants) && wants[next].same(wants[i]) {
-			next++
-		}
-		share(wants[i:next], left, give)
-		i = next
-	}
-	var claims []claim
-	for _, id := range slices.Sorted(maps.Keys(shares)) {
-		b.groups[id].claimed += shares[id]
-		b.groups[id].waiting = time.Time{}
-		claims = append(claims, claim{id, shares[id]})
-	}
-	return claims
-}
-
-// share gives each want one slot after the other, until they have what they can
-// use or nothing is left.
-func share(wants []want, left int, give func(uint64, int)) {
-	for level := 0; left > 0; {
-		open, least := 0, math.MaxInt
-		for _, w := range wants {
-			if w.slots > level {
-				open++
-				least = min(least, w.slots-level)
-			}
-		}
-		if open == 0 {
-			return
-		}
-		step := max(1, min(least, left/open))
-		for _, w := range wants {
-			if w.slots > level && left > 0 {
-				n := min(step, left)
-				give(w.group, n)
-				left -= n
-			}
-		}
-		level += step
+	if g := b.groups[c.group]; g != nil {
+		g.claimed = max(0, g.claimed-c.slots)
+		g.learn(levels)
 	}
 }
 
-// overdue returns the groups that get a slot whatever waits elsewhere.
-func (b *backlogs) overdue(slots int, now time.Time) []uint64 {
-	var found []uint64
-	for id, g := range b.groups {
-		if !g.learnt.IsZero() && !g.waiting.IsZero() && now.Sub(g.waiting) > patience {
-			found = append(found, id)
-		}
+// keepApart has a group get reports and offers in calls of their own for a while.
+func (b *backlogs) keepApart(group uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if g := b.groups[group]; g != nil {
+		g.apart = time.Now()
 	}
-	// Credit is not saved up for later.
-	b.turn = min(b.turn+slots, slots+overdueShare-1)
-	slices.SortFunc(found, func(x, y uint64) int {
-		return cmp.Or(b.groups[x].waiting.Compare(b.groups[y].waiting), cmp.Compare(x, y))
-	})
-	found = found[:min(len(found), b.turn/overdueShare)]
-	b.turn -= len(found) * overdueShare
-	return found
 }
-
-// wants lists what is worth an offer, the most urgent first.
-func (b *backlogs) wants(asked map[uint64]int, now time.Time) []want {
-	var wants []want
-	for id, g := range b.groups {
-		if g.learnt.IsZero() || asked[id] >= offersEach || now.Sub(g.dry) < dryRest {
-			continue
-		}
-		claimed, fruitful := uint64(g.claimed), now.Sub(g.dry) >= dryRestLong
-		for _, l := range g.levels {
-			w := want{group: id, level: l.GetLevel(), oldest: l.GetOldest()}
-			jobs := l.GetJobsWaiting()
-			under := min(jobs, claimed)
-			jobs, claimed = jobs-under, claimed-under
-			if jobs > 0 {
-				w.jobs, w.sure, w.slots = true, fruitful, bounded(jobs)
-				wants = append(wants, w)
-			}
-			if blocks := blocksOf(l); blocks > 0 && asked[id] == 0 {
-				waited := now.Sub(time.Unix(0, l.GetOldest()))
-				w.jobs, w.slots, w.claimed = false, bounded(blocks), g.claimed
-				w.sure = fruitful && l.GetOldest() > 0 && waited > dueAfter(l.GetLevel())
-				wants = append(wants, w)
-			}
-		}
-	}
-	slices.SortFunc(wants, want.order)
-	return wants
-}
-
-// bounded makes a number that sums of which stay numbers.
-func bounded(n uint64) int { return int(min(n, pollSlotsMax)) }

@@ -2,7 +2,6 @@ package polls
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +20,8 @@ const (
 	offersEach = 3
 	// Reports that may go with an offer: more could take so long that its jobs are lost.
 	reportsWithOffer = 128
+	// The least time for such a call.
+	withReportsMin = time.Second
 	// Groups whose backlog one poll asks for.
 	probesMax = 32
 	// A group that does not answer must not eat up the poll's time.
@@ -39,16 +40,14 @@ func (p *poll) offer(ctx context.Context, slots int) {
 	calls := make(chan struct{}, p.options.Calls)
 	p.probe(ctx, calls)
 	for round := 0; round < offerRounds && slots > 0 && ctx.Err() == nil; round++ {
-		if len(p.claims) == 0 {
-			p.claim(slots, 0)
-		}
-		claims := p.claims
-		if p.claims = nil; len(claims) == 0 {
+		claims := p.backlogs.claim(slots, p.asked, round == 0)
+		if len(claims) == 0 {
 			return
 		}
 		taken := make([]int, len(claims))
 		var all sync.WaitGroup
 		for i, c := range claims {
+			p.asked[c.group]++
 			if i > 0 {
 				all.Go(func() { taken[i] = p.offerGroup(ctx, calls, c) })
 			}
@@ -61,58 +60,42 @@ func (p *poll) offer(ctx context.Context, slots int) {
 	}
 }
 
-// claim divides slots for the next round. A group that is called anyway, if not 0, goes before its like.
-func (p *poll) claim(slots int, called uint64) {
-	first := p.asked == nil
-	if first {
-		p.asked = map[uint64]int{}
-	}
-	p.claims = p.backlogs.claim(slots, p.asked, first, called)
-	for _, c := range p.claims {
-		p.asked[c.group]++
-	}
-}
-
-// withdraw ends the claims that were not offered.
-func (p *poll) withdraw() {
-	for _, c := range p.claims {
-		p.backlogs.withdrawn(c)
-	}
-	p.claims = nil
-}
-
 // reportWithOffer sends the reports in one call with an offer, which saves the group a Raft entry, and tells
 // whether they were taken. It does so only if one group gets them all: no other can fail the poll then, and lose
 // the jobs with it.
 func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	m := p.fanout.Source.Map()
-	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer {
+	deadline, _ := ctx.Deadline()
+	within := time.Until(deadline) / 2 // the other half is for the reports alone
+	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || within < withReportsMin {
 		return false
 	}
 	parts := fanout.Cover(m, p.reports.spans)
-	if p.backlogs.follow(m); len(parts) != 1 || !p.backlogs.current(parts[0].Group) {
+	if len(parts) != 1 {
 		return false
 	}
-	group, mine := parts[0].Group, p.reports.of(parts[0])
+	mine := p.reports.of(parts[0])
 	if len(p.queue(mine)) > 1 {
 		return false
 	}
-	p.claim(slots, group)
-	at := slices.IndexFunc(p.claims, func(c claim) bool { return c.group == group })
-	if at < 0 {
+	p.backlogs.follow(m)
+	c, claimed := p.backlogs.claimFor(parts[0].Group, slots)
+	if !claimed {
 		return false
 	}
-	c := p.claims[at]
-	p.claims = slices.Delete(p.claims, at, at+1)
-	// The other half is for the reports alone.
-	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	answer, err := p.sendOffer(ctx, make(chan struct{}, 1), c, p.updatesAt(mine))
 	if err != nil {
+		p.backlogs.keepApart(c.group)
 		return false
 	}
-	p.takeOffered(c, p.reported(mine, answer), answer)
+	if freed := p.reported(mine, answer); answer.GetFilled() {
+		p.asked[c.group]++
+		p.takeOffered(c, freed, answer)
+	} else {
+		p.backlogs.withdrawn(c, answer.GetBacklog())
+	}
 	return true
 }
 
@@ -132,6 +115,7 @@ func (p *poll) sendOffer(ctx context.Context, calls chan struct{}, c claim, upda
 	err = p.fanout.Group(ctx, fanout.OfferCall, c.group, calls, untouched, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
 		answer, err = node.PollCompaction(ctx, &nodev1.PollCompactionRequest{
 			GroupId: c.group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(c.slots), StatusUpdates: updates},
+			ReportsOnly: len(updates) > 0, AlsoFill: len(updates) > 0,
 		})
 		return nil, err
 	})

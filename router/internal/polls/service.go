@@ -62,6 +62,8 @@ func New(fanout *fanout.Fanout, options Options, log *zap.Logger) *Service {
 //	                                      ▲ while slots are left          │
 //	                                      └───────────────────────────────┘
 //
+// If one group gets all reports, its first offer goes along with them.
+//
 // A worker forgets the results of an answered poll, and drops the jobs that the
 // answer does not assign to it.
 func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.PollCompactionJobsRequest) (*metastorev1.PollCompactionJobsResponse, error) {
@@ -80,7 +82,6 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	budget := deadline.Sub(start)
 
 	slots := int(min(request.GetJobCapacity(), pollSlotsMax))
-	defer p.withdraw()
 	reporting, stop := context.WithDeadline(inner, start.Add(budget*5/8))
 	if !p.reportWithOffer(reporting, slots) {
 		p.report(reporting)
@@ -111,10 +112,7 @@ type poll struct {
 	updates []*metastorev1.CompactionJobStatusUpdate
 	points  []fanout.Span // of their jobs; none of those that no group gets
 	reports reports
-	// Offers so far by group; nil before the first round.
-	asked map[uint64]int
-	// Of the round, and not offered yet.
-	claims []claim
+	asked   map[uint64]int // offers by group
 
 	mu       sync.Mutex
 	answered []bool // by update
@@ -130,7 +128,7 @@ type poll struct {
 
 // newPoll finds the points that the updates are for.
 func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll {
-	p := &poll{Service: s, updates: updates, points: make([]fanout.Span, len(updates)), answered: make([]bool, len(updates))}
+	p := &poll{Service: s, updates: updates, asked: map[uint64]int{}, points: make([]fanout.Span, len(updates)), answered: make([]bool, len(updates))}
 	strange := map[string]bool{}
 	for i, update := range updates {
 		tenant, shard, _, err := metastorev1.ParseJobName(update.GetName())

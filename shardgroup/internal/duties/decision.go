@@ -1,14 +1,38 @@
 package duties
 
 import (
+	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
+
+// decidePoll is schedule.Poll, and tells whether slots were filled. They are not if a new job would carry a tombstone
+// that a completion of the same decision may take away or renew: replicas of earlier builds cannot apply that.
+func decidePoll(view PlanView, config schedule.Config, now planner.Time, asked schedule.Request) (d schedule.Decision, filled bool, err error) {
+	if d, err = schedule.Poll(view, config, now, asked); err != nil || len(d.Complete) == 0 {
+		return d, !asked.ReportsOnly, err
+	}
+	for _, job := range d.Create {
+		for _, name := range job.Tombstones {
+			held, err := view.View.Tombstones.Get(name)
+			if err != nil {
+				return d, false, err
+			}
+			if held.GetYields() || slices.ContainsFunc(d.Complete, func(c schedule.Completion) bool { return c.Was.Name == name }) {
+				asked.ReportsOnly = true
+				d, err = schedule.Poll(view, config, now, asked)
+				return d, false, err
+			}
+		}
+	}
+	return d, !asked.ReportsOnly, nil
+}
 
 // CompactionDecision puts what the planner decided under a leader epoch into the
 // words of the log. The reasons stay behind.

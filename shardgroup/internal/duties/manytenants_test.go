@@ -27,6 +27,29 @@ type tableGroup struct {
 	applied uint64
 }
 
+// newTableGroup owns all tenants, and has a leader.
+func newTableGroup(t *testing.T) *tableGroup {
+	engine, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{Durability: kv.NoWAL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := engine.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	db, err := engine.DB(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := &tableGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
+	whole := clusterv1.Keyspace_KEYSPACE_TENANT
+	g.apply(g.command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: []*clusterv1.Range{
+		{RangeId: 1, Keyspace: whole, GroupId: 2, Epoch: 1},
+	}}), g.command(raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, &raftlogv1.ClaimLeadership{NodeId: "n", Term: 1}))
+	return g
+}
+
 func (g *tableGroup) apply(commands ...*raftlogv1.Command) {
 	g.t.Helper()
 	encoded, err := (&raftlogv1.Entry{ProposedAt: uint64(time.Hour), Commands: commands}).MarshalVT()
@@ -64,24 +87,7 @@ func TestManyTenantsWithOneBlock(t *testing.T) {
 		t.Skip("takes long, and has no goroutines")
 	}
 	const tenants = 10_000
-	engine, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{Durability: kv.NoWAL})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := engine.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	db, err := engine.DB(2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	g := &tableGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
-	whole := clusterv1.Keyspace_KEYSPACE_TENANT
-	g.apply(g.command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: []*clusterv1.Range{
-		{RangeId: 1, Keyspace: whole, GroupId: 2, Epoch: 1},
-	}}), g.command(raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, &raftlogv1.ClaimLeadership{NodeId: "n", Term: 1}))
+	g, whole := newTableGroup(t), clusterv1.Keyspace_KEYSPACE_TENANT
 	block := func(n int, level uint32) *metastorev1.BlockMeta {
 		var id ulid.ULID
 		binary.BigEndian.PutUint64(id[8:], uint64(n)<<8|uint64(level))

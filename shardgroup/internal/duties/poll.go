@@ -93,11 +93,14 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	}
 	defer p.leave()
 	asked := schedule.FromPoll(request.GetPoll())
-	asked.ReportsOnly = request.GetReportsOnly()
+	asked.ReportsOnly = request.GetReportsOnly() && !request.GetAlsoFill()
 	var err error
 	for range maxDecisions {
 		var response *nodev1.PollCompactionResponse
 		if response, err = p.once(ctx, asked); !errors.Is(err, errStale) {
+			if response != nil {
+				response.Filled = response.Filled && request.GetAlsoFill()
+			}
 			return response, err
 		}
 		p.metrics.decisions.WithLabelValues("refused").Inc()
@@ -199,7 +202,7 @@ func (p *polls) decide(asked schedule.Request) (decision, error) {
 		view, config := PlanView{v}, p.rules()
 		config.Paused = config.Paused || v.Paused
 		var err error
-		if d.Decision, err = schedule.Poll(view, config, p.group.LogTime(v), asked); err != nil {
+		if d.Decision, d.response.Filled, err = decidePoll(view, config, p.group.LogTime(v), asked); err != nil {
 			return err
 		}
 		if d.response.Poll, err = d.Answer(view.WorkerJob); err != nil {
