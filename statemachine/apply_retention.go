@@ -204,7 +204,7 @@ func loadRetention(tx *kv.Tx) (*raftlogv1.RetentionRecord, error) {
 	if bucket == nil {
 		return record, nil
 	}
-	if err := record.UnmarshalVT(bucket.GetHot(retentionKey)); err != nil {
+	if err := record.UnmarshalVT(bucket.Get(retentionKey)); err != nil {
 		return nil, fmt.Errorf("statemachine: malformed record of retention: %w", err)
 	}
 	return record, nil

@@ -56,7 +56,7 @@ func loadHeader(tx *kv.Tx) (header, error) {
 	if bucket == nil {
 		return header{}, nil
 	}
-	return decodeHeader(bucket.GetHot(stateKey))
+	return decodeHeader(bucket.Get(stateKey))
 }
 
 // clusterOf returns the id of the cluster that the group is of, "" before it was told.

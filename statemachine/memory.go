@@ -22,7 +22,7 @@ import (
 //	its ranges (left)                     readers of that state     all of them
 //	what was read of index shards         all states, by version    the node's Cache
 //	the store's own: where queues begin,  all states, by version    the store
-//	buckets that are there, hot rows
+//	buckets that are there
 //
 // The store looks after its own. All else goes when an update fails, and when the store's
 // contents are replaced.

@@ -87,7 +87,7 @@ func Get(tx *kv.Tx, stream uint32, tenant string) (Mark, error) {
 	if rows == nil {
 		return Mark{}, nil
 	}
-	return decodeMark(rows.GetHot(key(stream, tenant)))
+	return decodeMark(rows.Get(key(stream, tenant)))
 }
 
 // Put stores the mark of a stream and tenant.

@@ -81,7 +81,7 @@ func get(jobs *kv.Bucket, name string) (*raftlogv1.JobState, error) {
 	if name == "" || len(name) > kv.MaxKeySize {
 		return nil, nil
 	}
-	stored := jobs.GetHot([]byte(name))
+	stored := jobs.Get([]byte(name))
 	if stored == nil {
 		return nil, nil
 	}
@@ -221,7 +221,7 @@ type kind struct {
 // count adds to the totals, which Flush writes.
 func (w *Writer) count(state *raftlogv1.JobState, by int) error {
 	if w.sums == nil {
-		totals, err := decodeTotals(w.totals.GetHot(totalsRow))
+		totals, err := decodeTotals(w.totals.Get(totalsRow))
 		if err != nil {
 			return err
 		}
@@ -285,5 +285,5 @@ func (v View) Totals() ([]Total, error) {
 	if v.totals == nil {
 		return nil, nil
 	}
-	return decodeTotals(v.totals.GetHot(totalsRow))
+	return decodeTotals(v.totals.Get(totalsRow))
 }

@@ -177,7 +177,7 @@ func (t *table[K, T]) get(key K, row []byte, rows *kv.Bucket, decode func([]byte
 	if k := t.known[key]; k != nil {
 		return &k.now, nil
 	}
-	stored, err := decode(rows.GetHot(row))
+	stored, err := decode(rows.Get(row))
 	if err != nil {
 		return nil, err
 	}

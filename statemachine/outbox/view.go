@@ -56,7 +56,7 @@ func (v View) Stream(shard uint32) (Stream, error) {
 	if v.rows == nil {
 		return decodeStream(nil)
 	}
-	return decodeStream(v.rows.GetHot(streamKey(tagStream, shard)))
+	return decodeStream(v.rows.Get(streamKey(tagStream, shard)))
 }
 
 // Listed is a stream, and of which shard.
@@ -172,7 +172,7 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	if v.rows == nil {
 		return func(func(Entry, error) bool) {}
 	}
-	p, err := decodeProgress(v.rows.GetHot(tenantKey(shard, tenant)))
+	p, err := decodeProgress(v.rows.Get(tenantKey(shard, tenant)))
 	if err != nil {
 		return func(yield func(Entry, error) bool) { yield(Entry{}, err) }
 	}

@@ -150,7 +150,7 @@ func (t Totals) encode() []byte {
 }
 
 func loadTotals(rows *kv.Bucket, level uint32) (Totals, error) {
-	stored := rows.GetHot([]byte{byte(level)})
+	stored := rows.Get([]byte{byte(level)})
 	switch len(stored) {
 	case 0:
 		return Totals{}, nil

@@ -63,7 +63,7 @@ func (v View) ordered(name, first []byte) iter.Seq2[Waiting, error] {
 			key, oldest, err := decodeOrderKey(k)
 			var n numbers
 			if err == nil {
-				n, err = decodeNumbers(blocks.GetHot(row(key.prefix(), tagNumbers, nil)))
+				n, err = decodeNumbers(blocks.Get(row(key.prefix(), tagNumbers, nil)))
 			}
 			if !yield(Waiting{key, oldest, int(n.blocks)}, err) || err != nil {
 				return
@@ -84,7 +84,7 @@ func (v View) Blocks(key Key, after Place) iter.Seq2[Place, error] {
 		first := prefix
 		if after != (Place{}) {
 			first = after.append(prefix[:len(prefix):len(prefix)])
-		} else if n, err := decodeNumbers(blocks.GetHot(row(key.prefix(), tagNumbers, nil))); err == nil {
+		} else if n, err := decodeNumbers(blocks.Get(row(key.prefix(), tagNumbers, nil))); err == nil {
 			// What was taken lies in front of the oldest, and costs a step each.
 			first = appendTime(prefix[:len(prefix):len(prefix)], n.oldest)
 		}

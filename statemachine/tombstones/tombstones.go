@@ -261,7 +261,7 @@ func (w *Writer) count(held, waiting int) error {
 }
 
 func stored(totals *kv.Bucket, key []byte) uint64 {
-	value := totals.GetHot(key)
+	value := totals.Get(key)
 	if len(value) != 8 {
 		return 0
 	}

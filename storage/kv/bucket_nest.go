@@ -138,7 +138,6 @@ func (tx *Tx) removeSpan(s span) error {
 		if tx.follower != nil {
 			tx.tell(s.prefix, nil, true)
 		}
-		tx.db.ns.hot.forget(s.prefix)
 		return tx.writer.DeleteRange(s.prefix, s.upper)
 	}
 	for _, key := range rows {

@@ -30,7 +30,7 @@ type DB struct {
 	NoSync bool
 
 	// NoMemory has transactions read again what others remember of earlier ones: which buckets there
-	// are, where queues begin, and hot rows. They see the same. It must not be set while one is open.
+	// are, and where queues begin. They see the same. It must not be set while one is open.
 	NoMemory bool
 
 	// MaxBatchSize is how many calls of Batch share a transaction at most. Zero or less: one.

@@ -49,14 +49,11 @@ type namespace struct {
 
 	buckets bucketCache
 	heads   heads
-	hot     hotRows
 }
 
 // replaced runs fn, which replaces all rows for those who begin later.
 func (ns *namespace) replaced(fn func() error) error {
-	return ns.hot.replace(func() error {
-		return ns.heads.forget(func() error { return ns.buckets.change(fn) })
-	})
+	return ns.heads.forget(func() error { return ns.buckets.change(fn) })
 }
 
 // firstTxID is what a reader of a namespace that was never written sees.

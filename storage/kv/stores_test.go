@@ -59,7 +59,6 @@ func TestOverBolt(t *testing.T) {
 		"ReadersDoNotBlock":         TestReadersDoNotBlock,
 		"ManyDeletedRanges":         TestManyDeletedRanges,
 		"Lending":                   TestLending,
-		"HotRows":                   TestHotRowsAreThoseOfTheTransaction,
 	} {
 		t.Run(name, test)
 	}

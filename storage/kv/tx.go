@@ -19,8 +19,6 @@ type Tx struct {
 	writable bool
 	managed  bool // inside Update, View or Batch
 	id       uint64
-	// Set before it ends.
-	committed bool
 
 	rows   rowstore.View   // what the transaction sees, nil once ended
 	writer rowstore.Writer // the same, of a writing one
@@ -30,8 +28,6 @@ type Tx struct {
 	// Commits that it sees at least, and what a writing one sets, for the namespace's heads.
 	commits uint64
 	heads   headWrites
-	// Of the namespace's hotRows.
-	turn uint64
 
 	root    Bucket
 	handles handles // of buckets given out lately
@@ -61,7 +57,7 @@ const (
 )
 
 func newReadTx(db *DB) (tx *Tx, err error) {
-	tx = &Tx{db: db, commits: db.ns.heads.applied.Load(), turn: db.ns.hot.readerTurn()}
+	tx = &Tx{db: db, commits: db.ns.heads.applied.Load()}
 	tx.version = db.ns.buckets.during(func() { tx.rows, err = db.engine.store.View(db.ns.span) })
 	if err != nil {
 		return nil, fmt.Errorf("kv: begin: %w", err)
@@ -82,7 +78,6 @@ func newWriteTx(db *DB) (*Tx, error) {
 		rows:     writer,
 		writer:   writer,
 		version:  db.ns.buckets.version.Load(),
-		turn:     db.ns.hot.open(),
 	}
 	tx.heads.begin(db.ns.heads.all())
 	tx.init(db.ns)
@@ -142,7 +137,7 @@ func (tx *Tx) Commit() error {
 		tx.end()
 		return fmt.Errorf("kv: commit: %w", err)
 	}
-	tx.db.ns.txID, tx.committed = tx.id, true
+	tx.db.ns.txID = tx.id
 	tx.db.engine.durable.written.Add(1)
 	tx.end()
 	for _, fn := range tx.onCommit {
@@ -207,9 +202,6 @@ func (tx *Tx) end() {
 		tx.db.engine.events.Errorf("free transaction: %v", err)
 	}
 	db := tx.db
-	if tx.writable {
-		db.ns.hot.close(tx.committed)
-	}
 	tx.db, tx.rows, tx.writer = nil, nil, nil
 	tx.handles = handles{}
 	tx.arena.release()
@@ -239,11 +231,7 @@ func (tx *Tx) set(key, value []byte) error {
 	if len(tx.heads.list) > 0 {
 		tx.heads.set(key)
 	}
-	if err := tx.writer.Set(key, value); err != nil {
-		return err
-	}
-	tx.db.ns.hot.wrote(key, value, true)
-	return nil
+	return tx.writer.Set(key, value)
 }
 
 // remove deletes a row, whether it exists or not.
@@ -255,11 +243,7 @@ func (tx *Tx) remove(key []byte) error {
 		tx.tell(key, nil, true)
 	}
 	tx.writes++
-	if err := tx.writer.Delete(key); err != nil {
-		return err
-	}
-	tx.db.ns.hot.wrote(key, nil, false)
-	return nil
+	return tx.writer.Delete(key)
 }
 
 // setBucketRow writes the row of a bucket that handles may know.
