@@ -29,7 +29,9 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 	for second := range *takeoverSegments {
 		segments = append(segments, w.segment(second))
 	}
-	importing(t, s, exitOK, "-boltdb", source(t, func(db *pyroscopedbtest.Writer) {
+	// Jobs take segments in the order of their arrival. One at a time, they begin with the
+	// first, so none is the same as one of the other metastore's, which begin with the fourth.
+	importing(t, s, exitOK, "-concurrency", "1", "-batch", "1", "-boltdb", source(t, func(db *pyroscopedbtest.Writer) {
 		for _, segment := range segments {
 			db.Add(segment)
 		}
@@ -39,12 +41,10 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 		unreported = append(unreported, w.compact(segments[first:first+20]...)...)
 	}
 	w.work(segments)
-	// Some jobs may have come out the same, and made the same blocks.
-	unreported = slices.DeleteFunc(unreported, func(block *metastorev1.BlockMeta) bool {
-		return len(blocksIn(t, s, block, block)) > 0
-	})
-	if len(unreported) == 0 {
-		t.Fatal("there is nothing that could double")
+	for _, block := range unreported {
+		if len(blocksIn(t, s, block, block)) > 0 {
+			t.Fatalf("a job has made %s again, so it cannot double", w.name(block))
+		}
 	}
 	wantOnce := func(when string) {
 		t.Helper()
