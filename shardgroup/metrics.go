@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/scan"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 // metrics are a node's. Names with the prefix pyroscope_metastore_ are those
@@ -86,6 +87,21 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m.collectors = append(m.collectors, m.balance.Collectors()...)
 	registerer.MustRegister(m.collectors...)
 	return m
+}
+
+// watchIndexCache adds the metrics of the node's cache.
+func (m *metrics) watchIndexCache(cache *statemachine.Cache) {
+	collectors := []prometheus.Collector{
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "skerry_index_cache_bytes", Help: "Memory that cached strings and label sets take, up to -store.index-cache-bytes.",
+		}, func() float64 { return float64(cache.Bytes()) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "skerry_index_stream_loads_total",
+			Help: "Times that the label sets of a stream were read from the disk to add or remove segments. More than one a second: raise -store.index-cache-bytes.",
+		}, func() float64 { return float64(cache.StreamLoads()) }),
+	}
+	m.registerer.MustRegister(collectors...)
+	m.collectors = append(m.collectors, collectors...)
 }
 
 func (m *metrics) reported(taken bool) {

@@ -200,10 +200,12 @@ func (n *Node) followOverrides() error {
 // newHost makes what runs the node's replicas, and connects it with what the node does for them.
 func (n *Node) newHost(nodeID string) *raft.Host {
 	o := n.options
+	cache := statemachine.NewCache(o.IndexCacheBytes)
+	n.metrics.watchIndexCache(cache)
 	return raft.NewHost(n.life, raft.Options{
 		DataDir: o.DataDir, NodeID: nodeID, RaftAddress: o.RaftAddress, ListenAddress: o.RaftListenAddress,
 		RTT: o.RTT, Transport: o.Transport, Tracing: o.Tracing, RecordWork: o.recordWork,
-		Engine: n.engine, Cache: statemachine.NewCache(o.IndexCacheBytes), Clock: n.clock.Clock,
+		Engine: n.engine, Cache: cache, Clock: n.clock.Clock,
 		Metrics: n.metrics.raft, Registerer: n.metrics.registerer,
 		Room:   n.disk.room,
 		Synced: func(took time.Duration) { n.disk.watchdog.Synced(o.DataDir, took) },

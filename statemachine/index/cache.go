@@ -3,6 +3,7 @@ package index
 import (
 	"container/list"
 	"sync"
+	"sync/atomic"
 )
 
 // Cache keeps the dictionaries of index shards in memory, for all groups of a
@@ -18,6 +19,8 @@ import (
 // removal is never taken for anything else.
 type Cache struct {
 	limit int
+	// See StreamLoads.
+	streamLoads atomic.Uint64
 
 	mu sync.Mutex
 	// Of dictionaries, and of what writers left.
@@ -67,6 +70,10 @@ func (c *Cache) Bytes() int {
 	defer c.mu.Unlock()
 	return c.bytes + c.writerBytes
 }
+
+// StreamLoads returns how often a writer read a shard of segments from the store, since the cache did not
+// hold it. That takes as long as tens of adds, so the cache is too small if it goes on.
+func (c *Cache) StreamLoads() uint64 { return c.streamLoads.Load() }
 
 // GroupCache is one group's part of a Cache.
 type GroupCache struct {

@@ -334,3 +334,29 @@ func TestReadersBesideTheWriter(t *testing.T) {
 	close(stop)
 	readers.Wait()
 }
+
+// A stream's label sets take some 45 bytes each. While they fit, no add reads them again.
+func TestLabelSetsOfStreamsStayInMemory(t *testing.T) {
+	const segments, sets = 100, 400
+	for limit, stay := range map[int]bool{60 * segments * sets: true, 20 * segments * sets: false} {
+		cache := index.NewCache(limit)
+		s := &store{kvtest.DB(t, 1), cache.Group()}
+		for n := range segments {
+			block := numbered(n)
+			dataset, first := block.Datasets[0], int32(len(block.StringTable))
+			block.Datasets, dataset.Labels = block.Datasets[:1], nil
+			block.StringTable = append(block.StringTable, "service_name", fmt.Sprint("service-", n), "__profile_type__")
+			for set := range int32(sets) {
+				block.StringTable = append(block.StringTable, fmt.Sprint("type-", set))
+				dataset.Labels = append(dataset.Labels, 2, first, first+1, first+2, first+3+set)
+			}
+			s.change(t, func(w *index.Writer) error {
+				_, err := addTo(w, block, uint64(n+1))
+				return err
+			})
+		}
+		if loads := cache.StreamLoads(); (loads == 0) != stay {
+			t.Errorf("with a cache of %d bytes, %d of %d adds read the stream's label sets", limit, loads, segments)
+		}
+	}
+}

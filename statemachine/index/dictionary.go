@@ -25,13 +25,9 @@ type dictionary struct {
 	// Made when they pay off; nil before.
 	byString map[string]int32
 	byTenant map[int32][]int32
-	// By encoding; the writer's only.
-	bySeries map[string]int32
-	// The series of a dataset, by tenant and labels as encoded by the writer, whose
-	// it is. Bounded.
-	byLabels    map[string][]int32
-	labelsBytes int
-	bytes       int
+	// The writer's only.
+	bySeries *seriesNumbers
+	bytes    int
 
 	// Where queries begin, as far as it is known: of the same beginning.
 	frontier atomic.Pointer[frontier]
@@ -153,7 +149,7 @@ func (d *dictionary) indexAdded(number int32) {
 		d.byTenant[tenant] = append(d.byTenant[tenant], number)
 	}
 	if d.bySeries != nil {
-		d.bySeries[string(appendSeries(nil, d.series.at(number)))] = number
+		d.bySeries.added(&d.series, number)
 	}
 }
 
@@ -164,22 +160,6 @@ func appendSeries(to []byte, s series) []byte {
 		to = appendNumber(to, ref)
 	}
 	return to
-}
-
-// labelsMax bounds what byLabels holds, in bytes.
-const labelsMax = 256 << 10
-
-// remember keeps the series of a dataset's labels.
-func (d *dictionary) remember(labels string, numbers []int32) {
-	cost := 100 + len(labels) + 4*len(numbers)
-	if cost > labelsMax {
-		return
-	}
-	if d.byLabels == nil || d.labelsBytes+cost > labelsMax {
-		d.byLabels, d.labelsBytes = map[string][]int32{}, 0
-	}
-	d.byLabels[labels] = numbers
-	d.labelsBytes += cost
 }
 
 func (d *dictionary) indexStrings() {
@@ -204,16 +184,13 @@ func (d *dictionary) indexTenants() {
 }
 
 func (d *dictionary) indexSeries() {
-	if d.bySeries != nil {
-		return
-	}
-	d.bySeries = make(map[string]int32, d.series.len())
-	var encoded []byte
-	for number := range int32(d.series.len()) {
-		encoded = appendSeries(encoded[:0], d.series.at(number))
-		d.bySeries[string(encoded)] = number
+	if d.bySeries == nil {
+		d.bySeries = newSeriesNumbers(&d.series, usualSeries)
 	}
 }
+
+// usualSeries is about how many a tenant's block has.
+const usualSeries = 40
 
 // cost is about what a dictionary takes in memory for all, and for its writer alone.
 func (d *dictionary) cost() (shared, writers int) {
@@ -223,14 +200,14 @@ func (d *dictionary) cost() (shared, writers int) {
 	if d.byTenant != nil {
 		shared += 8 * d.series.len()
 	}
-	return shared, 70*len(d.bySeries) + d.labelsBytes
+	return shared, d.bySeries.bytes()
 }
 
 // shed gives up what only a writer needs.
 func (d *dictionary) shed() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.bySeries, d.byLabels, d.labelsBytes = nil, nil, 0
+	d.bySeries = nil
 }
 
 // terms is as much of a dictionary as one state of the shard knows. It does

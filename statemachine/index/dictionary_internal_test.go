@@ -1,7 +1,9 @@
 package index
 
 import (
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 )
@@ -25,8 +27,34 @@ func TestMapsFollowWhatIsRead(t *testing.T) {
 		t.Errorf("by tenant %v, want %v", d.byTenant, want)
 	}
 	for number, s := range all {
-		if got, known := d.bySeries[string(appendSeries(nil, s))]; !known || got != int32(number) {
-			t.Errorf("series %v is number %d, %v; want %d", s, got, known, number)
+		if got := d.bySeries.of(&d.series, s); got != int32(number) {
+			t.Errorf("series %v is number %d, want %d", s, got, number)
+		}
+	}
+}
+
+// Series differ by tenant, by the order of their labels and by their length, also while the table grows.
+func TestSeriesNumbersAgainstMap(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	d, want := newDictionary(1), map[string]int32{}
+	for range 20_000 {
+		if random.IntN(2000) == 0 {
+			d.shed()
+		}
+		d.indexSeries()
+		s := series{tenant: random.Int32N(4)}
+		for range 2 * random.IntN(4) {
+			s.set = append(s.set, random.Int32N(4))
+		}
+		number, known := want[fmt.Sprint(s)]
+		if !known {
+			number = absent
+		}
+		if got := d.bySeries.of(&d.series, s); got != number {
+			t.Fatalf("series %v is number %d, want %d", s, got, number)
+		}
+		if !known {
+			want[fmt.Sprint(s)] = d.addSeries(s)
 		}
 	}
 }

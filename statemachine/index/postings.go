@@ -318,9 +318,12 @@ func childOf(shard *kv.Bucket, level int, number uint32) (child, error) {
 	return readAll(row)
 }
 
-// post adds a block to the postings: to those of the tail, which must be
-// loaded, and, when these are complete, as nodes.
+// post adds a block to the postings: to those of the tail and, when these are
+// complete, as nodes. For the last of them the tail must be loaded.
 func (s *openShard) post(number uint32, c child) error {
+	if s.writing.tail == nil {
+		return nil
+	}
 	s.writing.tail = append(s.writing.tail, c)
 	if len(s.writing.tail) < fanout {
 		return nil

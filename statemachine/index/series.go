@@ -157,7 +157,10 @@ func (s *openShard) translate(block *metastorev1.BlockMeta) ([][]int32, error) {
 // Strings are interned in the fixed order of exported tables: block tenant, creator, then
 // for each dataset tenant, name and labels.
 func (d *dictionary) translate(block *metastorev1.BlockMeta) [][]int32 {
-	i := interner{d: d, block: block, known: make([]int32, len(block.StringTable))}
+	i := interner{
+		d: d, block: block, known: make([]int32, len(block.StringTable)),
+		set: make([]int32, 0, 16), numbers: make([]int32, 0, 8*len(block.Datasets)),
+	}
 	block.Tenant, block.CreatedBy = i.ref(block.Tenant), i.ref(block.CreatedBy)
 	sets := make([][]int32, len(block.Datasets))
 	for n, dataset := range block.Datasets {
@@ -172,9 +175,9 @@ type interner struct {
 	d     *dictionary
 	block *metastorev1.BlockMeta
 	// By the block's own number; 0 if not translated yet (and for "").
-	known   []int32
-	encoded []byte
-	labels  []int32
+	known []int32
+	// The label set under way, and the series of all that came.
+	set, numbers []int32
 }
 
 func (i *interner) ref(own int32) int32 {
@@ -192,36 +195,21 @@ func (i *interner) ref(own int32) int32 {
 	return i.known[own]
 }
 
-// sets returns the series of a dataset's label sets. Datasets come with the same
-// ones again and again, so those of all sets together are known, too.
+// sets returns the series of a dataset's label sets.
 func (i *interner) sets(dataset *metastorev1.Dataset) []int32 {
-	i.labels = i.labels[:0]
-	i.encoded = appendNumber(i.encoded[:0], dataset.Tenant)
+	first := len(i.numbers)
 	sets := labelSets(dataset.Labels)
 	for set, ok := sets.next(); ok; set, ok = sets.next() {
-		i.labels = append(i.labels, int32(len(set)))
-		i.encoded = appendNumber(i.encoded, int32(len(set)))
+		i.set = i.set[:0]
 		for _, own := range set {
-			ref := i.ref(own)
-			i.labels = append(i.labels, ref)
-			i.encoded = appendNumber(i.encoded, ref)
+			i.set = append(i.set, i.ref(own))
 		}
-	}
-	if numbers, known := i.d.byLabels[string(i.encoded)]; known {
-		return numbers
-	}
-	whole := string(i.encoded)
-	var numbers []int32
-	for rest := i.labels; len(rest) > 0; rest = rest[1+rest[0]:] {
-		one := series{dataset.Tenant, rest[1 : 1+rest[0]]}
-		i.encoded = appendSeries(i.encoded[:0], one)
-		number, known := i.d.bySeries[string(i.encoded)]
-		if !known {
-			one.set = slices.Clone(one.set)
+		one := series{dataset.Tenant, i.set}
+		number := i.d.bySeries.of(&i.d.series, one)
+		if number == absent {
 			number = i.d.addSeries(one)
 		}
-		numbers = append(numbers, number)
+		i.numbers = append(i.numbers, number)
 	}
-	i.d.remember(whole, numbers)
-	return numbers
+	return i.numbers[first:]
 }

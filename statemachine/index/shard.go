@@ -44,7 +44,7 @@ type writing struct {
 	tenants   map[string]Bounds
 	unsettled map[string]struct{}
 	// Blocks that are not below a node of the postings yet, by number; nil if
-	// they were not read yet.
+	// they are not known. They are read when they become a node.
 	tail []child
 }
 
@@ -86,17 +86,20 @@ func (s *openShard) load(cache *GroupCache) error {
 		s.begun(s.writing.record)
 		return nil
 	}
+	if s.key.Segments() {
+		cache.cache.streamLoads.Add(1)
+	}
 	rows := newRowCursor(s.bucket)
 	defer rows.cursor.Release() // a transaction may change thousands of shards
 	if err := s.loadRecord(rows); err != nil {
 		return err
 	}
 	s.dictionary, s.writing = cache.dictionary(s.name, s.record.Born), newWriting()
-	if last, _ := s.bucket.Cursor().Last(); len(last) == 1+len(ulid.ULID{}) && last[0] == tagID {
-		s.writing.ids = recent.After(ulid.ULID(last[1:]))
-	}
 	if _, err := s.dictionary.extend(rows, s.record); err != nil {
 		return err
+	}
+	if last, _ := rows.cursor.Last(); len(last) == 1+len(ulid.ULID{}) && last[0] == tagID {
+		s.writing.ids = recent.After(ulid.ULID(last[1:]))
 	}
 	if len(s.dictionary.strings) != int(s.record.Strings)+1 || s.dictionary.series.len() != int(s.record.Series) {
 		return fmt.Errorf("%w: %d strings and %d series, the record says %d and %d", errDictionary,
@@ -147,8 +150,10 @@ func (s *openShard) number(id ulid.ULID) []byte {
 func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64) error {
 	bounds, objectBytes := Bounds{block.GetMinTime(), block.GetMaxTime()}, block.GetSize()
 	tenants, anyHidden := s.boundsIn(block, id.Time())
-	if err := s.loadTail(); err != nil {
-		return err
+	if s.record.Next%fanout == fanout-1 { // it completes a node
+		if err := s.loadTail(); err != nil {
+			return err
+		}
 	}
 	sets, err := s.translate(block)
 	if err != nil {
@@ -216,9 +221,6 @@ func (s *openShard) remove(id ulid.ULID, idRow []byte, entry uint64) (uint64, er
 	var other metastorev1.BlockMeta
 	if err := other.UnmarshalVT(b.other); err != nil {
 		return 0, fmt.Errorf("%w %s: %w", errEntry, id, err)
-	}
-	if err := s.loadTail(); err != nil {
-		return 0, err
 	}
 	if first := s.record.Next - uint32(len(s.writing.tail)); number >= first {
 		s.writing.tail[number-first] = child{}

@@ -1,0 +1,69 @@
+package index
+
+import (
+	"math/bits"
+	"math/rand/v2"
+	"slices"
+)
+
+// seriesNumbers finds the numbers of a list's series: a hash table with open addressing that
+// holds nothing but the numbers. The streams of a node have up to millions of series, all of which
+// each add may name. A map by their encoding takes ten times the memory.
+type seriesNumbers struct {
+	// A series' number plus one; 0 for none. A power of two, and at most three quarters full.
+	slots []int32
+}
+
+// seriesSeeds keep clients from choosing label sets that share a slot. No number depends on them.
+var seriesSeeds = [2]uint64{rand.Uint64(), rand.Uint64()}
+
+func (s series) hash() uint64 {
+	mix := func(a, b uint64) uint64 {
+		high, low := bits.Mul64(a^seriesSeeds[0], b^seriesSeeds[1])
+		return high ^ low
+	}
+	h := uint64(s.tenant)
+	for rest := s.set; len(rest) > 1; rest = rest[2:] {
+		h = mix(h, uint64(rest[0])<<32|uint64(rest[1]))
+	}
+	return mix(h, uint64(len(s.set)))
+}
+
+// newSeriesNumbers returns those of a list, with room for so many more.
+func newSeriesNumbers(list *seriesList, more int) *seriesNumbers {
+	n := &seriesNumbers{slots: make([]int32, 1<<bits.Len(uint(list.len()+more)*4/3+1))}
+	for number := range int32(list.len()) {
+		*n.slot(list, list.at(number)) = number + 1
+	}
+	return n
+}
+
+// slot returns where a series' number is, or would be.
+func (n *seriesNumbers) slot(list *seriesList, s series) *int32 {
+	mask := uint64(len(n.slots) - 1)
+	for at := s.hash() & mask; ; at = (at + 1) & mask {
+		slot := &n.slots[at]
+		if *slot == 0 || list.tenant(*slot-1) == s.tenant && slices.Equal(list.set(*slot-1), s.set) {
+			return slot
+		}
+	}
+}
+
+// of returns the number of a series, absent if the list does not have it.
+func (n *seriesNumbers) of(list *seriesList, s series) int32 { return *n.slot(list, s) - 1 }
+
+// added takes note of a series that was added to the list.
+func (n *seriesNumbers) added(list *seriesList, number int32) {
+	if 4*list.len() > 3*len(n.slots) {
+		*n = *newSeriesNumbers(list, 0)
+	}
+	*n.slot(list, list.at(number)) = number + 1
+}
+
+// bytes is what the numbers take in memory; nil takes none.
+func (n *seriesNumbers) bytes() int {
+	if n == nil {
+		return 0
+	}
+	return 4 * len(n.slots)
+}
