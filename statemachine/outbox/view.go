@@ -180,11 +180,16 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 }
 
 // chain begins behind what is finished: rows that were deleted lately cost as much to
-// step over as others. If nothing was issued since, nothing waits.
+// step over as others. If nothing was issued since, nothing waits. Mostly one transfer does,
+// which is found in memory without a look into the store's tables.
 func chain(rows *kv.Bucket, shard uint32, tenant string, p Progress) iter.Seq2[Entry, error] {
 	prefix := chainKey(shard, tenant)
 	return func(yield func(Entry, error) bool) {
 		if p.Finished == p.Issued {
+			return
+		}
+		if last, alone := onlyTransfer(rows, entryKey(shard, tenant, p.Issued), p.Finished); alone {
+			yield(Entry{Position{shard, p.Issued, tenant}, last}, nil)
 			return
 		}
 		for k, stored := range walk(rows, entryKey(shard, tenant, p.Finished+1), func() *kv.Cursor { return rows.PrefixCursor(prefix) }) {
@@ -199,6 +204,17 @@ func chain(rows *kv.Bucket, shard uint32, tenant string, p Progress) iter.Seq2[E
 			}
 		}
 	}
+}
+
+// onlyTransfer returns the last transfer of a chain if all before it are finished. What is wrong
+// with its row is left for a walk to find.
+func onlyTransfer(rows *kv.Bucket, key []byte, finished uint64) (last *raftlogv1.Transfer, alone bool) {
+	rows.Peek(key, func(stored []byte) {
+		var err error
+		last, err = decodeTransfer(stored)
+		alone = err == nil && last.GetPrevious() == finished
+	})
+	return last, alone
 }
 
 // Watermarks lists the streams in spans that ever made a transfer to a tenant,

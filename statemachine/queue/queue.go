@@ -83,6 +83,9 @@ func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 	}
 	if k.loaded {
 		k.blocks.Add(id)
+		if key.Tenant != "" {
+			k.blocks.Keep(knownTenantIDs)
+		}
 	}
 	oldest := at
 	if k.now.blocks > 0 {
@@ -244,8 +247,9 @@ type Known struct {
 	counted [Levels]bool
 }
 
-// knownKeys bounds what is known.
-const knownKeys = 512
+// Bounds of what is known: keys, and the ids of a tenant's key. Tenants' keys are many, and their
+// blocks come nearly in order.
+const knownKeys, knownTenantIDs = 8192, 8
 
 // NewKnown returns one of which nothing is known.
 func NewKnown() *Known { return &Known{keys: recent.New[Key, known](knownKeys)} }
@@ -282,7 +286,9 @@ func (w *Writer) of(key Key) (*known, error) {
 
 // waits tells whether a block waits.
 func (w *Writer) waits(k *known, id ulid.ULID) bool {
-	if k.asked && !k.loaded {
+	if k.now.blocks == 0 {
+		k.blocks, k.loaded = recent.IDs{}, true
+	} else if k.asked && !k.loaded {
 		k.blocks, k.loaded = recent.After(w.newest(k)), true
 	}
 	k.asked = true
@@ -293,6 +299,7 @@ func (w *Writer) waits(k *known, id ulid.ULID) bool {
 func (w *Writer) newest(k *known) ulid.ULID {
 	first := row(k.prefix, tagID, nil)
 	cursor := w.blocks().Cursor()
+	defer cursor.Release()
 	found, _ := cursor.Seek(row(k.prefix, tagID+1, nil))
 	if found == nil {
 		found, _ = cursor.Last()

@@ -81,9 +81,15 @@ func (s *IDs) Add(id ulid.ULID) {
 		return
 	}
 	if s.above = slices.Insert(s.above, at, id); len(s.above) > maxIDs {
-		const half = maxIDs / 2
-		s.floor = s.above[half-1]
-		s.above = slices.Delete(s.above, 0, half)
+		s.Keep(maxIDs/2 + 1)
+	}
+}
+
+// Keep forgets all but so many of the greatest ids.
+func (s *IDs) Keep(ids int) {
+	if more := len(s.above) - ids; more > 0 {
+		s.floor = s.above[more-1]
+		s.above = slices.Delete(s.above, 0, more)
 	}
 }
 

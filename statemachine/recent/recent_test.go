@@ -1,7 +1,10 @@
 package recent_test
 
 import (
+	"math/rand/v2"
 	"testing"
+
+	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/statemachine/recent"
 )
@@ -38,5 +41,31 @@ func TestAgeForgetsWhatIsNotUsed(t *testing.T) {
 	m.Age()
 	if m.Get(20) != nil || m.Get(3) != nil {
 		t.Error("what is not used any more is kept")
+	}
+}
+
+// Whatever was forgotten, no id of the set is called absent; and one above all always is.
+func TestIDsNeverDenyWhatCame(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	id := func(n int) ulid.ULID { return ulid.ULID{14: byte(n >> 8), 15: byte(n)} }
+	for _, keep := range []int{0, 1, 8, 1000} {
+		var ids recent.IDs
+		var came []int
+		for n := range 600 {
+			came = append(came, 1+n+random.IntN(20))
+			ids.Add(id(came[n]))
+			ids.Keep(keep)
+			for _, there := range came {
+				if ids.Absent(id(there)) {
+					t.Fatalf("keeping %d: id %d came, and is called absent", keep, there)
+				}
+			}
+			if !ids.Absent(id(n + 21)) {
+				t.Fatalf("keeping %d: an id above all is not known to be absent", keep)
+			}
+		}
+		if ids.Bytes() > 16*2*(keep+2) {
+			t.Errorf("keeping %d takes %d bytes", keep, ids.Bytes())
+		}
 	}
 }

@@ -22,17 +22,16 @@ type Known struct {
 }
 
 // knownOwners bounds what is known.
-const knownOwners = 512
+const knownOwners = 8192
 
 type owner struct {
 	tenant string
 	shard  uint32
 }
 
-// newest is a block and a partition, once they are loaded: no tombstone of their owner
-// remembers a younger block, or takes a later partition.
+// newest is a block and a partition: no tombstone of their owner remembers a younger block, or
+// takes a later partition.
 type newest struct {
-	loaded bool
 	id     ulid.ULID
 	buried uint64 // 0 for none
 }
@@ -57,20 +56,16 @@ func (k *Known) bury(tenant string, shard uint32, partition uint64) {
 // later tells whether a partition is known to be later than any that a tombstone takes.
 func (w *Writer) later(tenant string, shard uint32, partition uint64) bool {
 	n := w.known.owners.Get(owner{tenant, shard})
-	return n != nil && n.loaded && partition > n.buried
+	return n != nil && partition > n.buried
 }
 
 // younger tells whether a block is known to be younger than any that a tombstone
-// remembers, as are most that come: what was compacted came before. An owner asked for
-// once need not be asked for again: only then it is worth a look at what there is.
+// remembers, as are most that come: what was compacted came before.
 func (w *Writer) younger(tenant string, shard uint32, id ulid.ULID) bool {
 	n := w.known.owners.Get(owner{tenant, shard})
-	switch {
-	case n == nil:
-		w.known.owners.Put(owner{tenant, shard}, &newest{})
-		return false
-	case !n.loaded:
-		n.id, n.buried, n.loaded = w.newest(tenant, shard), w.lastBuried(tenant, shard), true
+	if n == nil {
+		n = &newest{w.newest(tenant, shard), w.lastBuried(tenant, shard)}
+		w.known.owners.Put(owner{tenant, shard}, n)
 	}
 	return id.Compare(n.id) > 0
 }
@@ -99,6 +94,7 @@ func (w *Writer) lastBuried(tenant string, shard uint32) uint64 {
 func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
 	end := append(of[:len(of):len(of)], bytes.Repeat([]byte{0xff}, length)...)
 	cursor := rows.Cursor()
+	defer cursor.Release()
 	found, _ := cursor.Seek(end)
 	switch {
 	case found == nil:
