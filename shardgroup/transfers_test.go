@@ -1,7 +1,9 @@
 package shardgroup_test
 
 import (
+	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -119,6 +121,52 @@ func TestTransfersWaitForSickGroups(t *testing.T) {
 	await(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
 	if count, sum := histogramOf(t, registry, "skerry_transfers_age_seconds"); count != 2 || sum != 180 {
 		t.Errorf("%d transfers were accepted, %v old together", count, sum)
+	}
+}
+
+// What a job makes of many tenants is accepted and forgotten by several commands, between which adds
+// have their turn.
+func TestManyTransfersGoInParts(t *testing.T) {
+	var acks atomic.Int32
+	options := shardgroup.Options{
+		DataDir: t.TempDir(), RaftAddress: freeAddress(t), Found: true, Groups: 1, RTT: 5 * time.Millisecond,
+		CacheBytes: 8 << 20, MemTableBytes: 4 << 20, Now: newClock(blockTime).now,
+	}
+	options.OnTransfer(func(step string) {
+		if step == "acked" {
+			acks.Add(1)
+		}
+	})
+	node, err := openReady(t.Context(), options, zaptest.NewLogger(t), prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { closeNode(t, node) })
+	m := rangeMap(t, node)
+	tenants := make([]string, 300)
+	for n := range tenants {
+		tenants[n] = fmt.Sprint("tenant-", n)
+	}
+	for serial := range 20 {
+		add(t, node, m, testBlock(serial, "", 1, 0, tenants[15*serial:15*serial+15]...))
+	}
+	poll(t, node, 1)
+	answer := poll(t, node, 1).GetPoll()
+	sources, err := sourcesOf(t.Context(), t, node, m, answer.GetCompactionJobs()[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	poll(t, node, 0, success(answer.GetAssignments()[0], merge(answer.GetCompactionJobs()[0], sources)))
+	await(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
+	await(t, "three commands with acks", func() bool { return acks.Load() >= 3 })
+	found, err := sourcesFound(t.Context(), node, m, tenants...)
+	if err != nil || len(found) != len(tenants) {
+		t.Fatalf("%d of %d datasets are found: %v", len(found), len(tenants), err)
+	}
+	for source, times := range found {
+		if times != 1 {
+			t.Errorf("%s is found %d times", source, times)
+		}
 	}
 }
 

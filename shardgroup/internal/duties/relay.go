@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -35,8 +34,9 @@ const (
 	// The rest after a plan that has sent something, and lacked no room. Queries see what waits, so nobody misses it,
 	// and the results of several jobs share entries and rows.
 	outboxGather = 500 * time.Millisecond
-	// What one batch may take: a proposal, and the way there.
-	handoverTimeout = raft.ProposalTimeout + time.Second
+	// Between the batches of such a plan. Applied at the same time, they would take all processors
+	// of a small node, and adds would wait for them. All are sent within half of the rest.
+	outboxStagger = 30 * time.Millisecond
 	// Between two lines of the log about failures of one group.
 	relayLog = 30 * time.Second
 )
@@ -182,9 +182,11 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		t.failed("plan", err)
 		return outboxInterval, 0
 	}
-	for _, batch := range plan.Batches {
+	rest, stagger := pace(plan)
+	for i, batch := range plan.Batches {
 		attempt := t.attempts[batch.Group]
 		t.working.Go(func() {
+			loops.Pause(t.ctx, time.Duration(i)*stagger)
 			t.duties.options.Reached("before send")
 			started := time.Now()
 			outcomes, err := t.send(m, batch, attempt)
@@ -196,6 +198,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	}
 	if len(plan.Acks) > 0 {
 		t.working.Go(func() {
+			loops.Pause(t.ctx, time.Duration(len(plan.Batches))*stagger)
 			err := t.ackAll(acks)
 			t.ended <- func() {
 				t.loop.AckEnded(plan.Acks, err)
@@ -205,10 +208,16 @@ func (t *tenure) step() (wait, rest time.Duration) {
 			}
 		})
 	}
-	if len(plan.Batches) > 0 && !plan.More && !plan.Crowded {
-		rest = outboxGather
-	}
 	return nextLook(plan, now), rest
+}
+
+// pace returns the rest after a plan, and the time between what it sends. There is neither if
+// transfers wait for room.
+func pace(plan delivery.Plan) (rest, stagger time.Duration) {
+	if len(plan.Batches) == 0 || plan.More || plan.Crowded {
+		return 0, 0
+	}
+	return outboxGather, outboxStagger
 }
 
 // nextLook is how long after a plan the next one is made if nothing happens.
@@ -279,56 +288,4 @@ func (t *tenure) failed(reason string, err error) {
 	}
 	t.said = time.Now()
 	t.log.Warn("delivering transfers failed, will try again", zap.String("reason", reason), zap.Error(err))
-}
-
-// send hands a batch over to a replica of its group, another one at each attempt.
-func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int) ([]*raftlogv1.AcceptOutcome, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)
-	defer cancel()
-	transfers := &raftlogv1.AcceptTransfers{Transfers: batch.Transfers}
-	if attempt > 0 {
-		if err := readable(transfers); err != nil {
-			return nil, err
-		}
-	}
-	answer, err := t.duties.handOver(ctx, m, &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: transfers}, attempt)
-	return answer.GetOutcomes().GetOutcomes(), err
-}
-
-// readable calls transfers invalid whose encoded blocks are damaged. Another node would only tell that
-// its call failed.
-func readable(transfers *raftlogv1.AcceptTransfers) error {
-	encoded, err := transfers.MarshalVT()
-	if err == nil {
-		err = new(raftlogv1.AcceptTransfers).UnmarshalVT(encoded)
-	}
-	if err != nil {
-		return status.Errorf(codes.InvalidArgument, "a block in the outbox is damaged: inspect the store: %v", err)
-	}
-	return nil
-}
-
-// handOver asks the node's own replica first, and others after failures.
-func (d *Duties) handOver(ctx context.Context, m *clusterv1.Map, request *nodev1.AcceptTransfersRequest, attempt int) (*nodev1.AcceptTransfersResponse, error) {
-	var nodes []string
-	if _, err := d.Of(request.GetGroupId()); err == nil {
-		nodes = append(nodes, d.options.Cluster.ID())
-	}
-	for _, replica := range m.Group(request.GetGroupId()).Voters() {
-		if replica.GetNodeId() != d.options.Cluster.ID() {
-			nodes = append(nodes, replica.GetNodeId())
-		}
-	}
-	if len(nodes) == 0 {
-		return nil, fmt.Errorf("%w: no replica of group %d is known", fault.ErrNotReady, request.GetGroupId())
-	}
-	chosen := nodes[attempt%len(nodes)]
-	if chosen == d.options.Cluster.ID() {
-		return d.options.AcceptTransfers(ctx, request)
-	}
-	client, err := d.options.Cluster.Peer(chosen)
-	if err != nil {
-		return nil, err
-	}
-	return client.AcceptTransfers(ctx, request)
 }

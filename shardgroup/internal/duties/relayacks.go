@@ -3,6 +3,7 @@ package duties
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -41,10 +42,18 @@ func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 func (t *tenure) ackAll(groups []ackGroup) error {
 	var errs []error
 	for _, g := range groups {
-		errs = append(errs, t.ack(g.Ref, g.Acks))
+		for part := range slices.Chunk(g.Acks, partAcks) {
+			err := t.ack(g.Ref, part)
+			if errs = append(errs, err); err != nil && !errors.Is(err, fault.ErrRefused) {
+				break // the others would fail, too
+			}
+		}
 	}
 	return errors.Join(errs...)
 }
+
+// partAcks bounds the acks of a command, for which the group's adds wait.
+const partAcks = 128
 
 // ack proposes acks. Those that are refused must not hold up others.
 func (t *tenure) ack(ref *clusterv1.RangeRef, acks []*raftlogv1.TransferAck) error {

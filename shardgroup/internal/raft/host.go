@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -209,9 +208,9 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 			NodeRegistryFactory: h.registry,
 			LogDB:               logDB,
 			LogDBFactory:        &h.raftLog,
-			// Workers that apply look at all their groups five times a second: no more
-			// of them than can work at once.
-			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: uint64(min(4, runtime.GOMAXPROCS(0))), SnapshotShards: 4, CloseShards: 4},
+			// The groups of a worker that applies wait for each other, so each of the usual four has its
+			// own. More would cost an idle node: each looks at its groups five times a second.
+			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 4, SnapshotShards: 4, CloseShards: 4},
 		},
 	}
 	if h.mailbox != nil {
