@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,9 +35,6 @@ const (
 	// The rest after a plan that has sent something, and lacked no room. Queries see what waits, so nobody misses it,
 	// and the results of several jobs share entries and rows.
 	outboxGather = 500 * time.Millisecond
-	// Between the batches of such a plan. Applied at the same time, they would take all processors
-	// of a small node, and adds would wait for them. All are sent within half of the rest.
-	outboxStagger = 30 * time.Millisecond
 	// Between two lines of the log about failures of one group.
 	relayLog = 30 * time.Second
 )
@@ -91,6 +89,7 @@ func (r *relay) run(ctx context.Context) {
 	config.Random = rand.Float64
 	t := &tenure{
 		relay: r, ctx: ctx, loop: delivery.New(config), attempts: map[uint64]int{},
+		turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), turnMax),
 		// There is a place for each that may be under way.
 		ended: make(chan func(), config.Concurrency+1),
 	}
@@ -127,6 +126,7 @@ type tenure struct {
 	*relay
 	ctx     context.Context
 	working sync.WaitGroup
+	turns   turns
 	// What came back, each to be taken by the goroutine that plans.
 	ended chan func()
 	said  time.Time // of the log
@@ -182,14 +182,13 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		t.failed("plan", err)
 		return outboxInterval, 0
 	}
-	rest, stagger := pace(plan)
-	for i, batch := range plan.Batches {
+	late := overdue(plan.Batches, t.group.Clock.Now())
+	for _, batch := range plan.Batches {
 		attempt := t.attempts[batch.Group]
 		t.working.Go(func() {
-			loops.Pause(t.ctx, time.Duration(i)*stagger)
 			t.duties.options.Reached("before send")
 			started := time.Now()
-			outcomes, err := t.send(m, batch, attempt)
+			outcomes, err := t.send(m, batch, attempt, late)
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
 			t.metrics.aged(batch, outcomes, t.group.Clock.Now())
 			t.duties.options.Reached("answered")
@@ -198,8 +197,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	}
 	if len(plan.Acks) > 0 {
 		t.working.Go(func() {
-			loops.Pause(t.ctx, time.Duration(len(plan.Batches))*stagger)
-			err := t.ackAll(acks)
+			err := t.ackAll(acks, late)
 			t.ended <- func() {
 				t.loop.AckEnded(plan.Acks, err)
 				if err != nil {
@@ -208,16 +206,10 @@ func (t *tenure) step() (wait, rest time.Duration) {
 			}
 		})
 	}
-	return nextLook(plan, now), rest
-}
-
-// pace returns the rest after a plan, and the time between what it sends. There is neither if
-// transfers wait for room.
-func pace(plan delivery.Plan) (rest, stagger time.Duration) {
-	if len(plan.Batches) == 0 || plan.More || plan.Crowded {
-		return 0, 0
+	if len(plan.Batches) > 0 && !plan.More && !plan.Crowded {
+		rest = outboxGather
 	}
-	return outboxGather, outboxStagger
+	return nextLook(plan, now), rest
 }
 
 // nextLook is how long after a plan the next one is made if nothing happens.

@@ -1,10 +1,12 @@
 package duties
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -19,7 +21,7 @@ func TestDamagedBlocksAreInvalid(t *testing.T) {
 		t.Errorf("a whole block: %v", err)
 	}
 	transfers[0].Blocks = append(transfers[0].Blocks, metastorev1.EncodedBlock([]byte{0x12, 9, 'a'}))
-	_, err := (&tenure{ctx: t.Context()}).send(nil, &delivery.Batch{Transfers: transfers}, 1)
+	_, err := (&tenure{ctx: t.Context()}).send(nil, &delivery.Batch{Transfers: transfers}, 1, false)
 	if _, err = JudgeHandover(err); !errors.Is(err, delivery.ErrInvalid) {
 		t.Errorf("a block that was cut off: %v", err)
 	}
@@ -52,15 +54,43 @@ func TestPartsAreBounded(t *testing.T) {
 	}
 }
 
-// Batches are spread over time that would be rested anyway.
-func TestStaggerCostsNoThroughput(t *testing.T) {
-	batches := make([]*delivery.Batch, delivery.Defaults().Concurrency)
-	if rest, stagger := pace(delivery.Plan{Batches: batches}); stagger == 0 || time.Duration(len(batches))*stagger > rest/2 {
-		t.Errorf("%d batches are sent %s apart, in a rest of %s", len(batches), stagger, rest)
-	}
-	for _, plan := range []delivery.Plan{{Batches: batches, Crowded: true}, {Batches: batches, More: true}} {
-		if rest, stagger := pace(plan); rest+stagger > 0 {
-			t.Errorf("transfers wait for room, and yet there is a rest of %s, and %s between batches", rest, stagger)
+func TestTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns := newTurns(2, turnMax)
+		waited := func(ctx context.Context, late bool) (time.Duration, func()) {
+			began := time.Now()
+			end := turns.take(ctx, late)
+			return time.Since(began), end
 		}
+		want := func(what string, got, want time.Duration) {
+			t.Helper()
+			if got != want {
+				t.Errorf("%s waited for %s, want %s", what, got, want)
+			}
+		}
+		_, endSick := waited(t.Context(), false)
+		time.Sleep(turnMax / 4)
+		took, end := waited(t.Context(), false)
+		want("the second", took, 0)
+		time.AfterFunc(turnMax/4, end)
+		took, _ = waited(t.Context(), false)
+		want("who follows one that ends", took, turnMax/4)
+		took, _ = waited(t.Context(), true)
+		want("a late one", took, 0)
+		took, _ = waited(t.Context(), false)
+		want("who follows one that does not end", took, turnMax/2)
+		endSick() // it has no turn any more, and must not end another's
+		ctx, cancel := context.WithTimeout(t.Context(), turnMax/4)
+		defer cancel()
+		took, _ = waited(ctx, false)
+		want("who gives up", took, turnMax/4)
+	})
+}
+
+func TestOldTransfersAreOverdue(t *testing.T) {
+	now := time.Unix(1000, 0)
+	batches := []*delivery.Batch{{MadeAt: []int64{now.UnixNano()}}, {MadeAt: []int64{now.UnixNano(), now.Add(-overdueAfter).UnixNano()}}}
+	if overdue(nil, now) || overdue(batches, now) || !overdue(batches, now.Add(1)) {
+		t.Errorf("transfers are not overdue just when one is older than %s", overdueAfter)
 	}
 }

@@ -39,11 +39,13 @@ func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 }
 
 // ackAll has the group forget what was accepted elsewhere.
-func (t *tenure) ackAll(groups []ackGroup) error {
+func (t *tenure) ackAll(groups []ackGroup, late bool) error {
 	var errs []error
 	for _, g := range groups {
 		for part := range slices.Chunk(g.Acks, partAcks) {
+			end := t.turns.take(t.ctx, late)
 			err := t.ack(g.Ref, part)
+			end()
 			if errs = append(errs, err); err != nil && !errors.Is(err, fault.ErrRefused) {
 				break // the others would fail, too
 			}

@@ -26,7 +26,7 @@ const (
 
 // send hands a batch over to a replica of its group, another one at each attempt: part by part, until
 // one fails. Then all are sent again, which does no harm.
-func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int) ([]*raftlogv1.AcceptOutcome, error) {
+func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int, late bool) ([]*raftlogv1.AcceptOutcome, error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
 			return nil, err
@@ -35,10 +35,12 @@ func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int) ([]*
 	var outcomes []*raftlogv1.AcceptOutcome
 	for left := batch.Transfers; len(left) > 0; {
 		part := firstPart(left)
+		end := t.turns.take(t.ctx, late)
 		ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
 		answer, err := t.duties.handOver(ctx, m, request, attempt)
 		cancel()
+		end()
 		if err != nil {
 			return nil, err
 		}
