@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -62,6 +63,8 @@ type Duties struct {
 	options   Options
 	log       *zap.Logger
 	questions questions
+	// Of all relays.
+	turns turns
 
 	mu     sync.RWMutex
 	groups map[uint64]*groupDuties
@@ -77,7 +80,10 @@ type groupDuties struct {
 
 // New returns the duties of a node without groups.
 func New(options Options, log *zap.Logger) *Duties {
-	return &Duties{options: options, log: log, questions: questions{shards: options.Metrics.compaction.asked}, groups: map[uint64]*groupDuties{}}
+	return &Duties{
+		options: options, log: log, questions: questions{shards: options.Metrics.compaction.asked}, groups: map[uint64]*groupDuties{},
+		turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), turnMax),
+	}
 }
 
 // State tells, when it is scraped, what waits in the groups that the node leads.

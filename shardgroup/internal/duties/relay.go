@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -89,7 +88,6 @@ func (r *relay) run(ctx context.Context) {
 	config.Random = rand.Float64
 	t := &tenure{
 		relay: r, ctx: ctx, loop: delivery.New(config), attempts: map[uint64]int{},
-		turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), turnMax),
 		// There is a place for each that may be under way.
 		ended: make(chan func(), config.Concurrency+1),
 	}
@@ -126,7 +124,6 @@ type tenure struct {
 	*relay
 	ctx     context.Context
 	working sync.WaitGroup
-	turns   turns
 	// What came back, each to be taken by the goroutine that plans.
 	ended chan func()
 	said  time.Time // of the log
@@ -182,13 +179,14 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		t.failed("plan", err)
 		return outboxInterval, 0
 	}
-	late := overdue(plan.Batches, t.group.Clock.Now())
+	withAcks := outboxGather // the next plan has more
 	for _, batch := range plan.Batches {
-		attempt := t.attempts[batch.Group]
+		attempt, patience := t.attempts[batch.Group], patienceWith(batch, t.group.Clock.Now())
+		withAcks = min(withAcks, patience)
 		t.working.Go(func() {
 			t.duties.options.Reached("before send")
 			started := time.Now()
-			outcomes, err := t.send(m, batch, attempt, late)
+			outcomes, err := t.send(m, batch, attempt, patience)
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
 			t.metrics.aged(batch, outcomes, t.group.Clock.Now())
 			t.duties.options.Reached("answered")
@@ -197,7 +195,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	}
 	if len(plan.Acks) > 0 {
 		t.working.Go(func() {
-			err := t.ackAll(acks, late)
+			err := t.ackAll(acks, withAcks)
 			t.ended <- func() {
 				t.loop.AckEnded(plan.Acks, err)
 				if err != nil {

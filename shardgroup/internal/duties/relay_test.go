@@ -21,7 +21,7 @@ func TestDamagedBlocksAreInvalid(t *testing.T) {
 		t.Errorf("a whole block: %v", err)
 	}
 	transfers[0].Blocks = append(transfers[0].Blocks, metastorev1.EncodedBlock([]byte{0x12, 9, 'a'}))
-	_, err := (&tenure{ctx: t.Context()}).send(nil, &delivery.Batch{Transfers: transfers}, 1, false)
+	_, err := (&tenure{ctx: t.Context()}).send(nil, &delivery.Batch{Transfers: transfers}, 1, 0)
 	if _, err = JudgeHandover(err); !errors.Is(err, delivery.ErrInvalid) {
 		t.Errorf("a block that was cut off: %v", err)
 	}
@@ -57,9 +57,9 @@ func TestPartsAreBounded(t *testing.T) {
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := newTurns(2, turnMax)
-		waited := func(ctx context.Context, late bool) (time.Duration, func()) {
+		waited := func(ctx context.Context) (time.Duration, func()) {
 			began := time.Now()
-			end := turns.take(ctx, late)
+			end := turns.take(ctx)
 			return time.Since(began), end
 		}
 		want := func(what string, got, want time.Duration) {
@@ -68,29 +68,62 @@ func TestTurns(t *testing.T) {
 				t.Errorf("%s waited for %s, want %s", what, got, want)
 			}
 		}
-		_, endSick := waited(t.Context(), false)
+		_, endSick := waited(t.Context())
 		time.Sleep(turnMax / 4)
-		took, end := waited(t.Context(), false)
+		took, end := waited(t.Context())
 		want("the second", took, 0)
 		time.AfterFunc(turnMax/4, end)
-		took, _ = waited(t.Context(), false)
+		took, _ = waited(t.Context())
 		want("who follows one that ends", took, turnMax/4)
-		took, _ = waited(t.Context(), true)
-		want("a late one", took, 0)
-		took, _ = waited(t.Context(), false)
+		took, _ = waited(t.Context())
 		want("who follows one that does not end", took, turnMax/2)
 		endSick() // it has no turn any more, and must not end another's
 		ctx, cancel := context.WithTimeout(t.Context(), turnMax/4)
 		defer cancel()
-		took, _ = waited(ctx, false)
+		took, _ = waited(ctx)
 		want("who gives up", took, turnMax/4)
 	})
 }
 
-func TestOldTransfersAreOverdue(t *testing.T) {
+// A slow group gets what is left as one command, and a failure ends all.
+func TestPartsEndWithPatience(t *testing.T) {
+	failure := errors.New("failure")
+	for _, test := range []struct {
+		name           string
+		patience, each time.Duration
+		fails          error
+		want           [][]int
+	}{
+		{"quick", overdueAfter, time.Millisecond, nil, [][]int{{1, 2}, {3, 4}, {5, 6}, {7}}},
+		{"slow", overdueAfter, overdueAfter / 2, nil, [][]int{{1, 2}, {3, 4}, {5, 6, 7}}},
+		{"overdue", -time.Second, time.Millisecond, nil, [][]int{{1, 2, 3, 4, 5, 6, 7}}},
+		{"failing", overdueAfter, time.Millisecond, failure, [][]int{{1, 2}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var got [][]int
+			turns := newTurns(1, time.Hour)
+			first := func(items []int) []int { return items[:min(2, len(items))] }
+			err := inParts(t.Context(), turns, test.patience, []int{1, 2, 3, 4, 5, 6, 7}, first, func(part []int) error {
+				if inTurn := len(turns.taken) == 1; inTurn != (len(part) <= 2) {
+					t.Errorf("%s: %v is sent in a turn: %t", test.name, part, inTurn)
+				}
+				got = append(got, part)
+				time.Sleep(test.each)
+				return test.fails
+			})
+			if !errors.Is(err, test.fails) || !slices.EqualFunc(got, test.want, slices.Equal) || len(turns.taken) > 0 {
+				t.Errorf("%s: sent %v, want %v; error %v, %d turns are left", test.name, got, test.want, err, len(turns.taken))
+			}
+		})
+	}
+}
+
+func TestPatienceFollowsTheOldestTransfer(t *testing.T) {
 	now := time.Unix(1000, 0)
-	batches := []*delivery.Batch{{MadeAt: []int64{now.UnixNano()}}, {MadeAt: []int64{now.UnixNano(), now.Add(-overdueAfter).UnixNano()}}}
-	if overdue(nil, now) || overdue(batches, now) || !overdue(batches, now.Add(1)) {
-		t.Errorf("transfers are not overdue just when one is older than %s", overdueAfter)
+	for age, want := range map[time.Duration]time.Duration{-time.Hour: overdueAfter, time.Second: overdueAfter - time.Second, overdueAfter: 0} {
+		batch := &delivery.Batch{MadeAt: []int64{now.Add(time.Hour).UnixNano(), now.Add(-age).UnixNano()}}
+		if got := patienceWith(batch, now); got != want {
+			t.Errorf("with a transfer of age %s: %s, want %s", age, got, want)
+		}
 	}
 }

@@ -3,7 +3,7 @@ package duties
 import (
 	"errors"
 	"fmt"
-	"slices"
+	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -39,23 +39,28 @@ func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 }
 
 // ackAll has the group forget what was accepted elsewhere.
-func (t *tenure) ackAll(groups []ackGroup, late bool) error {
+func (t *tenure) ackAll(groups []ackGroup, patience time.Duration) error {
 	var errs []error
+	began := time.Now()
 	for _, g := range groups {
-		for part := range slices.Chunk(g.Acks, partAcks) {
-			end := t.turns.take(t.ctx, late)
+		err := inParts(t.ctx, t.duties.turns, patience-time.Since(began), g.Acks, firstAcks, func(part []*raftlogv1.TransferAck) error {
 			err := t.ack(g.Ref, part)
-			end()
-			if errs = append(errs, err); err != nil && !errors.Is(err, fault.ErrRefused) {
-				break // the others would fail, too
+			if errors.Is(err, fault.ErrRefused) { // it concerns no other part
+				errs, err = append(errs, err), nil
 			}
-		}
+			return err
+		})
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
 // partAcks bounds the acks of a command, for which the group's adds wait.
 const partAcks = 128
+
+func firstAcks(acks []*raftlogv1.TransferAck) []*raftlogv1.TransferAck {
+	return acks[:min(len(acks), partAcks)]
+}
 
 // ack proposes acks. Those that are refused must not hold up others.
 func (t *tenure) ack(ref *clusterv1.RangeRef, acks []*raftlogv1.TransferAck) error {

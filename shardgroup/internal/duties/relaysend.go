@@ -24,29 +24,24 @@ const (
 	handoverTimeout = raft.ProposalTimeout + time.Second
 )
 
-// send hands a batch over to a replica of its group, another one at each attempt: part by part, until
-// one fails. Then all are sent again, which does no harm.
-func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int, late bool) ([]*raftlogv1.AcceptOutcome, error) {
+// send hands a batch over to a replica of its group, another one at each attempt. If a part fails, all
+// are sent again, which does no harm: as one command, which is more likely to succeed than many.
+func (t *tenure) send(m *clusterv1.Map, batch *delivery.Batch, attempt int, patience time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
 			return nil, err
 		}
+		patience = 0
 	}
-	var outcomes []*raftlogv1.AcceptOutcome
-	for left := batch.Transfers; len(left) > 0; {
-		part := firstPart(left)
-		end := t.turns.take(t.ctx, late)
+	err = inParts(t.ctx, t.duties.turns, patience, batch.Transfers, firstPart, func(part []*raftlogv1.OutgoingTransfer) error {
 		ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)
+		defer cancel()
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
 		answer, err := t.duties.handOver(ctx, m, request, attempt)
-		cancel()
-		end()
-		if err != nil {
-			return nil, err
-		}
-		outcomes, left = append(outcomes, answer.GetOutcomes().GetOutcomes()...), left[len(part):]
-	}
-	return outcomes, nil
+		outcomes = append(outcomes, answer.GetOutcomes().GetOutcomes()...)
+		return err
+	})
+	return outcomes, err
 }
 
 // firstPart returns as many transfers as a command may have, one at least. Those of a pair are together.

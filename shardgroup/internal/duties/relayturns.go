@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// A turn ends after this time at the latest, so a sick group holds up no other.
+	// A turn ends after this time at the latest, so that no command waits long for a sick group.
 	turnMax = 20 * time.Millisecond
-	// Transfers of this age take no turns: deliveries are falling behind.
+	// Transfers of this age spare adds no more: deliveries are falling behind.
 	overdueAfter = 2 * time.Second
 )
 
-// turns let only some commands of a relay be under way. Groups apply at the same time: all at once would take
-// all processors of a small node, and its adds would wait for one.
+// turns let only some commands of a node's relays be under way. Groups apply at the same time: all at once
+// would take all processors of a small node, and its adds would wait for one.
 type turns struct {
 	taken   chan struct{}
 	longest time.Duration
@@ -27,11 +27,8 @@ func newTurns(atOnce int, longest time.Duration) turns {
 	return turns{make(chan struct{}, atOnce), longest}
 }
 
-// take waits for a turn, unless it is late or the context ends, and returns what ends the turn.
-func (t turns) take(ctx context.Context, late bool) (end func()) {
-	if late {
-		return func() {}
-	}
+// take waits for a turn, unless the context ends, and returns what ends the turn.
+func (t turns) take(ctx context.Context) (end func()) {
 	select {
 	case t.taken <- struct{}{}:
 	case <-ctx.Done():
@@ -45,9 +42,24 @@ func (t turns) take(ctx context.Context, late bool) (end func()) {
 	}
 }
 
-// overdue tells whether batches have a transfer that is too old to wait for turns.
-func overdue(batches []*delivery.Batch, now time.Time) bool {
-	return slices.ContainsFunc(batches, func(batch *delivery.Batch) bool {
-		return len(batch.MadeAt) > 0 && now.Sub(time.Unix(0, slices.Min(batch.MadeAt))) > overdueAfter
-	})
+// inParts sends items in order, until one command fails. For as long as its patience lasts, it sends
+// parts, each in a turn. Then it sends the rest at once, so that slow groups lose little throughput.
+func inParts[T any](ctx context.Context, turns turns, patience time.Duration, items []T, first func([]T) []T, send func([]T) error) error {
+	for began := time.Now(); len(items) > 0; {
+		if time.Since(began) >= patience {
+			return send(items)
+		}
+		part, end := first(items), turns.take(ctx)
+		err := send(part)
+		if end(); err != nil {
+			return err
+		}
+		items = items[len(part):]
+	}
+	return nil
+}
+
+// patienceWith returns how long it is until a batch's oldest transfer is overdue.
+func patienceWith(batch *delivery.Batch, now time.Time) time.Duration {
+	return overdueAfter - max(0, now.Sub(time.Unix(0, slices.Min(batch.MadeAt))))
 }

@@ -38,7 +38,7 @@ func newTransferMetrics() *transferMetrics {
 			Name: "skerry_tombstones_strays_total", Help: "Tombstones that were handed to the group that owns their tenant (sent), and rounds in which that failed (failed).",
 		}, []string{"result"}),
 		batches: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "skerry_transfers_batch_size", Help: "Transfers handed over at once.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
+			Name: "skerry_transfers_batch_size", Help: "Transfers of a batch.", Buckets: prometheus.ExponentialBuckets(1, 2, 11),
 		}),
 		ages: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "skerry_transfers_age_seconds", Help: "Age of transfers when their tenants' groups had accepted them, since the completion of their jobs.",
