@@ -43,7 +43,7 @@ func TestSeriesNumbersAgainstMap(t *testing.T) {
 		}
 		d.indexSeries()
 		s := series{tenant: random.Int32N(4)}
-		for range 2 * random.IntN(4) {
+		for range 2 * random.IntN(6) {
 			s.set = append(s.set, random.Int32N(4))
 		}
 		number, known := want[fmt.Sprint(s)]

@@ -1,8 +1,8 @@
 package index
 
 import (
+	"hash/maphash"
 	"math/bits"
-	"math/rand/v2"
 	"slices"
 )
 
@@ -14,19 +14,24 @@ type seriesNumbers struct {
 	slots []int32
 }
 
-// seriesSeeds keep clients from choosing label sets that share a slot. No number depends on them.
-var seriesSeeds = [2]uint64{rand.Uint64(), rand.Uint64()}
+// seriesSeed differs from process to process, as those of Go's maps do, so that clients cannot choose label sets
+// that share a slot. No number depends on it: the slots are never listed.
+var seriesSeed = maphash.MakeSeed()
 
 func (s series) hash() uint64 {
-	mix := func(a, b uint64) uint64 {
-		high, low := bits.Mul64(a^seriesSeeds[0], b^seriesSeeds[1])
-		return high ^ low
+	// Three labels at a time: most sets have no more.
+	type piece struct {
+		before uint64
+		refs   [6]int32
 	}
-	h := uint64(s.tenant)
-	for rest := s.set; len(rest) > 1; rest = rest[2:] {
-		h = mix(h, uint64(rest[0])<<32|uint64(rest[1]))
+	h, rest := uint64(s.tenant), s.set
+	for {
+		p := piece{before: h}
+		rest = rest[copy(p.refs[:], rest):]
+		if h = maphash.Comparable(seriesSeed, p); len(rest) == 0 {
+			return h
+		}
 	}
-	return mix(h, uint64(len(s.set)))
 }
 
 // newSeriesNumbers returns those of a list, with room for so many more.
