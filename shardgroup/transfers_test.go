@@ -158,7 +158,8 @@ func TestManyTransfersGoInParts(t *testing.T) {
 	}
 	poll(t, node, 0, success(answer.GetAssignments()[0], merge(answer.GetCompactionJobs()[0], sources)))
 	await(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
-	await(t, "three commands with acks", func() bool { return acks.Load() >= 3 })
+	// Three, or two if the first took so long that the rest went at once.
+	await(t, "several commands with acks", func() bool { return acks.Load() >= 2 })
 	found, err := sourcesFound(t.Context(), node, m, tenants...)
 	if err != nil || len(found) != len(tenants) {
 		t.Fatalf("%d of %d datasets are found: %v", len(found), len(tenants), err)
