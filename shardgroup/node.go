@@ -207,9 +207,13 @@ func (n *Node) newHost(nodeID string) *raft.Host {
 		RTT: o.RTT, Transport: o.Transport, Tracing: o.Tracing, RecordWork: o.recordWork,
 		Engine: n.engine, Cache: cache, Clock: n.clock.Clock,
 		Metrics: n.metrics.raft, Registerer: n.metrics.registerer,
-		Room:   n.disk.room,
-		Synced: func(took time.Duration) { n.disk.watchdog.Synced(o.DataDir, took) },
-		Away:   func(ctx context.Context) map[uint64]bool { return n.member.Incomplete(ctx) }, Duties: n.begins, Founding: func() *clusterv1.RangeMap { return n.cluster.FirstMap() }, BeforeFormat: func(format uint32) error { return n.cluster.EnterFormat(format) },
+		Room:         n.disk.room,
+		Synced:       func(took time.Duration) { n.disk.watchdog.Synced(o.DataDir, took) },
+		Away:         func(ctx context.Context) map[uint64]bool { return n.member.Incomplete(ctx) },
+		Duties:       n.begins,
+		Founding:     func() *clusterv1.RangeMap { return n.cluster.FirstMap() },
+		BeforeFormat: func(format uint32) error { return n.cluster.EnterFormat(format) },
+		Journaling:   func() bool { return n.cluster.Entered(clusterv1.SeventhFormat) },
 		Applied: func(groupID uint64) {
 			n.limits.turns.Wrote()
 			if groupID == clusterv1.DirectoryGroup {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -14,10 +14,16 @@ import (
 // the bytes of each's entry: a block has some 1.6 KB, a batch of them up to a thousand
 // times that.
 func BenchmarkSave(b *testing.B) {
+	b.Run("rows", func(b *testing.B) { benchmarkSave(b, false) })
+	b.Run("journal", func(b *testing.B) { benchmarkSave(b, true) })
+}
+
+func benchmarkSave(b *testing.B, journal bool) {
 	for _, groups := range []int{1, 16} {
 		for _, bytes := range []int{1_600, 100_000} {
 			b.Run(fmt.Sprintf("groups=%d/bytes=%d", groups, bytes), func(b *testing.B) {
-				l, err := open(vfs.Default, b.TempDir(), 0, zap.NewNop(), prometheus.NewRegistry())
+				factory := NewFactory(0, zap.NewNop(), prometheus.NewRegistry()).Journaling(func() bool { return journal })
+				l, err := factory.Create(config.NodeHostConfig{}, nil, []string{b.TempDir()}, nil)
 				if err != nil {
 					b.Fatal(err)
 				}
@@ -38,6 +44,14 @@ func BenchmarkSave(b *testing.B) {
 					}
 					if err := l.SaveRaftState(updates, 1); err != nil {
 						b.Fatal(err)
+					}
+					// As rounds of snapshot records do.
+					if kept := uint64((64 << 20) / (groups * max(bytes, 4<<10))); index%kept == 0 {
+						for g := range updates {
+							if err := l.RemoveEntriesTo(uint64(2+g), 1, index-kept); err != nil {
+								b.Fatal(err)
+							}
+						}
 					}
 				}
 			})

@@ -10,8 +10,10 @@ import (
 const (
 	kindBootstrap = 'b'
 	kindEntry     = 'e'
+	kindPosition  = 'j'
 	kindSnapshot  = 'p'
 	kindState     = 's'
+	kindPlaces    = 'x'
 )
 
 // id names a replica of a group.

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -11,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
-	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
@@ -32,6 +32,7 @@ type Factory struct {
 	log          *zap.Logger
 	registerer   prometheus.Registerer
 	synced       func(time.Duration)
+	journaling   func() bool
 }
 
 var _ config.LogDBFactory = Factory{}
@@ -50,6 +51,13 @@ func (f Factory) Telling(synced func(took time.Duration)) Factory {
 	return f
 }
 
+// Journaling returns a factory of logs that begin a journal once the function allows it. Releases that know none would
+// lose what is in it, so they must refuse the directory by then. The function is called during saves, and must not wait.
+func (f Factory) Journaling(allowed func() bool) Factory {
+	f.journaling = allowed
+	return f
+}
+
 // Name implements config.LogDBFactory.
 func (Factory) Name() string { return name }
 
@@ -62,39 +70,44 @@ func (f Factory) Create(_ config.NodeHostConfig, _ config.LogDBCallback, dirs, _
 		return nil, err
 	}
 	l.synced = f.synced
+	if f.journaling != nil {
+		var ctx context.Context
+		ctx, l.stop = context.WithCancel(context.Background())
+		l.journaling = f.journaling
+		l.working.Go(func() { l.keepSpare(ctx) })
+	}
 	return l, nil
 }
 
-// Log holds the logs of a node's replicas. Its methods may be called concurrently;
-// those that change one replica's log wait for each other.
+// Log holds the logs of a node's replicas. Its methods may be called concurrently.
 type Log struct {
 	db      *pebble.DB
 	fs      *paced.FS
+	log     *zap.Logger
 	metrics *metrics
 	// Bytes of entries; tests have less.
 	maxBatch int
 	// Told how long each sync took; may be nil.
 	synced func(time.Duration)
+	// Tells whether there may be a journal.
+	journaling func() bool
 
+	// Of the goroutine that makes segments.
+	spareWanted chan struct{}
+	stop        context.CancelFunc
+	working     sync.WaitGroup
+
+	// Held during saves. One worker of dragonboat's makes nearly all calls.
 	mu       sync.Mutex
 	replicas map[id]*replica
+	journal  journal
+	record   []byte // the last one, for its room
+	failed   error
 }
 
 var _ raftio.ILogDB = (*Log)(nil)
 
-// replica is what is known of one replica's log.
-type replica struct {
-	id
-	mu     sync.Mutex
-	loaded bool
-	// What is stored of term, vote and commit index, and what they are.
-	saved, state raftpb.State
-	// Index of the last entry, 0 for none, and of the last snapshot record.
-	last, snapshot uint64
-	// No change of membership has a higher index; see mustStore.
-	change uint64
-}
-
+// open returns a log that makes no segments by itself.
 func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, registerer prometheus.Registerer) (*Log, error) {
 	metrics := newMetrics(registerer)
 	events := newEvents(log, metrics)
@@ -103,10 +116,47 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft log in %s: %w", dir, err)
 	}
-	if err := metrics.register(db); err != nil {
-		return nil, errors.Join(err, db.Close())
+	l := &Log{
+		db: db, fs: pacedFS, log: log, metrics: metrics, maxBatch: maxBatchBytes,
+		journaling: func() bool { return false }, spareWanted: make(chan struct{}, 1), stop: func() {},
+		replicas: map[id]*replica{}, journal: journal{fs: fs, dir: fs.PathJoin(dir, "journal"), sizes: defaultSizes},
 	}
-	return &Log{db: db, fs: pacedFS, metrics: metrics, maxBatch: maxBatchBytes, replicas: map[id]*replica{}}, nil
+	if err = l.openJournal(); err == nil {
+		err = metrics.register(db)
+	}
+	if err != nil {
+		pacedFS.Hurry()
+		return nil, errors.Join(err, l.journal.close(), db.Close())
+	}
+	return l, nil
+}
+
+// openJournal loads the replicas that have entries in it, and reads it from the last seal on.
+func (l *Log) openJournal() error {
+	j := &l.journal
+	position, err := l.row([]byte{kindPosition})
+	if err != nil {
+		return err
+	}
+	if err := j.open(position); err != nil || j.active() == nil {
+		return err
+	}
+	l.metrics.journalBytes.Store(int64(j.bytes()))
+	placed, err := l.list(kindPlaces)
+	if err != nil {
+		return err
+	}
+	for _, of := range placed {
+		r, err := l.replica(of)
+		if err != nil {
+			return err
+		}
+		if at, missing := j.lacks(r.places); missing {
+			return damaged(j.pathOf(at.segment), "it is missing or cut short, and had entry %d of group %d", at.index, of.ShardID)
+		}
+	}
+	j.end, err = j.active().replay(j.end, l.replayRecord)
+	return err
 }
 
 // Name implements raftio.ILogDB.
@@ -118,61 +168,15 @@ func (*Log) BinaryFormat() uint32 { return binaryFormat }
 // Close implements raftio.ILogDB. Commit indexes that were not worth a sync are
 // stored, so that the next start knows all that was committed.
 func (l *Log) Close() error {
+	l.stop()
+	l.fs.Hurry()
+	l.working.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	batch := l.db.NewBatch()
-	var err error
 	for _, r := range l.replicas {
-		if r.loaded && r.state != r.saved {
-			err = errors.Join(err, putState(batch, r.id, r.state))
-		}
+		r.keepState()
 	}
-	if err == nil && !batch.Empty() {
-		err = batch.Commit(pebble.Sync)
-	}
+	err := l.sealWith(nil)
 	l.metrics.unregister()
-	l.fs.Hurry()
-	return errors.Join(err, batch.Close(), l.db.Close())
-}
-
-// lock returns a replica, locked, with what is stored of it.
-func (l *Log) lock(of id) (*replica, error) {
-	l.mu.Lock()
-	r := l.replicas[of]
-	if r == nil {
-		r = &replica{id: of}
-		l.replicas[of] = r
-	}
-	l.mu.Unlock()
-	r.mu.Lock()
-	if r.loaded {
-		return r, nil
-	}
-	if err := l.load(r); err != nil {
-		r.mu.Unlock()
-		return nil, fmt.Errorf("the Raft log of group %d: %w", of.ShardID, err)
-	}
-	return r, nil
-}
-
-func (l *Log) load(r *replica) error {
-	var snapshot raftpb.Snapshot
-	r.saved, r.last = raftpb.State{}, 0
-	if _, err := l.get(kindState, r.id, &r.saved); err != nil {
-		return err
-	}
-	if _, err := l.get(kindSnapshot, r.id, &snapshot); err != nil {
-		return err
-	}
-	iterator, err := l.entries(r.id, 0, 0)
-	if err != nil {
-		return err
-	}
-	if iterator.Last() {
-		r.last = indexOf(iterator.Key())
-	}
-	// What the entries are is not looked up.
-	r.change = r.last
-	r.state, r.snapshot, r.loaded = r.saved, snapshot.Index, true
-	return iterator.Close()
+	return errors.Join(err, l.journal.close(), l.db.Close())
 }

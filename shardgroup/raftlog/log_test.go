@@ -3,7 +3,10 @@ package raftlog
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -65,26 +68,41 @@ func (e *expected) append(more []raftpb.Entry) {
 	e.entries = append(e.entries, more...)
 }
 
+// learnCommit takes the commit index that is left after a crash: Raft finds out again.
+func (e *expected) learnCommit(l *Log, of id) {
+	if state, err := l.ReadRaftState(of.ShardID, of.ReplicaID, e.snapshot); err == nil {
+		e.state.Commit, e.durable = state.State.Commit, state.State.Commit
+	}
+}
+
 func check(t *testing.T, l *Log, of id, want *expected) {
 	t.Helper()
+	must(t, differs(l, of, want))
+}
+
+func differs(l *Log, of id, want *expected) error {
 	snapshot, err := l.GetSnapshot(of.ShardID, of.ReplicaID)
-	must(t, err)
+	if err != nil {
+		return err
+	}
 	if snapshot.Index != want.snapshot {
-		t.Fatalf("%v: snapshot of %d, want %d", of, snapshot.Index, want.snapshot)
+		return fmt.Errorf("%v: snapshot of %d, want %d", of, snapshot.Index, want.snapshot)
 	}
 	got, err := l.ReadRaftState(of.ShardID, of.ReplicaID, want.snapshot)
 	if raftpb.IsEmptyState(want.state) {
 		if !errors.Is(err, raftio.ErrNoSavedLog) {
-			t.Fatalf("%v: %v, %v instead of nothing", of, got, err)
+			return fmt.Errorf("%v: %v, %v instead of nothing", of, got, err)
 		}
-		return
+		return nil
 	}
-	must(t, err)
+	if err != nil {
+		return err
+	}
 	if got.State.Term != want.state.Term || got.State.Vote != want.state.Vote {
-		t.Fatalf("%v: %+v, want %+v", of, got.State, want.state)
+		return fmt.Errorf("%v: %+v, want %+v", of, got.State, want.state)
 	}
 	if commit := got.State.Commit; commit < want.durable || commit < want.snapshot || commit > max(want.state.Commit, want.snapshot) {
-		t.Fatalf("%v: committed up to %d; stored %d, snapshot %d, was %d", of, commit, want.durable, want.snapshot, want.state.Commit)
+		return fmt.Errorf("%v: committed up to %d; stored %d, snapshot %d, was %d", of, commit, want.durable, want.snapshot, want.state.Commit)
 	}
 	var known []raftpb.Entry
 	for _, e := range want.entries {
@@ -94,34 +112,41 @@ func check(t *testing.T, l *Log, of id, want *expected) {
 	}
 	if last := want.last(); last == want.snapshot {
 		if got.EntryCount != 0 || got.FirstIndex != want.snapshot {
-			t.Fatalf("%v: %+v, want no entries after %d", of, got, want.snapshot)
+			return fmt.Errorf("%v: %+v, want no entries after %d", of, got, want.snapshot)
 		}
-		return
+		return nil
 	}
 	if got.FirstIndex != known[0].Index || got.EntryCount != uint64(len(known)) {
-		t.Fatalf("%v: entries from %d, %d of them; want from %d, %d", of, got.FirstIndex, got.EntryCount, known[0].Index, len(known))
+		return fmt.Errorf("%v: entries from %d, %d of them; want from %d, %d", of, got.FirstIndex, got.EntryCount, known[0].Index, len(known))
 	}
 	read, _, err := l.IterateEntries(nil, 0, of.ShardID, of.ReplicaID, known[0].Index, want.last()+1, noLimit)
-	must(t, err)
-	if diff := cmp.Diff(known, read); diff != "" {
-		t.Fatalf("%v: %s", of, diff)
+	if err != nil {
+		return err
+	}
+	if !reflect.DeepEqual(known, read) {
+		return fmt.Errorf("%v: %s", of, cmp.Diff(known, read))
 	}
 	beyond, _, err := l.IterateEntries(nil, 0, of.ShardID, of.ReplicaID, want.last()+1, want.last()+100, noLimit)
 	if err != nil || len(beyond) != 0 {
-		t.Fatalf("%v: entries behind the last: %v, %v", of, beyond, err)
+		return fmt.Errorf("%v: entries behind the last: %v, %v", of, beyond, err)
 	}
+	return nil
 }
 
 // What was saved is there: after a clean end all of it, after a loss of power all
 // but commit indexes, which may be older ones.
 func TestSavedStays(t *testing.T) {
-	seeds := uint64(12)
+	seeds := uint64(9)
 	if testing.Short() {
 		seeds = 3
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
+			openIn := openIn
+			if seed%3 > 0 {
+				openIn = openJournaled
+			}
 			fs := vfs.NewCrashableMem()
 			l := openIn(t, fs)
 			model := map[id]*expected{}
@@ -131,7 +156,10 @@ func TestSavedStays(t *testing.T) {
 				}
 			}
 			for range 200 {
-				step(t, l, model, random)
+				step(t, l, model, random, 1<<10)
+				if seed%3 > 0 && random.IntN(3) == 0 {
+					must(t, l.makeSpare())
+				}
 				switch random.IntN(20) {
 				case 0:
 					must(t, l.Close())
@@ -146,10 +174,7 @@ func TestSavedStays(t *testing.T) {
 					l = openIn(t, fs)
 					for of, want := range model {
 						check(t, l, of, want)
-						// Raft finds out again.
-						if state, err := l.ReadRaftState(of.ShardID, of.ReplicaID, want.snapshot); err == nil {
-							want.state.Commit, want.durable = state.State.Commit, state.State.Commit
-						}
+						want.learnCommit(l, of)
 					}
 				}
 				for of, want := range model {
@@ -161,11 +186,12 @@ func TestSavedStays(t *testing.T) {
 	}
 }
 
-// step saves something for some replicas.
-func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand) {
+// step saves something for some replicas, with entries up to a size.
+func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand, size int) {
 	t.Helper()
 	var updates []raftpb.Update
-	for of, want := range model {
+	for _, of := range slices.SortedFunc(maps.Keys(model), func(a, b id) int { return slices.Compare(rowKey(0, a), rowKey(0, b)) }) {
+		want := model[of]
 		if random.IntN(2) == 0 {
 			continue
 		}
@@ -178,6 +204,7 @@ func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand) {
 				first -= random.Uint64N(over + 1)
 			}
 			u.EntriesToSave = entries(want.state.Term, first, 1+random.IntN(5))
+			u.EntriesToSave[0].Cmd = append(u.EntriesToSave[0].Cmd, slices.Repeat([]byte{byte(random.Uint32())}, random.IntN(size))...)
 			want.append(u.EntriesToSave)
 			u.State, want.durable = want.state, want.state.Commit
 		case 3, 4: // a commit
@@ -215,7 +242,9 @@ func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand) {
 }
 
 // A commit index alone costs no sync; everything else does.
-func TestCommitsAreNotSynced(t *testing.T) {
+func TestCommitsAreNotSynced(t *testing.T) { bothWays(t, testCommitsAreNotSynced) }
+
+func testCommitsAreNotSynced(t *testing.T, openIn opener) {
 	l := openIn(t, vfs.NewMem())
 	defer l.Close()
 	syncs := func() int {
@@ -223,6 +252,7 @@ func TestCommitsAreNotSynced(t *testing.T) {
 		must(t, l.metrics.syncs.Write(m))
 		return int(m.GetHistogram().GetSampleCount())
 	}
+	must(t, l.SaveRaftState([]raftpb.Update{{ShardID: 4, ReplicaID: 1, State: raftpb.State{Term: 1}}}, 1)) // it begins the journal
 	save := func(u raftpb.Update) int {
 		t.Helper()
 		before := syncs()
@@ -284,7 +314,9 @@ func TestLargeSavesAreDivided(t *testing.T) {
 // That a change of membership is committed survives a crash, in all ways in which it
 // can become so: if the last of two voters forgot that it is alone by now, it would
 // wait for ever for one that has forgotten it.
-func TestCommittedMembershipIsKept(t *testing.T) {
+func TestCommittedMembershipIsKept(t *testing.T) { bothWays(t, testCommittedMembershipIsKept) }
+
+func testCommittedMembershipIsKept(t *testing.T, openIn opener) {
 	change := func(term, index uint64) raftpb.Entry {
 		return raftpb.Entry{Term: term, Index: index, Type: raftpb.ConfigChangeEntry, Cmd: []byte("change")}
 	}
@@ -330,6 +362,7 @@ func TestCommittedMembershipIsKept(t *testing.T) {
 			l := openIn(t, fs)
 			for i, u := range s.saves {
 				if i == s.restart && i > 0 {
+					fs = fs.CrashClone(vfs.CrashCloneCfg{})
 					must(t, l.Close())
 					l = openIn(t, fs)
 				}
@@ -346,7 +379,9 @@ func TestCommittedMembershipIsKept(t *testing.T) {
 }
 
 // A replica that left takes its log along, and others keep theirs.
-func TestRemoveNodeData(t *testing.T) {
+func TestRemoveNodeData(t *testing.T) { bothWays(t, testRemoveNodeData) }
+
+func testRemoveNodeData(t *testing.T, openIn opener) {
 	fs := vfs.NewCrashableMem()
 	l := openIn(t, fs)
 	left, stays := id{ShardID: 5, ReplicaID: 1}, id{ShardID: 5, ReplicaID: 2}
@@ -370,7 +405,9 @@ func TestRemoveNodeData(t *testing.T) {
 	}
 }
 
-func TestImportSnapshot(t *testing.T) {
+func TestImportSnapshot(t *testing.T) { bothWays(t, testImportSnapshot) }
+
+func testImportSnapshot(t *testing.T, openIn opener) {
 	l := openIn(t, vfs.NewMem())
 	defer l.Close()
 	of := id{ShardID: 5, ReplicaID: 3}
@@ -385,7 +422,9 @@ func TestImportSnapshot(t *testing.T) {
 }
 
 // Reads end at their limit, with at least one entry.
-func TestIterateWithinBounds(t *testing.T) {
+func TestIterateWithinBounds(t *testing.T) { bothWays(t, testIterateWithinBounds) }
+
+func testIterateWithinBounds(t *testing.T, openIn opener) {
 	l := openIn(t, vfs.NewMem())
 	defer l.Close()
 	all := entries(1, 1, 10)
@@ -406,7 +445,9 @@ func TestIterateWithinBounds(t *testing.T) {
 }
 
 // A log with a hole is refused, not handed to Raft.
-func TestHoleIsRefused(t *testing.T) {
+func TestHoleIsRefused(t *testing.T) { bothWays(t, testHoleIsRefused) }
+
+func testHoleIsRefused(t *testing.T, openIn opener) {
 	l := openIn(t, vfs.NewMem())
 	defer l.Close()
 	must(t, l.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries(1, 1, 10)}}, 1))

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -16,6 +17,9 @@ type metrics struct {
 	bytes      prometheus.Counter
 	avoided    prometheus.Counter
 	stalls     prometheus.Counter
+	// Of the journal.
+	bypassed, moved, unmade prometheus.Counter
+	journalBytes            atomic.Int64
 
 	mu sync.Mutex
 	db *pebble.DB // nil unless it is open
@@ -37,8 +41,17 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 		stalls: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_raft_log_stalls_total", Help: "Saves that had to wait until the Raft log had written out or compacted older ones. Growth: the disk is too slow for the load.",
 		}),
+		bypassed: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "skerry_raft_log_journal_bypassed_total", Help: "Saves that took the slower way past the Raft log's journal: they were large, brought a snapshot, or no file was ready.",
+		}),
+		moved: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "skerry_raft_log_journal_moved_bytes_total", Help: "Entries that were still needed when their file of the journal was used again, and were written once more. Most while a replica is away.",
+		}),
+		unmade: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "skerry_raft_log_journal_failures_total", Help: "Failed attempts to get the next file of the journal ready. Writes go on without it: check the disk.",
+		}),
 	}
-	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, m.bypassed, m.moved, m.unmade, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_raft_log_disk_usage_bytes", Help: "Space that the Raft log takes on the disk. It is bounded, and larger while a replica is away.",
 	}, m.diskUsage)}
 	return m
@@ -73,7 +86,7 @@ func (m *metrics) diskUsage() float64 {
 	if m.db == nil {
 		return 0
 	}
-	return float64(m.db.Metrics().DiskSpaceUsage())
+	return float64(m.db.Metrics().DiskSpaceUsage()) + float64(m.journalBytes.Load())
 }
 
 func (m *metrics) synced(d time.Duration, bytes int) {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/lni/dragonboat/v4/raftio"
@@ -13,11 +14,12 @@ import (
 // ReadRaftState implements raftio.ILogDB. The commit index may be lower than it once
 // was, but not lower than the snapshot's: Raft demands that.
 func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.RaftState, error) {
-	r, err := l.lock(id{ShardID: groupID, ReplicaID: replicaID})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, err := l.replica(id{ShardID: groupID, ReplicaID: replicaID})
 	if err != nil {
 		return raftio.RaftState{}, err
 	}
-	defer r.mu.Unlock()
 	if raftpb.IsEmptyState(r.state) {
 		return raftio.RaftState{}, raftio.ErrNoSavedLog
 	}
@@ -30,10 +32,14 @@ func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.Ra
 	if err != nil {
 		return raftio.RaftState{}, err
 	}
+	first := r.last + 1
 	if iterator.First() {
-		state.FirstIndex = indexOf(iterator.Key())
-		state.EntryCount = r.last - state.FirstIndex + 1
+		first = min(first, indexOf(iterator.Key()))
 	}
+	if placed := r.places[r.places.from(snapshotIndex):]; len(placed) > 0 {
+		first = min(first, placed[0].index)
+	}
+	state.FirstIndex, state.EntryCount = first, r.last+1-first
 	if err := iterator.Close(); err != nil {
 		return raftio.RaftState{}, err
 	}
@@ -46,26 +52,68 @@ func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.Ra
 // IterateEntries implements raftio.ILogDB: it appends entries from low on, up to
 // high, or until their size is over a limit.
 func (l *Log) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
-	iterator, err := l.entries(id{ShardID: groupID, ReplicaID: replicaID}, low, high)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, err := l.replica(id{ShardID: groupID, ReplicaID: replicaID})
 	if err != nil {
 		return nil, 0, err
 	}
-	next := low
-	for ok := iterator.First(); ok && indexOf(iterator.Key()) == next; ok = iterator.Next() {
+	err = l.walk(r, low, high, func(encoded []byte) (bool, error) {
 		var entry raftpb.Entry
-		if err := entry.Unmarshal(iterator.Value()); err != nil {
-			return nil, 0, errors.Join(fmt.Errorf("the Raft log of group %d: entry %d: %w", groupID, next, err), iterator.Close())
+		if err := entry.Unmarshal(encoded); err != nil {
+			return false, err
 		}
 		entries = append(entries, entry)
-		next++
-		if size += uint64(entry.SizeUpperLimit()); size > maxSize {
-			break
-		}
-	}
-	if err := iterator.Close(); err != nil {
-		return nil, 0, fmt.Errorf("read the Raft log of group %d: %w", groupID, err)
+		size += uint64(entry.SizeUpperLimit())
+		return size <= maxSize, nil
+	})
+	if err != nil {
+		return nil, 0, fmt.Errorf("read the Raft log of group %d from entry %d on: %w", groupID, low, err)
 	}
 	return entries, size, nil
+}
+
+// walk shows encoded entries from low to high (0 for no end), until one is missing or visit wants no more. What the journal has
+// comes first: a row of the same index may be of an entry that was replaced.
+func (l *Log) walk(r *replica, low, high uint64, visit func(encoded []byte) (more bool, err error)) (err error) {
+	var rows *pebble.Iterator
+	defer func() {
+		if rows != nil {
+			err = errors.Join(err, rows.Close())
+		}
+	}()
+	var buffer, encoded []byte
+	placed := r.places[r.places.from(low):]
+	for next, more := low, true; more && err == nil && next <= r.last && (high == 0 || next < high); next++ {
+		if len(placed) > 0 && placed[0].index == next {
+			encoded, err = l.journal.segment(placed[0].segment).entry(placed[0], &buffer)
+			placed = placed[1:]
+		} else {
+			if rows == nil {
+				if rows, err = l.entries(r.id, next, high); err != nil {
+					return err
+				}
+			}
+			if !advance(rows, r.id, next) {
+				return nil
+			}
+			encoded = rows.Value()
+		}
+		if err == nil {
+			more, err = visit(encoded)
+		}
+	}
+	return err
+}
+
+// advance goes on to the row of an entry, and reports whether there is one.
+func advance(rows *pebble.Iterator, of id, index uint64) bool {
+	if rows.Valid() && indexOf(rows.Key()) == index-1 {
+		rows.Next()
+	} else {
+		rows.SeekGE(entryKey(of, index))
+	}
+	return rows.Valid() && indexOf(rows.Key()) == index
 }
 
 // entries returns an iterator over entries from low to high, which does not belong
@@ -83,29 +131,30 @@ func indexOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[len(key)-8:
 // Last returns where a replica's log ends, 0 if it has none: its last entry, or its last snapshot
 // record if that is later.
 func (l *Log) Last(groupID, replicaID uint64) (uint64, error) {
-	r, err := l.lock(id{ShardID: groupID, ReplicaID: replicaID})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, err := l.replica(id{ShardID: groupID, ReplicaID: replicaID})
 	if err != nil {
 		return 0, err
 	}
-	defer r.mu.Unlock()
 	return max(r.last, r.snapshot), nil
 }
 
 // SinceSnapshot returns how many entries follow a replica's last snapshot record, and what is known of
-// the space that they take: those that were just written do not count.
+// the space that they take: rows that were just written do not count.
 func (l *Log) SinceSnapshot(groupID, replicaID uint64) (entries, bytes uint64, err error) {
 	of := id{ShardID: groupID, ReplicaID: replicaID}
-	r, err := l.lock(of)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, err := l.replica(of)
 	if err != nil {
 		return 0, 0, err
 	}
-	last, snapshot := r.last, r.snapshot
-	r.mu.Unlock()
-	if last <= snapshot {
+	if r.last <= r.snapshot {
 		return 0, 0, nil
 	}
-	bytes, err = l.db.EstimateDiskUsage(entryKey(of, snapshot+1), entriesEnd(of))
-	return last - snapshot, bytes, err
+	bytes, err = l.db.EstimateDiskUsage(entryKey(of, r.snapshot+1), entriesEnd(of))
+	return r.last - r.snapshot, bytes + uint64(r.places[r.places.from(r.snapshot+1):].bytes()), err
 }
 
 // GetSnapshot implements raftio.ILogDB: the last snapshot's record, empty if there
@@ -127,8 +176,11 @@ func (l *Log) GetBootstrapInfo(groupID, replicaID uint64) (raftpb.Bootstrap, err
 }
 
 // ListNodeInfo implements raftio.ILogDB.
-func (l *Log) ListNodeInfo() ([]raftio.NodeInfo, error) {
-	iterator, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kindBootstrap}, UpperBound: []byte{kindBootstrap + 1}})
+func (l *Log) ListNodeInfo() ([]raftio.NodeInfo, error) { return l.list(kindBootstrap) }
+
+// list returns the replicas that have a row of a kind.
+func (l *Log) list(kind byte) ([]id, error) {
+	iterator, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
 	if err != nil {
 		return nil, err
 	}
@@ -154,4 +206,16 @@ func (l *Log) get(kind byte, of id, row unmarshaller) (exists bool, err error) {
 		return false, fmt.Errorf("read the Raft log of group %d: %w", of.ShardID, err)
 	}
 	return true, errors.Join(row.Unmarshal(stored), closer.Close())
+}
+
+// row returns a copy, nil if there is none.
+func (l *Log) row(key []byte) ([]byte, error) {
+	stored, closer, err := l.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the Raft log: %w", err)
+	}
+	return slices.Clone(stored), closer.Close()
 }

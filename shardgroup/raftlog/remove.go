@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/lni/dragonboat/v4/raftpb"
@@ -21,11 +20,18 @@ func (l *Log) SaveBootstrapInfo(groupID, replicaID uint64, bootstrap raftpb.Boot
 // They may be back after a crash, and are removed again then.
 func (l *Log) RemoveEntriesTo(groupID, replicaID, index uint64) error {
 	of := id{ShardID: groupID, ReplicaID: replicaID}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, err := l.replica(of)
+	if err != nil {
+		return err
+	}
+	r.keepPlaces(r.places[r.places.from(index):])
 	return l.db.DeleteRange(entryKey(of, 0), entryKey(of, index), pebble.NoSync)
 }
 
 // CompactEntriesTo implements raftio.ILogDB. The store gives removed entries' space
-// back by itself: it drops whole tables, without reading them.
+// back by itself: it drops whole tables, and uses segments again.
 func (l *Log) CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error) {
 	done := make(chan struct{})
 	close(done)
@@ -52,28 +58,22 @@ func (l *Log) ImportSnapshot(snapshot raftpb.Snapshot, replicaID uint64) error {
 
 // replace removes all rows of a replica, and puts others, durably.
 func (l *Log) replace(of id, others func(*pebble.Batch) error) error {
-	r, err := l.lock(of)
-	if err != nil {
-		return err
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// What is known of it is read again, and nothing of it is left to be moved.
+	if r := l.replicas[of]; r != nil {
+		r.places = nil
+		delete(l.replicas, of)
 	}
-	defer r.mu.Unlock()
-	batch := l.db.NewBatch()
-	defer func() { _ = batch.Close() }()
-	for _, kind := range []byte{kindBootstrap, kindState, kindSnapshot} {
-		if err := batch.Delete(rowKey(kind, of), nil); err != nil {
+	return l.sealWith(func(batch *pebble.Batch) error {
+		for _, kind := range []byte{kindBootstrap, kindState, kindSnapshot, kindPlaces} {
+			if err := batch.Delete(rowKey(kind, of), nil); err != nil {
+				return err
+			}
+		}
+		if err := batch.DeleteRange(entryKey(of, 0), entriesEnd(of), nil); err != nil {
 			return err
 		}
-	}
-	if err := batch.DeleteRange(entryKey(of, 0), entriesEnd(of), nil); err != nil {
-		return err
-	}
-	if err := others(batch); err != nil {
-		return err
-	}
-	// What is known of it is read again.
-	r.loaded = false
-	if err := batch.Commit(pebble.Sync); err != nil {
-		return fmt.Errorf("write the Raft log of group %d: %w", of.ShardID, err)
-	}
-	return nil
+		return others(batch)
+	})
 }

@@ -1,11 +1,15 @@
 package raftlog
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
 // maxBatchBytes is when a batch is written before the next replica's updates: a node
@@ -17,108 +21,214 @@ const maxBatchBytes = 32 << 20
 // remembered, and stored with the next of these, but for changes of membership. Each
 // replica's update is written wholly or not at all.
 func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
-	batch := l.db.NewBatch()
-	defer func() { _ = batch.Close() }() // it only fails for batches that were closed
-	size := 0
-	locked := make([]*replica, 0, len(updates))
-	saved := false
-	defer func() {
-		for _, r := range locked {
-			// After a failure nobody knows what the store holds.
-			r.loaded = saved
-			r.mu.Unlock()
-		}
-	}()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	fits, err := l.makeRoom(updates)
+	switch {
+	case err != nil:
+	case fits:
+		err = l.saveInJournal(updates)
+	default:
+		err = l.saveInStore(updates)
+	}
+	if l.journal.wantsSpare() && l.journaling() {
+		loops.Wake(l.spareWanted)
+	}
+	return l.unlessFailed(err)
+}
+
+// unlessFailed takes the outcome of a write. After a failure nobody knows what the disk holds, and
+// the log refuses all.
+func (l *Log) unlessFailed(err error) error {
+	if err != nil && l.failed == nil {
+		l.failed = fmt.Errorf("write the Raft log: %w", err)
+	}
+	return l.failed
+}
+
+// makeRoom goes on to the next segment if that helps, and reports whether the journal takes the updates.
+// No save waits for a segment to be made.
+func (l *Log) makeRoom(updates []raftpb.Update) (bool, error) {
+	if l.failed != nil || slices.ContainsFunc(updates, func(u raftpb.Update) bool { return !raftpb.IsEmptySnapshot(u.Snapshot) }) {
+		return false, l.failed
+	}
+	j, size := &l.journal, recordBytes(updates)
+	if size <= j.room() {
+		return true, nil
+	}
+	if j.spare == nil || size > j.spare.size {
+		return false, nil
+	}
+	j.segments, j.spare, j.end = append(j.segments, j.spare), nil, 0
+	return true, l.sealWith(nil)
+}
+
+func (l *Log) saveInJournal(updates []raftpb.Update) error {
+	record := slices.Grow(l.record[:0], headerBytes)[:headerBytes]
 	for i := range updates {
-		r, err := l.lock(id{ShardID: updates[i].ShardID, ReplicaID: updates[i].ReplicaID})
+		r, err := l.replica(id{ShardID: updates[i].ShardID, ReplicaID: updates[i].ReplicaID})
 		if err != nil {
 			return err
 		}
-		locked = append(locked, r)
-		if size += bytesOf(updates[i].EntriesToSave); size > l.maxBatch && !batch.Empty() {
-			if err := l.commit(batch); err != nil {
-				return err
-			}
-			_ = batch.Close()
-			batch, size = l.db.NewBatch(), bytesOf(updates[i].EntriesToSave)
+		if !r.take(&updates[i]) {
+			continue
 		}
-		if err := r.add(batch, &updates[i]); err != nil {
+		r.keepState()
+		if record, err = l.appendUpdate(record, r, updates[i].EntriesToSave); err != nil {
 			return err
 		}
 	}
-	err := l.commit(batch)
-	saved = err == nil
-	return err
-}
-
-// SaveSnapshots implements raftio.ILogDB.
-func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
-	for i := range updates {
-		if err := l.saveSnapshot(&updates[i]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (l *Log) saveSnapshot(u *raftpb.Update) error {
-	r, err := l.lock(id{ShardID: u.ShardID, ReplicaID: u.ReplicaID})
-	if err != nil {
-		return err
-	}
-	defer r.mu.Unlock()
-	batch := l.db.NewBatch()
-	defer func() { _ = batch.Close() }()
-	newer, err := r.addSnapshot(batch, &u.Snapshot)
-	if err == nil && newer {
-		err = l.commit(batch)
-	}
-	r.loaded = err == nil
-	return err
-}
-
-// commit makes a batch durable.
-func (l *Log) commit(batch *pebble.Batch) error {
-	if batch.Empty() {
+	if len(record) == headerBytes {
 		l.metrics.avoided.Inc()
 		return nil
 	}
+	l.record = slices.Grow(record, pageBytes)
 	start := time.Now()
-	if err := batch.Commit(pebble.Sync); err != nil {
-		return fmt.Errorf("write the Raft log: %w", err)
+	if err := l.journal.active().write(l.journal.end, l.record); err != nil {
+		return err
 	}
-	took := time.Since(start)
-	l.metrics.synced(took, batch.Len())
-	if l.synced != nil {
-		l.synced(took)
+	l.journal.end += len(record)
+	l.tellSync(start, len(record))
+	return nil
+}
+
+func (l *Log) saveInStore(updates []raftpb.Update) error {
+	for len(updates) > 0 {
+		n, size := 1, bytesOf(updates[0].EntriesToSave)
+		for ; n < len(updates); n++ {
+			if size += bytesOf(updates[n].EntriesToSave); size > l.maxBatch {
+				break
+			}
+		}
+		if err := l.saveBatch(updates[:n]); err != nil {
+			return err
+		}
+		updates = updates[n:]
 	}
 	return nil
 }
 
-// add puts into a batch what of an update must be durable.
-func (r *replica) add(batch *pebble.Batch, u *raftpb.Update) error {
-	if !raftpb.IsEmptyState(u.State) {
-		r.state = u.State
+func (l *Log) saveBatch(updates []raftpb.Update) error {
+	batch := l.db.NewBatch()
+	defer func() { _ = batch.Close() }() // it only fails for batches that were closed
+	durable := false
+	for i := range updates {
+		r, err := l.replica(id{ShardID: updates[i].ShardID, ReplicaID: updates[i].ReplicaID})
+		if err != nil {
+			return err
+		}
+		added, err := r.add(batch, &updates[i])
+		if err != nil {
+			return err
+		}
+		durable = durable || added
 	}
-	durable := len(u.EntriesToSave) > 0 || r.mustStore()
+	if !durable {
+		l.metrics.avoided.Inc()
+		return nil
+	}
+	if l.journal.active() != nil {
+		l.metrics.bypassed.Inc()
+	}
+	return l.seal(batch)
+}
+
+// seal makes a batch durable, with all that the rows lack of the journal: a start reads the journal
+// from here on.
+func (l *Log) seal(batch *pebble.Batch) error {
+	for _, r := range l.replicas {
+		if err := r.seal(batch); err != nil {
+			return err
+		}
+	}
+	if l.journal.active() != nil {
+		if err := batch.Set([]byte{kindPosition}, l.journal.position(), nil); err != nil {
+			return err
+		}
+	}
+	if batch.Empty() {
+		return nil
+	}
+	start, size := time.Now(), batch.Len()
+	if err := batch.Commit(pebble.Sync); err != nil {
+		return err
+	}
+	l.tellSync(start, size)
+	return nil
+}
+
+// sealWith seals with what a function writes; nil for nothing.
+func (l *Log) sealWith(write func(*pebble.Batch) error) error {
+	if l.failed != nil {
+		return l.failed
+	}
+	batch := l.db.NewBatch()
+	defer func() { _ = batch.Close() }()
+	var err error
+	if write != nil {
+		err = write(batch)
+	}
+	if err == nil {
+		err = l.seal(batch)
+	}
+	return l.unlessFailed(err)
+}
+
+func (l *Log) tellSync(start time.Time, bytes int) {
+	took := time.Since(start)
+	l.metrics.synced(took, bytes)
+	if l.synced != nil {
+		l.synced(took)
+	}
+}
+
+// SaveSnapshots implements raftio.ILogDB. Other saves do not wait for its sync.
+func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
+	if err := l.putSnapshots(updates); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := l.db.LogData(nil, pebble.Sync); err != nil {
+		return fmt.Errorf("write the Raft log: %w", err)
+	}
+	l.tellSync(start, 0)
+	return nil
+}
+
+func (l *Log) putSnapshots(updates []raftpb.Update) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	batch := l.db.NewBatch()
+	defer func() { _ = batch.Close() }()
+	for i := range updates {
+		r, err := l.replica(id{ShardID: updates[i].ShardID, ReplicaID: updates[i].ReplicaID})
+		if err == nil {
+			_, err = r.addSnapshot(batch, &updates[i].Snapshot)
+		}
+		if err != nil {
+			return l.unlessFailed(err)
+		}
+	}
+	return l.unlessFailed(batch.Commit(pebble.NoSync))
+}
+
+// add puts an update's entries and snapshot record into a batch, and reports whether anything of the
+// update must be durable.
+func (r *replica) add(batch *pebble.Batch, u *raftpb.Update) (bool, error) {
 	newer, err := r.addSnapshot(batch, &u.Snapshot)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if newer {
 		// It takes the place of all entries: those of this update follow it.
-		if err := batch.DeleteRange(entryKey(r.id, 0), entriesEnd(r.id), nil); err != nil {
-			return err
-		}
-		r.last, r.change = 0, 0
+		r.replaceFrom(1)
+		r.change = 0
 	}
-	if !durable && !newer {
-		return nil
+	if !r.take(u) && !newer {
+		return false, nil
 	}
-	if err := r.addEntries(batch, u.EntriesToSave); err != nil {
-		return err
-	}
-	return r.addState(batch)
+	r.keepState()
+	return true, errors.Join(r.dropReplaced(batch), r.addEntries(batch, u.EntriesToSave))
 }
 
 func bytesOf(entries []raftpb.Entry) (sum int) {
@@ -126,14 +236,6 @@ func bytesOf(entries []raftpb.Entry) (sum int) {
 		sum += entries[i].SizeUpperLimit()
 	}
 	return sum
-}
-
-// mustStore reports whether the state is more than a commit index that a quorum would
-// find out again. A change of membership says who the quorum is: once it is committed,
-// those that left may forget the group, and no vote of theirs can be had any more.
-func (r *replica) mustStore() bool {
-	return r.state.Term != r.saved.Term || r.state.Vote != r.saved.Vote ||
-		r.state.Commit != r.saved.Commit && r.saved.Commit < r.change
 }
 
 func (r *replica) addSnapshot(batch *pebble.Batch, snapshot *raftpb.Snapshot) (newer bool, err error) {
@@ -144,24 +246,9 @@ func (r *replica) addSnapshot(batch *pebble.Batch, snapshot *raftpb.Snapshot) (n
 	return true, put(batch, kindSnapshot, r.id, snapshot)
 }
 
-// addEntries replaces all entries from the first one on.
 func (r *replica) addEntries(batch *pebble.Batch, entries []raftpb.Entry) error {
-	if len(entries) == 0 {
-		return nil
-	}
-	last := entries[len(entries)-1].Index
-	if r.last > last {
-		if err := batch.DeleteRange(entryKey(r.id, last+1), entriesEnd(r.id), nil); err != nil {
-			return err
-		}
-	}
-	r.change = min(r.change, entries[0].Index-1)
 	for i := range entries {
-		if entries[i].Type == raftpb.ConfigChangeEntry {
-			r.change = entries[i].Index
-		}
-		size := entries[i].Size()
-		row := batch.SetDeferred(25, size)
+		row := batch.SetDeferred(25, entries[i].Size())
 		appendEntryKey(row.Key[:0], r.id, entries[i].Index)
 		if _, err := entries[i].MarshalTo(row.Value); err != nil {
 			return err
@@ -169,17 +256,9 @@ func (r *replica) addEntries(batch *pebble.Batch, entries []raftpb.Entry) error 
 		if err := row.Finish(); err != nil {
 			return err
 		}
+		r.last = entries[i].Index
 	}
-	r.last = last
 	return nil
-}
-
-func (r *replica) addState(batch *pebble.Batch) error {
-	if r.state == r.saved {
-		return nil
-	}
-	r.saved = r.state
-	return putState(batch, r.id, r.state)
 }
 
 func putState(batch *pebble.Batch, of id, state raftpb.State) error {

@@ -27,8 +27,11 @@ const FourthFormat = "65df3a4af14e25870b4153db83752b309d586e38"
 // FifthFormat is the same of data format 5.
 const FifthFormat = "574400e9bc8a60d97bda201c6097ffe3a4931653"
 
+// SixthFormat is the last commit of data format 6.
+const SixthFormat = "6d5dc30b26312581f6443a9bfa1ebd6bd5e0a1f2"
+
 // releases are those that tests run beside today's build.
-var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat}
+var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat}
 
 // ErrNoRelease is wrapped by errors of BuildRelease where there is nothing to build
 // from.

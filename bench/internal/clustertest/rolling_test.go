@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -165,9 +166,21 @@ func TestUpgradeOfOtherFormats(t *testing.T) {
 	t.Run("second", func(t *testing.T) { upgraded(t, SecondFormat, clusterv1.SecondFormat) })
 	t.Run("third", func(t *testing.T) { upgraded(t, ThirdFormat, clusterv1.ThirdFormat) })
 	t.Run("fourth", func(t *testing.T) { upgraded(t, FourthFormat, clusterv1.FourthFormat) })
+	t.Run("fifth", func(t *testing.T) { upgraded(t, FifthFormat, clusterv1.FifthFormat) })
 }
 
-func TestUpgradeOfFifthFormat(t *testing.T) { upgraded(t, FifthFormat, clusterv1.FifthFormat) }
+func TestUpgradeOfSixthFormat(t *testing.T) { upgraded(t, SixthFormat, clusterv1.SixthFormat) }
+
+// journals counts the nodes whose Raft logs have one.
+func journals(t *testing.T, c *Cluster) (count int) {
+	t.Helper()
+	for _, n := range c.Nodes {
+		files, err := filepath.Glob(filepath.Join(n.DataDir(), "raft", "*", "*", "log", "journal", "*"))
+		must(t, err)
+		count += min(1, len(files))
+	}
+	return count
+}
 
 // upgraded has a cluster of an earlier release upgraded while segments are compacted and their
 // blocks move to tenants. Then ranges move, too. All data must be found once.
@@ -191,14 +204,17 @@ func upgraded(t *testing.T, release string, format uint32) {
 			moveRanges(t, today, c.RouterAddress, 1)
 		}
 	}
-	if got := formatOf(t, c); got != format {
-		t.Fatalf("format %d is active before the upgrade was finalized, want %d", got, format)
+	if got := formatOf(t, c); got != format || journals(t, c) > 0 {
+		t.Fatalf("before the upgrade was finalized, format %d is active, want %d; %d logs have a journal", got, format, journals(t, c))
 	}
 	if format < clusterv1.FourthFormat {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	early := []string{"settings set backup-every=2h", "check replicas", "recover 2"}
+	var early []string
+	if format < clusterv1.SixthFormat {
+		early = append(early, "settings set backup-every=2h", "check replicas", "recover 2")
+	}
 	if format < clusterv1.FifthFormat {
 		early = append(early, "rebalance start", "groups create -fill", "settings set rebalance=auto")
 	}
@@ -214,6 +230,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 	} else {
 		skerry("groups create -fill -wait -wait-timeout 3m", 0, "done")
 	}
+	soon(t, "all logs to have a journal", func() bool { return journals(t, c) == len(c.Nodes) })
 	jobs(20)
 	skerry("check replicas", 0, "agree")
 	clients.judge(t)

@@ -16,8 +16,11 @@ const FourthFormat = 4
 // FifthFormat is the fifth version: clusters rebalance.
 const FifthFormat = 5
 
-// SixthFormat is what new clusters of this release start with: groups are restored, and replicas compared.
+// SixthFormat is the sixth version: groups are restored, and replicas compared.
 const SixthFormat = 6
+
+// SeventhFormat is what new clusters of this release start with: Raft logs have a journal.
+const SeventhFormat = 7
 
 // MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
 // build works with. A release that stores or proposes something new raises MaxFormat
@@ -25,7 +28,7 @@ const SixthFormat = 6
 // ways, raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = SixthFormat
+	MaxFormat = SeventhFormat
 )
 
 // FormatOrFirst returns the format in use.

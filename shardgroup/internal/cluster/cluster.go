@@ -214,6 +214,13 @@ func (c *Cluster) EnterFormat(data uint32) error {
 	return c.raiseFormat(data)
 }
 
+// Entered tells whether the data directory is refused by all releases that do not know a data format.
+func (c *Cluster) Entered(data uint32) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.identity.raised(data) == c.identity
+}
+
 // saveMap writes a map into the data directory, durably.
 func (c *Cluster) saveMap(name string, m *clusterv1.RangeMap) error {
 	if err := c.raiseFormat(m.GetCluster().FormatOrFirst()); err != nil {

@@ -61,6 +61,8 @@ type Options struct {
 	Founding func() *clusterv1.RangeMap
 	// BeforeFormat is called before a replica applies the first command of a data format.
 	BeforeFormat func(format uint32) error
+	// Journaling tells whether the log may have a journal; nil for never. It must not wait.
+	Journaling func() bool
 	// Applied must not wait: it is called while entries are applied.
 	Applied func(groupID uint64)
 	// Led is told who leads a group, 0 for nobody.
@@ -192,7 +194,7 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	// that shares the node costs an entry, not a sync. Both numbers belong to the
 	// format of the data directory.
 	logDB.Shards = 1
-	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Synced)
+	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Synced).Journaling(h.options.Journaling)
 	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog, applied: h.applied}
 	c := config.NodeHostConfig{
 		NodeHostDir:       h.raftDir(),

@@ -1,0 +1,375 @@
+package raftlog
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftpb"
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"go.uber.org/zap"
+)
+
+var smallSizes = journalSizes{first: 16 << 10, segment: 64 << 10, all: 200 << 10}
+
+// openJournaled returns a log with small segments, of which one is ready if it is time.
+func openJournaled(t *testing.T, fs vfs.FS) *Log {
+	t.Helper()
+	l := openIn(t, fs)
+	l.journal.sizes = smallSizes
+	must(t, l.makeSpare())
+	return l
+}
+
+type opener func(*testing.T, vfs.FS) *Log
+
+// bothWays runs a test without a journal and with one.
+func bothWays(t *testing.T, test func(*testing.T, opener)) {
+	t.Run("rows", func(t *testing.T) { test(t, openIn) })
+	t.Run("journal", func(t *testing.T) { test(t, openJournaled) })
+}
+
+func counted(t *testing.T, c prometheus.Counter) float64 {
+	t.Helper()
+	m := &dto.Metric{}
+	must(t, c.Write(m))
+	return m.GetCounter().GetValue()
+}
+
+// grow saves an entry of a size behind the last one.
+func grow(l *Log, of id, want *expected, size int) error {
+	want.state.Term = max(1, want.state.Term)
+	more := entries(want.state.Term, want.last()+1, 1)
+	more[0].Cmd = append(more[0].Cmd, bytes.Repeat([]byte{'x'}, size)...)
+	want.append(more)
+	return l.SaveRaftState([]raftpb.Update{{ShardID: of.ShardID, ReplicaID: of.ReplicaID, State: want.state, EntriesToSave: more}}, 1)
+}
+
+// forget makes a record of all entries, and removes them.
+func forget(t *testing.T, l *Log, of id, want *expected) {
+	t.Helper()
+	want.snapshot, want.first, want.state.Commit = want.last(), want.last(), want.last()
+	must(t, l.SaveSnapshots([]raftpb.Update{{ShardID: of.ShardID, ReplicaID: of.ReplicaID, Snapshot: raftpb.Snapshot{Index: want.snapshot, Term: want.state.Term}}}))
+	must(t, l.RemoveEntriesTo(of.ShardID, of.ReplicaID, want.snapshot))
+}
+
+func (e *expected) clone() *expected {
+	c := *e
+	c.entries = slices.Clone(e.entries)
+	return &c
+}
+
+// The power fails at any operation on a file: of a save, of making a segment, of emptying one. Each replica is then as
+// before the step or as after it, and the log goes on from there.
+func TestPowerFailsAnywhere(t *testing.T) {
+	seeds := uint64(6)
+	if testing.Short() {
+		seeds = 1
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 2))
+			model := map[id]*expected{{ShardID: 1, ReplicaID: 1}: {}, {ShardID: 2, ReplicaID: 1}: {}, {ShardID: 3, ReplicaID: 7}: {}}
+			disk, moved := vfs.NewCrashableMem(), 0.0
+			for range 40 {
+				left, crash := 1+random.IntN(120), vfs.CrashCloneCfg{UnsyncedDataPercent: random.IntN(101), RNG: rand.New(rand.NewPCG(random.Uint64(), 0))}
+				var mu sync.Mutex
+				var crashed *vfs.MemFS
+				armed, failed := false, func() bool {
+					mu.Lock()
+					defer mu.Unlock()
+					return crashed != nil
+				}
+				l := openJournaled(t, errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+					mu.Lock()
+					defer mu.Unlock()
+					if armed && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+						if left--; left == 0 {
+							crashed = disk.CrashClone(crash)
+						}
+					}
+					return nil
+				})))
+				mu.Lock()
+				armed = true
+				mu.Unlock()
+				before := map[id]*expected{}
+				for !failed() {
+					for of, want := range model {
+						before[of] = want.clone()
+					}
+					if random.IntN(4) == 0 {
+						must(t, l.makeSpare())
+					} else {
+						step(t, l, model, random, 6<<10)
+					}
+				}
+				moved += counted(t, l.metrics.moved)
+				must(t, l.Close())
+				disk = crashed
+				l = openIn(t, disk)
+				for of := range model {
+					if differs(l, of, model[of]) != nil {
+						model[of] = before[of]
+					}
+					check(t, l, of, model[of])
+					model[of].learnCommit(l, of)
+				}
+				disk = disk.CrashClone(vfs.CrashCloneCfg{}) // what a start has shown stays
+				must(t, l.Close())
+			}
+			if moved == 0 {
+				t.Error("no entry became a row")
+			}
+		})
+	}
+}
+
+// Segments are used again. What a quiet group keeps does not hold them, and neither does a group that keeps all.
+func TestJournalIsBounded(t *testing.T) {
+	for _, forgets := range []bool{true, false} {
+		fs := vfs.NewCrashableMem()
+		l := openJournaled(t, fs)
+		quiet, busy := id{ShardID: 1, ReplicaID: 1}, id{ShardID: 2, ReplicaID: 1}
+		model := map[id]*expected{quiet: {}, busy: {}}
+		for i := range 400 {
+			must(t, grow(l, busy, model[busy], 3<<10))
+			if i%10 == 0 {
+				must(t, grow(l, quiet, model[quiet], 0))
+			}
+			if i%8 == 0 && forgets {
+				forget(t, l, busy, model[busy])
+			}
+			must(t, l.makeSpare())
+			if size := sizeOfJournal(t, fs); size > smallSizes.all || size != int(l.metrics.journalBytes.Load()) {
+				t.Fatalf("the journal has %d bytes, its metric says %d, the bound is %d", size, l.metrics.journalBytes.Load(), smallSizes.all)
+			}
+		}
+		if moved, bypassed := counted(t, l.metrics.moved), counted(t, l.metrics.bypassed); moved == 0 || forgets != (moved < 50<<10) || bypassed > 0 {
+			t.Errorf("entries go: %v: %v bytes became rows, %v saves passed the journal", forgets, moved, bypassed)
+		}
+		for _, l := range []*Log{l, openIn(t, fs.CrashClone(vfs.CrashCloneCfg{}))} {
+			for of, want := range model {
+				check(t, l, of, want)
+			}
+			if count, size, err := l.SinceSnapshot(busy.ShardID, busy.ReplicaID); err != nil || count != model[busy].last()-model[busy].snapshot || size < 7*3<<10 {
+				t.Errorf("since the record: %d entries of %d bytes, %v", count, size, err)
+			}
+			must(t, l.Close())
+		}
+	}
+}
+
+func sizeOfJournal(t *testing.T, fs vfs.FS) (size int) {
+	t.Helper()
+	names, err := fs.List("log/journal")
+	must(t, err)
+	for _, name := range names {
+		info, err := fs.Stat("log/journal/" + name)
+		must(t, err)
+		size += int(info.Size())
+	}
+	return size
+}
+
+// Entries that are replaced, or whose replica goes, while they are read to become rows do not come back.
+func TestMovesYieldToSaves(t *testing.T) {
+	of := id{ShardID: 1, ReplicaID: 1}
+	for name, meanwhile := range map[string]func(*Log, *expected){
+		"replaced": func(l *Log, want *expected) {
+			want.state.Term, want.entries = 2, nil
+			must(t, grow(l, of, want, 10))
+		},
+		"replaced by a row": func(l *Log, want *expected) {
+			want.state.Term, want.entries = 2, nil
+			must(t, grow(l, of, want, smallSizes.all))
+		},
+		"removed": func(l *Log, want *expected) {
+			must(t, l.RemoveNodeData(of.ShardID, of.ReplicaID))
+			*want = expected{}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := vfs.NewMem()
+			l, want := openJournaled(t, fs), &expected{}
+			for len(l.journal.segments) < 2 {
+				must(t, errors.Join(grow(l, of, want, 3<<10), l.makeSpare()))
+			}
+			r, some := l.leftIn(l.journal.segments[0])
+			meanwhile(l, want)
+			must(t, l.move(r, some, slices.Repeat([][]byte{[]byte("old")}, len(some))))
+			must(t, l.Close())
+			l = openIn(t, fs)
+			defer l.Close()
+			check(t, l, of, want)
+			if last, err := l.Last(of.ShardID, of.ReplicaID); err != nil || last != want.last() {
+				t.Errorf("the log ends at %d, want %d: %v", last, want.last(), err)
+			}
+		})
+	}
+}
+
+// rewrite changes the content of a file.
+func rewrite(t *testing.T, fs vfs.FS, path string, change func([]byte) []byte) {
+	t.Helper()
+	file, err := fs.Open(path)
+	must(t, err)
+	content, err := io.ReadAll(file)
+	must(t, errors.Join(err, file.Close()))
+	file, err = fs.Create(path, vfs.WriteCategoryUnspecified)
+	must(t, err)
+	_, err = file.Write(change(content))
+	must(t, errors.Join(err, file.Close()))
+}
+
+// Only the last record can be torn by a crash. All other damage is told, and never taken for the end of the log.
+func TestDamageIsTold(t *testing.T) {
+	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
+	l, want := openJournaled(t, disk), &expected{}
+	defer l.Close()
+	for len(l.journal.segments) < 2 || l.journal.end < 9<<10 {
+		must(t, errors.Join(grow(l, of, want, 3<<10), l.makeSpare()))
+	}
+	sealed, active := l.journal.pathOf(1), l.journal.pathOf(2)
+	flip := func(path string, at int) func(vfs.FS) {
+		return func(fs vfs.FS) { rewrite(t, fs, path, func(b []byte) []byte { b[at] ^= 1; return b }) }
+	}
+	cut := func(path string, size int) func(vfs.FS) {
+		return func(fs vfs.FS) { rewrite(t, fs, path, func(b []byte) []byte { return b[:size] }) }
+	}
+	for name, damage := range map[string]func(vfs.FS){
+		"a mark":               flip(active, 0),
+		"a length":             flip(active, 8),
+		"a body":               flip(active, 100),
+		"a sealed entry":       flip(sealed, 100),
+		"a sealed file is cut": cut(sealed, 4<<10),
+		"the last file is cut": cut(active, 4<<10),
+		"a sealed file goes":   func(fs vfs.FS) { must(t, fs.Remove(sealed)) },
+		"the last file goes":   func(fs vfs.FS) { must(t, fs.Remove(active)) },
+		"a younger file":       func(fs vfs.FS) { must(t, vfs.Copy(fs, active, l.journal.pathOf(4))) },
+	} {
+		fs := disk.CrashClone(vfs.CrashCloneCfg{})
+		damage(fs)
+		opened, err := open(fs, "log", 0, zap.NewNop(), prometheus.NewRegistry())
+		if err == nil {
+			_, _, err = opened.IterateEntries(nil, 0, of.ShardID, of.ReplicaID, 1, want.last()+1, noLimit)
+			must(t, opened.Close())
+		}
+		if !errors.Is(err, errDamaged) || !strings.Contains(err.Error(), segmentSuffix) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+
+	fs := disk.CrashClone(vfs.CrashCloneCfg{})
+	flip(active, l.journal.end-1)(fs)
+	torn := openIn(t, fs)
+	defer torn.Close()
+	want.entries = want.entries[:len(want.entries)-1]
+	check(t, torn, of, want)
+}
+
+// failing returns a disk on which operations of a kind on segments fail while it is turned on.
+func failing(disk vfs.FS, kind errorfs.OpKind) (vfs.FS, *errorfs.Toggle) {
+	toggle := &errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == kind && strings.HasSuffix(op.Path, segmentSuffix) {
+			return errors.New("disk broken")
+		}
+		return nil
+	})}
+	return errorfs.Wrap(disk, toggle), toggle
+}
+
+// A log whose sync failed takes nothing more. The next process sees the record in memory, and must not rely on it
+// before it is on the disk.
+func TestFailedSync(t *testing.T) {
+	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
+	fs, toggle := failing(disk, errorfs.OpFileSyncData)
+	l, want := openJournaled(t, fs), &expected{}
+	must(t, grow(l, of, want, 10))
+	toggle.On()
+	if err := grow(l, of, want, 10); err == nil {
+		t.Fatal("the save did not fail")
+	}
+	toggle.Off()
+	if err := grow(l, of, want.clone(), 10); err == nil {
+		t.Error("a save was taken after the failure")
+	}
+	if err := l.Close(); err == nil {
+		t.Error("the log was sealed after the failure")
+	}
+	l = openIn(t, disk)
+	defer l.Close()
+	check(t, l, of, want)
+	crashed := openIn(t, disk.CrashClone(vfs.CrashCloneCfg{}))
+	defer crashed.Close()
+	check(t, crashed, of, want)
+}
+
+// Saves go on while no segment can be made, and come back to the journal.
+func TestSavesNeedNoSpare(t *testing.T) {
+	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
+	fs, toggle := failing(disk, errorfs.OpFileSync)
+	l, want := openJournaled(t, fs), &expected{}
+	defer l.Close()
+	toggle.On()
+	for range 10 {
+		must(t, grow(l, of, want, 3<<10))
+	}
+	if err := l.makeSpare(); err == nil || sizeOfJournal(t, disk) != smallSizes.first {
+		t.Errorf("%v, and %d bytes are taken", err, sizeOfJournal(t, disk))
+	}
+	bypassed := counted(t, l.metrics.bypassed)
+	toggle.Off()
+	must(t, errors.Join(l.makeSpare(), grow(l, of, want, 3<<10)))
+	if now := counted(t, l.metrics.bypassed); bypassed == 0 || now != bypassed {
+		t.Errorf("%v saves passed the journal without a spare, %v with one", bypassed, now-bypassed)
+	}
+	crashed := openIn(t, disk.CrashClone(vfs.CrashCloneCfg{}))
+	defer crashed.Close()
+	check(t, crashed, of, want)
+}
+
+// Earlier releases know no journal: until one is allowed all is in the rows that they know. Then it
+// begins without a restart, and goes on while others read and remove.
+func TestJournalWaitsUntilAllowed(t *testing.T) {
+	dir, of, want, allowed := t.TempDir(), id{ShardID: 1, ReplicaID: 1}, &expected{}, false
+	opened, err := NewFactory(0, zap.NewNop(), prometheus.NewRegistry()).Journaling(func() bool { return allowed }).Create(config.NodeHostConfig{}, nil, []string{dir}, nil)
+	must(t, err)
+	l := opened.(*Log)
+	defer l.Close()
+	l.journal.sizes = smallSizes
+	for range 50 {
+		must(t, grow(l, of, want, 3<<10))
+	}
+	forget(t, l, of, want)
+	kinds := map[byte]bool{}
+	rows, err := l.db.NewIter(nil)
+	must(t, err)
+	for ok := rows.First(); ok; ok = rows.Next() {
+		kinds[rows.Key()[0]] = true
+	}
+	must(t, rows.Close())
+	if _, err := vfs.Default.Stat(l.journal.dir); err == nil || string(slices.Sorted(maps.Keys(kinds))) != "eps" {
+		t.Fatalf("rows of the kinds %q; the journal's folder: %v", slices.Sorted(maps.Keys(kinds)), err)
+	}
+	allowed = true
+	for deadline := time.Now().Add(time.Minute); counted(t, l.metrics.moved) < float64(smallSizes.all); {
+		if time.Now().After(deadline) {
+			t.Fatal("no segments were made and emptied")
+		}
+		must(t, grow(l, of, want, 3<<10))
+		check(t, l, of, want)
+	}
+}

@@ -1,0 +1,96 @@
+package raftlog
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+)
+
+// place is where the journal has an entry, behind its checksum.
+type place struct {
+	index, segment uint64
+	offset, size   uint32
+}
+
+// places are those of a replica. Indexes ascend, and so do segments and the offsets within each.
+type places []place
+
+// from returns the position of the first with at least the index.
+func (p places) from(index uint64) int {
+	i, _ := slices.BinarySearchFunc(p, index, func(at place, index uint64) int { return cmp.Compare(at.index, index) })
+	return i
+}
+
+// upTo returns those in a segment and the ones before it.
+func (p places) upTo(segment uint64) places {
+	i, _ := slices.BinarySearchFunc(p, segment+1, func(at place, segment uint64) int { return cmp.Compare(at.segment, segment) })
+	return p[:i]
+}
+
+func (p places) bytes() (sum int) {
+	for _, at := range p {
+		sum += int(at.size)
+	}
+	return sum
+}
+
+// Encoded, each is four varints: by how much index, segment and offset have grown, and the size. Offsets
+// begin anew in each segment.
+func (p places) encode() []byte {
+	row := make([]byte, 0, 8*len(p))
+	var before place
+	for _, at := range p {
+		if at.segment != before.segment {
+			before.offset = 0
+		}
+		row = appendNumbers(row, at.index-before.index, at.segment-before.segment, uint64(at.offset-before.offset), uint64(at.size))
+		before = at
+	}
+	return row
+}
+
+func decodePlaces(row []byte) (p places, ok bool) {
+	var at place
+	in := numbers{rest: row}
+	for len(in.rest) > 0 {
+		at.index += in.next()
+		if further := in.next(); further > 0 {
+			at.segment, at.offset = at.segment+further, 0
+		}
+		at.offset += uint32(in.next())
+		at.size = uint32(in.next())
+		p = append(p, at)
+	}
+	return p, !in.malformed
+}
+
+func appendNumbers(to []byte, all ...uint64) []byte {
+	for _, n := range all {
+		to = binary.AppendUvarint(to, n)
+	}
+	return to
+}
+
+// numbers reads varints. Nothing is left once one was malformed.
+type numbers struct {
+	rest      []byte
+	malformed bool
+}
+
+func (in *numbers) next() uint64 {
+	n, length := binary.Uvarint(in.rest)
+	if length <= 0 {
+		in.rest, in.malformed = nil, true
+		return 0
+	}
+	in.rest = in.rest[length:]
+	return n
+}
+
+func (in *numbers) skip(bytes uint64) {
+	if bytes > uint64(len(in.rest)) {
+		in.rest, in.malformed = nil, true
+		return
+	}
+	in.rest = in.rest[bytes:]
+}

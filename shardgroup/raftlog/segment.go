@@ -1,0 +1,104 @@
+package raftlog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// segment is a file of the journal. It has its full size before the first record comes, so a
+// sync writes nothing but data. Behind the last record are zeros, or records of the file's
+// earlier uses.
+//
+//	record = mark (8) length of the body (4) CRC-32C of the body (4) body
+//
+// The mark is another in each segment, and no entry can know it: see journal.markOf.
+type segment struct {
+	number uint64
+	mark   uint64
+	path   string
+	file   vfs.File
+	size   int
+}
+
+const (
+	headerBytes = 16
+	// Writes end with a page, or the kernel would first read the rest of it from the disk.
+	pageBytes = 4 << 10
+)
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+	errDamaged = errors.New("the Raft log is damaged")
+)
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// damaged words what is wrong with a file of the journal.
+func damaged(path, format string, args ...any) error {
+	return fmt.Errorf("%w: %s: %s: check the disk, and replace this node, or restore its directory from a backup", errDamaged, path, fmt.Sprintf(format, args...))
+}
+
+// write makes a record durable, of which the header is left to be filled in. It may
+// write to what the slice has room for.
+func (s *segment) write(offset int, record []byte) error {
+	body := record[headerBytes:]
+	binary.BigEndian.PutUint64(record, s.mark)
+	binary.BigEndian.PutUint32(record[8:], uint32(len(body)))
+	binary.BigEndian.PutUint32(record[12:], checksum(body))
+	end := offset + len(record)
+	padded := append(record, make([]byte, min(-end&(pageBytes-1), s.size-end))...)
+	if _, err := s.file.WriteAt(padded, int64(offset)); err != nil {
+		return err
+	}
+	return s.file.SyncData()
+}
+
+// read fills a slice.
+func (s *segment) read(into []byte, offset int) error {
+	if n, err := s.file.ReadAt(into, int64(offset)); n < len(into) {
+		if errors.Is(err, io.EOF) {
+			return damaged(s.path, "it ends before byte %d", offset+len(into))
+		}
+		return err
+	}
+	return nil
+}
+
+// replay shows the bodies of the records from an offset on, and returns where they end. They
+// are durable then.
+//
+// A record is written only once the one before it is durable. So a crash can tear the last one
+// alone, and one that has a mark behind it was damaged.
+func (s *segment) replay(from int, visit func(offset int, body []byte) error) (end int, err error) {
+	rest := make([]byte, s.size-from)
+	if err := s.read(rest, from); err != nil {
+		return 0, err
+	}
+	mark := binary.BigEndian.AppendUint64(nil, s.mark)
+	var last []byte
+	for end = from; len(rest) >= headerBytes && bytes.HasPrefix(rest, mark); {
+		length := headerBytes + int64(binary.BigEndian.Uint32(rest[8:]))
+		if length == headerBytes || length > int64(len(rest)) || checksum(rest[headerBytes:length]) != binary.BigEndian.Uint32(rest[12:]) {
+			break
+		}
+		if err := visit(end+headerBytes, rest[headerBytes:length]); err != nil {
+			return 0, err
+		}
+		last, rest, end = rest[:length:length], rest[length:], end+int(length)
+	}
+	if len(rest) > 0 && bytes.Contains(rest[1:], mark) {
+		return 0, damaged(s.path, "the record at byte %d cannot be read, though others follow", end)
+	}
+	if last == nil {
+		return end, nil
+	}
+	// Its sync may have failed. Then the kernel shows it, but would never write it.
+	return end, s.write(end-len(last), last)
+}
