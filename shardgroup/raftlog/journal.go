@@ -149,12 +149,12 @@ func (j *journal) open(position []byte) error {
 		return damaged(j.pathOf(numbers[len(numbers)-1]), "it is younger than the store beside it")
 	}
 	for _, number := range numbers {
-		if number > last {
-			return j.fs.Remove(j.pathOf(number))
-		}
 		s, err := j.openSegment(number)
 		if err != nil {
 			return err
+		}
+		if number > last {
+			return j.dropSpare(s, last == 0)
 		}
 		j.segments = append(j.segments, s)
 		if number == last && s.size != int(size) {
@@ -162,6 +162,20 @@ func (j *journal) open(position []byte) error {
 		}
 	}
 	return nil
+}
+
+// dropSpare removes a segment that the position does not reach, as it may be half made. If it has a record, the seal
+// that began it was lost. Without any position the salt is lost, too, but the first spare has only zeros.
+func (j *journal) dropSpare(s *segment, first bool) error {
+	var start [8]byte
+	err := s.read(start[:min(len(start), s.size)], 0)
+	if mark := binary.BigEndian.Uint64(start[:]); mark == s.mark || first && mark != 0 {
+		err = damaged(s.path, "it is younger than the store beside it")
+	}
+	if err == nil {
+		err = j.fs.Remove(s.path)
+	}
+	return errors.Join(err, s.file.Close())
 }
 
 func (j *journal) openSegment(number uint64) (*segment, error) {
@@ -182,7 +196,7 @@ func (j *journal) openSegment(number uint64) (*segment, error) {
 // for which saves have to wait.
 const fillBytes, fillStep = 16 << 10, 512 << 10
 
-// create makes a segment of zeros, durably. Like reuse and remove, it changes nothing of the journal in memory.
+// create makes a segment of zeros, durably. Like recycle, it leaves the list of segments alone.
 func (j *journal) create(number uint64, size int) (*segment, error) {
 	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), j.syncDir(j.fs.PathDir(j.dir))); err != nil {
 		return nil, err
@@ -201,22 +215,32 @@ func (j *journal) create(number uint64, size int) (*segment, error) {
 		err = errors.Join(s.file.Sync(), j.syncDir(j.dir))
 	}
 	if err != nil {
-		return nil, errors.Join(err, j.remove(s))
+		return nil, errors.Join(err, s.file.Close(), j.fs.Remove(s.path))
 	}
 	s.size = size
 	return s, nil
 }
 
-// reuse makes a segment of one that nothing refers to any more.
-func (j *journal) reuse(old *segment, number uint64) (*segment, error) {
-	if err := errors.Join(old.file.Close(), j.fs.Rename(old.path, j.pathOf(number)), j.syncDir(j.dir)); err != nil {
+// recycle makes a segment of one that nothing refers to any more. If that has another size it is removed, and
+// there is none. After a failure it may be repeated.
+func (j *journal) recycle(old *segment, number uint64, size int) (*segment, error) {
+	if old.size != size {
+		if err := j.fs.Remove(old.path); err != nil {
+			return nil, err
+		}
+		_ = old.file.Close() // nothing of it is needed
+		return nil, nil
+	}
+	if path := j.pathOf(number); old.path != path {
+		if err := j.fs.Rename(old.path, path); err != nil {
+			return nil, err
+		}
+		old.path = path
+	}
+	if err := j.syncDir(j.dir); err != nil {
 		return nil, err
 	}
-	return j.openSegment(number)
-}
-
-func (j *journal) remove(s *segment) error {
-	return errors.Join(s.file.Close(), j.fs.Remove(s.path))
+	return &segment{number: number, mark: j.markOf(number), path: old.path, file: old.file, size: old.size}, nil
 }
 
 func (j *journal) syncDir(path string) error {

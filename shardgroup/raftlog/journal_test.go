@@ -234,7 +234,7 @@ func rewrite(t *testing.T, fs vfs.FS, path string, change func([]byte) []byte) {
 	must(t, errors.Join(err, file.Close()))
 }
 
-// Only the last record can be torn by a crash. All other damage is told, and never taken for the end of the log.
+// Only the last record can be torn by a crash. Damage before it is told, and never taken for the end of the log.
 func TestDamageIsTold(t *testing.T) {
 	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
 	l, want := openJournaled(t, disk), &expected{}
@@ -317,28 +317,96 @@ func TestFailedSync(t *testing.T) {
 	check(t, crashed, of, want)
 }
 
-// Saves go on while no segment can be made, and come back to the journal.
+// Saves go on while no segment can be made, the journal does not grow by the attempts, and saves come back to it.
 func TestSavesNeedNoSpare(t *testing.T) {
-	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
-	fs, toggle := failing(disk, errorfs.OpFileSync)
-	l, want := openJournaled(t, fs), &expected{}
-	defer l.Close()
-	toggle.On()
-	for range 10 {
-		must(t, grow(l, of, want, 3<<10))
+	for name, kind := range map[string]errorfs.OpKind{"sync": errorfs.OpFileSync, "rename": errorfs.OpRename, "remove": errorfs.OpRemove} {
+		t.Run(name, func(t *testing.T) {
+			of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
+			fs, toggle := failing(disk, kind)
+			l, want := openJournaled(t, fs), &expected{}
+			defer l.Close()
+			toggle.On()
+			for range 200 {
+				must(t, grow(l, of, want, 3<<10))
+				_ = l.makeSpare()
+			}
+			if err, size := l.makeSpare(), sizeOfJournal(t, disk); err == nil || size > smallSizes.all {
+				t.Errorf("%v, and %d bytes are taken", err, size)
+			}
+			bypassed := counted(t, l.metrics.bypassed)
+			toggle.Off()
+			must(t, errors.Join(l.makeSpare(), grow(l, of, want, 3<<10)))
+			if now := counted(t, l.metrics.bypassed); bypassed == 0 || now != bypassed {
+				t.Errorf("%v saves passed the journal without a spare, %v with one", bypassed, now-bypassed)
+			}
+			crashed := openIn(t, disk.CrashClone(vfs.CrashCloneCfg{}))
+			defer crashed.Close()
+			check(t, crashed, of, want)
+		})
 	}
-	if err := l.makeSpare(); err == nil || sizeOfJournal(t, disk) != smallSizes.first {
-		t.Errorf("%v, and %d bytes are taken", err, sizeOfJournal(t, disk))
+}
+
+// Pebble takes damage to its last write for a crash. If that was a seal, the journal tells that saves followed.
+func TestLostSealIsTold(t *testing.T) {
+	of := id{ShardID: 1, ReplicaID: 1}
+	for name, s := range map[string]struct{ before, sealing int }{
+		"of the first segment": {0, 10},
+		"of the next segment":  {9 << 10, 9 << 10},
+		"with an entry":        {10, smallSizes.all},
+	} {
+		disk := vfs.NewCrashableMem()
+		l, want := openJournaled(t, disk), &expected{}
+		if s.before > 0 {
+			must(t, errors.Join(grow(l, of, want, s.before), l.makeSpare()))
+		}
+		old := disk.CrashClone(vfs.CrashCloneCfg{})
+		must(t, errors.Join(grow(l, of, want, s.sealing), grow(l, of, want, 10)))
+		for _, file := range l.journal.segments {
+			must(t, vfs.CopyAcrossFS(disk, file.path, old, file.path))
+		}
+		must(t, l.Close())
+		if _, err := open(old, "log", 0, zap.NewNop(), prometheus.NewRegistry()); !errors.Is(err, errDamaged) {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
-	bypassed := counted(t, l.metrics.bypassed)
-	toggle.Off()
-	must(t, errors.Join(l.makeSpare(), grow(l, of, want, 3<<10)))
-	if now := counted(t, l.metrics.bypassed); bypassed == 0 || now != bypassed {
-		t.Errorf("%v saves passed the journal without a spare, %v with one", bypassed, now-bypassed)
+}
+
+// Messages of all groups are held against the log while they come in: that must not wait for a disk that hangs.
+func TestReadsDuringASync(t *testing.T) {
+	for name, size := range map[string]int{"of the journal": 10, "of rows": smallSizes.all} {
+		t.Run(name, func(t *testing.T) {
+			of, hangs, goOn := id{ShardID: 1, ReplicaID: 1}, make(chan struct{}), make(chan struct{})
+			hang := sync.OnceFunc(func() {
+				close(hangs)
+				<-goOn
+			})
+			toggle := &errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
+				if op.Kind == errorfs.OpFileSyncData {
+					hang()
+				}
+				return nil
+			})}
+			l, want := openJournaled(t, errorfs.Wrap(vfs.NewMem(), toggle)), &expected{}
+			must(t, grow(l, of, want, size))
+			must(t, grow(l, of, want, 10))
+			toggle.On()
+			saved, read := make(chan error), make(chan error, 1)
+			go func() { saved <- grow(l, of, want, size) }()
+			<-hangs
+			go func() {
+				_, _, err := l.IterateEntries(nil, 0, of.ShardID, of.ReplicaID, 1, 3, noLimit)
+				read <- err
+			}()
+			select {
+			case err := <-read:
+				must(t, err)
+			case <-time.After(time.Minute):
+				t.Error("a read waits for the sync")
+			}
+			close(goOn)
+			must(t, errors.Join(<-saved, l.Close()))
+		})
 	}
-	crashed := openIn(t, disk.CrashClone(vfs.CrashCloneCfg{}))
-	defer crashed.Close()
-	check(t, crashed, of, want)
 }
 
 // Earlier releases know no journal: until one is allowed all is in the rows that they know. Then it

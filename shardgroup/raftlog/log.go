@@ -97,7 +97,9 @@ type Log struct {
 	stop        context.CancelFunc
 	working     sync.WaitGroup
 
-	// Held during saves. One worker of dragonboat's makes nearly all calls.
+	// Held by who changes a replica's log. It is taken first.
+	writing sync.Mutex
+	// Not held while the disk syncs, or Pebble writes: see aside.
 	mu       sync.Mutex
 	replicas map[id]*replica
 	journal  journal
@@ -171,8 +173,7 @@ func (l *Log) Close() error {
 	l.stop()
 	l.fs.Hurry()
 	l.working.Wait()
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.lockForWriting()()
 	for _, r := range l.replicas {
 		r.keepState()
 	}

@@ -48,7 +48,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 			Name: "skerry_raft_log_journal_moved_bytes_total", Help: "Entries that were still needed when their file of the journal was used again, and were written once more. Most while a replica is away.",
 		}),
 		unmade: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_raft_log_journal_failures_total", Help: "Failed attempts to get the next file of the journal ready. Writes go on without it: check the disk.",
+			Name: "skerry_raft_log_journal_failures_total", Help: "Failed attempts to get the next file of the journal ready. Writes go on without it. The log says why: check the disk.",
 		}),
 	}
 	m.all = []prometheus.Collector{m.syncs, m.bytes, m.avoided, m.stalls, m.bypassed, m.moved, m.unmade, prometheus.NewGaugeFunc(prometheus.GaugeOpts{

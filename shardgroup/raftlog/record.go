@@ -55,6 +55,9 @@ func (l *Log) replayRecord(offset int, body []byte) error {
 		for count := in.next(); count > 0 && !in.malformed; count-- {
 			index, size := in.next(), in.next()
 			in.skip(checksumBytes)
+			if end := max(r.last, r.snapshot); index > end+1 && !in.malformed {
+				return damaged(s.path, "it goes on with entry %d of group %d, but the store beside it ends at entry %d", index, r.ShardID, end)
+			}
 			r.replaceFrom(index)
 			r.placed(place{index, s.number, uint32(offset + len(body) - len(in.rest)), uint32(size)})
 			in.skip(size)

@@ -20,14 +20,13 @@ func (l *Log) SaveBootstrapInfo(groupID, replicaID uint64, bootstrap raftpb.Boot
 // They may be back after a crash, and are removed again then.
 func (l *Log) RemoveEntriesTo(groupID, replicaID, index uint64) error {
 	of := id{ShardID: groupID, ReplicaID: replicaID}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.lockForWriting()()
 	r, err := l.replica(of)
 	if err != nil {
 		return err
 	}
 	r.keepPlaces(r.places[r.places.from(index):])
-	return l.db.DeleteRange(entryKey(of, 0), entryKey(of, index), pebble.NoSync)
+	return l.aside(func() error { return l.db.DeleteRange(entryKey(of, 0), entryKey(of, index), pebble.NoSync) })
 }
 
 // CompactEntriesTo implements raftio.ILogDB. The store gives removed entries' space
@@ -58,13 +57,12 @@ func (l *Log) ImportSnapshot(snapshot raftpb.Snapshot, replicaID uint64) error {
 
 // replace removes all rows of a replica, and puts others, durably.
 func (l *Log) replace(of id, others func(*pebble.Batch) error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	// What is known of it is read again, and nothing of it is left to be moved.
+	defer l.lockForWriting()()
+	// Nothing of it is left to be sealed or moved, and what is known of it is read again.
 	if r := l.replicas[of]; r != nil {
-		r.places = nil
-		delete(l.replicas, of)
+		*r = replica{id: of}
 	}
+	defer delete(l.replicas, of)
 	return l.sealWith(func(batch *pebble.Batch) error {
 		for _, kind := range []byte{kindBootstrap, kindState, kindSnapshot, kindPlaces} {
 			if err := batch.Delete(rowKey(kind, of), nil); err != nil {

@@ -21,8 +21,7 @@ const maxBatchBytes = 32 << 20
 // remembered, and stored with the next of these, but for changes of membership. Each
 // replica's update is written wholly or not at all.
 func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.lockForWriting()()
 	fits, err := l.makeRoom(updates)
 	switch {
 	case err != nil:
@@ -36,6 +35,31 @@ func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 	}
 	return l.unlessFailed(err)
 }
+
+// lockForWriting takes both locks, and returns what gives them back.
+func (l *Log) lockForWriting() (unlock func()) {
+	l.writing.Lock()
+	l.mu.Lock()
+	return func() {
+		l.mu.Unlock()
+		l.writing.Unlock()
+	}
+}
+
+// aside lets readers go on during what may wait for the disk. Until a save returns, Raft has its entries in memory
+// and asks for none of them.
+func (l *Log) aside(write func() error) error {
+	l.mu.Unlock()
+	defer l.mu.Lock()
+	return write()
+}
+
+func (l *Log) commit(batch *pebble.Batch, options *pebble.WriteOptions) error {
+	return l.aside(func() error { return batch.Commit(options) })
+}
+
+// syncRows makes all rows durable that were written.
+func (l *Log) syncRows() error { return l.db.LogData(nil, pebble.Sync) }
 
 // unlessFailed takes the outcome of a write. After a failure nobody knows what the disk holds, and
 // the log refuses all.
@@ -83,11 +107,14 @@ func (l *Log) saveInJournal(updates []raftpb.Update) error {
 		return nil
 	}
 	l.record = slices.Grow(record, pageBytes)
-	start := time.Now()
-	if err := l.journal.active().write(l.journal.end, l.record); err != nil {
+	start, active := time.Now(), l.journal.active()
+	if err := active.write(l.journal.end, l.record); err != nil {
 		return err
 	}
 	l.journal.end += len(record)
+	if err := l.aside(active.file.SyncData); err != nil {
+		return err
+	}
 	l.tellSync(start, len(record))
 	return nil
 }
@@ -150,7 +177,7 @@ func (l *Log) seal(batch *pebble.Batch) error {
 		return nil
 	}
 	start, size := time.Now(), batch.Len()
-	if err := batch.Commit(pebble.Sync); err != nil {
+	if err := l.commit(batch, pebble.Sync); err != nil {
 		return err
 	}
 	l.tellSync(start, size)
@@ -188,7 +215,7 @@ func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
 		return err
 	}
 	start := time.Now()
-	if err := l.db.LogData(nil, pebble.Sync); err != nil {
+	if err := l.syncRows(); err != nil {
 		return fmt.Errorf("write the Raft log: %w", err)
 	}
 	l.tellSync(start, 0)
@@ -196,8 +223,7 @@ func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
 }
 
 func (l *Log) putSnapshots(updates []raftpb.Update) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.lockForWriting()()
 	batch := l.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for i := range updates {
@@ -209,7 +235,7 @@ func (l *Log) putSnapshots(updates []raftpb.Update) error {
 			return l.unlessFailed(err)
 		}
 	}
-	return l.unlessFailed(batch.Commit(pebble.NoSync))
+	return l.unlessFailed(l.commit(batch, pebble.NoSync))
 }
 
 // add puts an update's entries and snapshot record into a batch, and reports whether anything of the

@@ -45,8 +45,8 @@ func damaged(path, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s: check the disk, and replace this node, or restore its directory from a backup", errDamaged, path, fmt.Sprintf(format, args...))
 }
 
-// write makes a record durable, of which the header is left to be filled in. It may
-// write to what the slice has room for.
+// write fills in the header of a record, and writes it without a sync. It uses what the slice
+// has room for.
 func (s *segment) write(offset int, record []byte) error {
 	body := record[headerBytes:]
 	binary.BigEndian.PutUint64(record, s.mark)
@@ -54,10 +54,8 @@ func (s *segment) write(offset int, record []byte) error {
 	binary.BigEndian.PutUint32(record[12:], checksum(body))
 	end := offset + len(record)
 	padded := append(record, make([]byte, min(-end&(pageBytes-1), s.size-end))...)
-	if _, err := s.file.WriteAt(padded, int64(offset)); err != nil {
-		return err
-	}
-	return s.file.SyncData()
+	_, err := s.file.WriteAt(padded, int64(offset))
+	return err
 }
 
 // read fills a slice.
@@ -100,5 +98,5 @@ func (s *segment) replay(from int, visit func(offset int, body []byte) error) (e
 		return end, nil
 	}
 	// Its sync may have failed. Then the kernel shows it, but would never write it.
-	return end, s.write(end-len(last), last)
+	return end, errors.Join(s.write(end-len(last), last), s.file.SyncData())
 }

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -29,11 +30,17 @@ func (l *Log) keepSpare(ctx context.Context) {
 			return
 		case <-l.spareWanted:
 		}
-		if err := l.makeSpare(); err != nil {
-			l.metrics.unmade.Inc()
-			l.log.Warn("the Raft log's journal gets no new file: writes are safe, but slower: check the disk", zap.Error(err))
-			loops.Pause(ctx, sparePause)
+		err := l.makeSpare()
+		if err == nil {
+			continue
 		}
+		l.metrics.unmade.Inc()
+		if errors.Is(err, errDamaged) {
+			l.log.Error("an entry of the Raft log cannot be read: the node ends if Raft needs it", zap.Error(err))
+		} else {
+			l.log.Warn("the Raft log's journal gets no new file: writes go on, but slower: check the disk", zap.Error(err))
+		}
+		loops.Pause(ctx, sparePause)
 	}
 }
 
@@ -49,27 +56,21 @@ func (l *Log) makeSpare() error {
 		if !wanted {
 			return nil
 		}
+		var spare *segment
+		var err error
 		if old == nil {
-			return l.takeSpare(j.create(number, size))
+			spare, err = j.create(number, size)
+		} else if err = l.empty(old); err == nil {
+			spare, err = j.recycle(old, number, size)
 		}
-		if err := l.empty(old); err != nil {
+		if err != nil {
 			return err
 		}
-		if old.size == size {
-			return l.takeSpare(j.reuse(old, number))
-		}
-		if err := j.remove(old); err != nil {
-			return err
-		}
+		l.mu.Lock()
+		j.segments, j.spare = slices.DeleteFunc(j.segments, func(s *segment) bool { return s == old }), spare
+		l.metrics.journalBytes.Store(int64(j.bytes()))
+		l.mu.Unlock()
 	}
-}
-
-func (l *Log) takeSpare(s *segment, err error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.journal.spare = s
-	l.metrics.journalBytes.Store(int64(l.journal.bytes()))
-	return err
 }
 
 // expendable returns the oldest segment if little of it is needed, or there is no room for more.
@@ -88,7 +89,7 @@ func (l *Log) expendable(more int) *segment {
 	return nil
 }
 
-// empty makes rows of the entries that are left in the oldest segment, and takes it out of the journal.
+// empty makes rows of the entries that are left in the oldest segment: no start needs it afterwards.
 func (l *Log) empty(oldest *segment) error {
 	for {
 		of, some := l.leftIn(oldest)
@@ -103,17 +104,13 @@ func (l *Log) empty(oldest *segment) error {
 				return err
 			}
 		}
-		if err := l.move(of, some, encoded); err != nil {
+		// Nor, in the end, for a sync of all of it.
+		if err := errors.Join(l.move(of, some, encoded), l.syncRows()); err != nil {
 			return err
 		}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.sealWith(nil); err != nil {
-		return err
-	}
-	l.journal.segments = slices.Delete(l.journal.segments, 0, 1)
-	return nil
+	defer l.lockForWriting()()
+	return l.sealWith(nil)
 }
 
 // leftIn returns the first places that some replica has in the oldest segment.
@@ -135,22 +132,26 @@ func (l *Log) leftIn(oldest *segment) (*replica, places) {
 // move makes rows of those entries that were neither replaced nor removed while they were read. Until the next
 // seal a start finds them in the journal.
 func (l *Log) move(r *replica, some places, encoded [][]byte) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.lockForWriting()()
 	if l.failed != nil {
 		return l.failed
 	}
 	batch := l.db.NewBatch()
 	defer func() { _ = batch.Close() }()
+	left := r.places
 	for i, at := range some {
-		if len(r.places) == 0 || r.places[0] != at {
+		if len(left) == 0 || left[0] != at {
 			continue
 		}
 		if err := batch.Set(entryKey(r.id, at.index), encoded[i], nil); err != nil {
-			return l.unlessFailed(err)
+			return err
 		}
-		r.keepPlaces(r.places[1:])
+		left = left[1:]
 		l.metrics.moved.Add(float64(at.size))
 	}
-	return l.unlessFailed(batch.Commit(pebble.NoSync))
+	if err := l.commit(batch, pebble.NoSync); err != nil {
+		return l.unlessFailed(err)
+	}
+	r.keepPlaces(left)
+	return nil
 }
