@@ -121,8 +121,11 @@ func TestHeadsBesideAWriter(t *testing.T) {
 			}
 		})
 	}
-	random := rand.New(rand.NewPCG(9, 9))
-	for n := range 2000 {
+	random, commits := rand.New(rand.NewPCG(9, 9)), 2000
+	if testing.Short() {
+		commits = 500
+	}
+	for n := range commits {
 		must(t, db.Update(func(tx *Tx) error {
 			b := tx.Bucket([]byte("q"))
 			if k, _ := b.Cursor().First(); k != nil {
