@@ -3,31 +3,41 @@ package addresstest
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
+	"strconv"
 	"sync"
 	"testing"
 )
 
 var given sync.Map
 
-// Free is an address on ip that nobody uses. The system may offer a port again as soon as it
-// is closed: no address is given twice, so that what a test prepares can start in any order.
+// Ports are below those that systems give to outgoing connections, one of which would take a port
+// that waits for its listener.
+const firstPort, ports = 20_000, 12_000
+
+// Free is an address on ip that nobody uses. No address is given twice, so that what a test
+// prepares can start in any order.
 func Free(t testing.TB, ip string) string {
 	t.Helper()
-	for {
-		listener, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
-		if err != nil {
-			t.Fatal(err)
+	var failure error
+	for range 1000 {
+		address := net.JoinHostPort(ip, strconv.Itoa(firstPort+rand.IntN(ports)))
+		if _, twice := given.LoadOrStore(address, true); twice {
+			continue
 		}
-		address := listener.Addr().String()
+		listener, err := net.Listen("tcp", address)
+		if failure = err; err != nil {
+			continue
+		}
 		if err := listener.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if _, twice := given.LoadOrStore(address, true); !twice {
-			return address
-		}
+		return address
 	}
+	t.Fatalf("no free port on %s: %v", ip, failure)
+	return ""
 }
 
 // Several are as many free addresses on ip.
