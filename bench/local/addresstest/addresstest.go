@@ -14,8 +14,8 @@ import (
 var given sync.Map
 
 // Ports are below those that systems give to outgoing connections, one of which would take a port
-// that waits for its listener.
-const firstPort, ports = 20_000, 12_000
+// that waits for its listener. They are above the fixed ones of clustertest.
+const firstPort, ports = 24_000, 8_000
 
 // Free is an address on ip that nobody uses. No address is given twice, so that what a test
 // prepares can start in any order.
