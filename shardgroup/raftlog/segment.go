@@ -12,7 +12,7 @@ import (
 )
 
 // segment is a file of the journal. It has its full size before the first record comes, so a
-// sync writes nothing but data. Behind the last record are zeros, or records of the file's
+// sync allocates nothing. Behind the last record are zeros, or records of the file's
 // earlier uses.
 //
 //	record = mark (8) length of the body (4) CRC-32C of the body (4) body
