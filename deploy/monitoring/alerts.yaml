@@ -247,6 +247,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrymemoryhigh
           summary: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit.'
+      - alert: SkerryIndexCacheTooSmall
+        expr: rate(skerry_index_stream_loads_total{job=~".*skerry.*"}[5m]) > 1
+        for: 30m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryindexcachetoosmall
+          summary: '{{ or $labels.pod $labels.instance }} reads the label sets of its streams from the disk {{ $value | printf "%.0f" }} times a second.'
       - alert: SkerryClockWrong
         expr: skerry_clock_trusted{job=~".*skerry.*"} == 0 and skerry_node_reporting{job=~".*skerry.*"} == 1
         for: 10m

@@ -175,6 +175,12 @@ warning:
   for: 15m
   summary: '{{ $process }} uses {{ $value | humanizePercentage }} of its memory limit.'
 
+- alert: SkerryIndexCacheTooSmall
+  # A start, or a backlog of many days, loads each index shard once: that ends within minutes.
+  expr: rate(skerry_index_stream_loads_total[5m]) > 1
+  for: 30m
+  summary: '{{ $process }} reads the label sets of its streams from the disk {{ $value | printf "%.0f" }} times a second.'
+
 - alert: SkerryClockWrong
   expr: skerry_clock_trusted == 0 and skerry_node_reporting == 1
   for: 10m

@@ -144,6 +144,8 @@ var cases = []ruleCase{
 		b skerry_node_refused_reads_total{limit="tenant"} 0+60…
 		r skerry_server_calls_total{call="QueryMetadata",code="Overloaded"} 0+600…`},
 	{name: "memory", fires: "SkerryMemoryHigh", series: `b process_resident_memory_bytes 95+0…`},
+	{name: "label sets do not fit", fires: "SkerryIndexCacheTooSmall", minutes: 45, series: `b skerry_index_stream_loads_total 0+600…`},
+	{name: "a start loads label sets", minutes: 45, series: `b skerry_index_stream_loads_total 0+600x10 6000+1…`},
 	{name: "clock", fires: "SkerryClockWrong", series: "b skerry_clock_trusted 0+0… \n" + `b skerry_retention_sweeps_total{outcome="failed"} 0+1…`},
 	{name: "no workers", fires: "SkerryCompactionLate", series: `a skerry_compaction_overdue_seconds{group="2"} 0+60…`},
 	{name: "paused", fires: "SkerryCompactionLate", series: `a skerry_compaction_paused{group="2"} 1+0…`},
