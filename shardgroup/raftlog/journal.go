@@ -81,7 +81,7 @@ func (j *journal) room() int {
 
 // wantsSpare tells whether it is time to make one.
 func (j *journal) wantsSpare() bool {
-	return j.spare == nil && (j.active() == nil || j.end > 0 && j.room() < j.active().size/2)
+	return j.spare == nil && (j.active() == nil || j.room() < j.active().size/2)
 }
 
 // next returns the number and size of the next segment. Sizes double, so that small nodes stay small.
@@ -105,6 +105,12 @@ func (j *journal) files() []*segment {
 		return j.segments
 	}
 	return append(slices.Clip(j.segments), j.spare)
+}
+
+// leaveGap moves the end on, for a seal. A start that does not find the seal stops at the gap, and sees the records behind it.
+// The next header lies within one sector of the disk, so it cannot be torn.
+func (j *journal) leaveGap() {
+	j.end = min((j.end/headerBytes+1)*headerBytes, j.active().size)
 }
 
 // position is the row that tells where the journal ends: salt, segment, its size, offset.
@@ -167,9 +173,9 @@ func (j *journal) open(position []byte) error {
 // dropSpare removes a segment that the position does not reach, as it may be half made. If it has a record, the seal
 // that began it was lost. Without any position the salt is lost, too, but the first spare has only zeros.
 func (j *journal) dropSpare(s *segment, first bool) error {
-	var start [8]byte
-	err := s.read(start[:min(len(start), s.size)], 0)
-	if mark := binary.BigEndian.Uint64(start[:]); mark == s.mark || first && mark != 0 {
+	content := make([]byte, s.size)
+	err := s.read(content, 0)
+	if s.recordIn(content) || first && slices.ContainsFunc(content, func(b byte) bool { return b != 0 }) {
 		err = damaged(s.path, "it is younger than the store beside it")
 	}
 	if err == nil {

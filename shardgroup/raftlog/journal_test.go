@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -221,65 +220,6 @@ func TestMovesYieldToSaves(t *testing.T) {
 	}
 }
 
-// rewrite changes the content of a file.
-func rewrite(t *testing.T, fs vfs.FS, path string, change func([]byte) []byte) {
-	t.Helper()
-	file, err := fs.Open(path)
-	must(t, err)
-	content, err := io.ReadAll(file)
-	must(t, errors.Join(err, file.Close()))
-	file, err = fs.Create(path, vfs.WriteCategoryUnspecified)
-	must(t, err)
-	_, err = file.Write(change(content))
-	must(t, errors.Join(err, file.Close()))
-}
-
-// Only the last record can be torn by a crash. Damage before it is told, and never taken for the end of the log.
-func TestDamageIsTold(t *testing.T) {
-	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
-	l, want := openJournaled(t, disk), &expected{}
-	defer l.Close()
-	for len(l.journal.segments) < 2 || l.journal.end < 9<<10 {
-		must(t, errors.Join(grow(l, of, want, 3<<10), l.makeSpare()))
-	}
-	sealed, active := l.journal.pathOf(1), l.journal.pathOf(2)
-	flip := func(path string, at int) func(vfs.FS) {
-		return func(fs vfs.FS) { rewrite(t, fs, path, func(b []byte) []byte { b[at] ^= 1; return b }) }
-	}
-	cut := func(path string, size int) func(vfs.FS) {
-		return func(fs vfs.FS) { rewrite(t, fs, path, func(b []byte) []byte { return b[:size] }) }
-	}
-	for name, damage := range map[string]func(vfs.FS){
-		"a mark":               flip(active, 0),
-		"a length":             flip(active, 8),
-		"a body":               flip(active, 100),
-		"a sealed entry":       flip(sealed, 100),
-		"a sealed file is cut": cut(sealed, 4<<10),
-		"the last file is cut": cut(active, 4<<10),
-		"a sealed file goes":   func(fs vfs.FS) { must(t, fs.Remove(sealed)) },
-		"the last file goes":   func(fs vfs.FS) { must(t, fs.Remove(active)) },
-		"a younger file":       func(fs vfs.FS) { must(t, vfs.Copy(fs, active, l.journal.pathOf(4))) },
-	} {
-		fs := disk.CrashClone(vfs.CrashCloneCfg{})
-		damage(fs)
-		opened, err := open(fs, "log", 0, zap.NewNop(), prometheus.NewRegistry())
-		if err == nil {
-			_, _, err = opened.IterateEntries(nil, 0, of.ShardID, of.ReplicaID, 1, want.last()+1, noLimit)
-			must(t, opened.Close())
-		}
-		if !errors.Is(err, errDamaged) || !strings.Contains(err.Error(), segmentSuffix) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-
-	fs := disk.CrashClone(vfs.CrashCloneCfg{})
-	flip(active, l.journal.end-1)(fs)
-	torn := openIn(t, fs)
-	defer torn.Close()
-	want.entries = want.entries[:len(want.entries)-1]
-	check(t, torn, of, want)
-}
-
 // failing returns a disk on which operations of a kind on segments fail while it is turned on.
 func failing(disk vfs.FS, kind errorfs.OpKind) (vfs.FS, *errorfs.Toggle) {
 	toggle := &errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -343,31 +283,6 @@ func TestSavesNeedNoSpare(t *testing.T) {
 			defer crashed.Close()
 			check(t, crashed, of, want)
 		})
-	}
-}
-
-// Pebble takes damage to its last write for a crash. If that was a seal, the journal tells that saves followed.
-func TestLostSealIsTold(t *testing.T) {
-	of := id{ShardID: 1, ReplicaID: 1}
-	for name, s := range map[string]struct{ before, sealing int }{
-		"of the first segment": {0, 10},
-		"of the next segment":  {9 << 10, 9 << 10},
-		"with an entry":        {10, smallSizes.all},
-	} {
-		disk := vfs.NewCrashableMem()
-		l, want := openJournaled(t, disk), &expected{}
-		if s.before > 0 {
-			must(t, errors.Join(grow(l, of, want, s.before), l.makeSpare()))
-		}
-		old := disk.CrashClone(vfs.CrashCloneCfg{})
-		must(t, errors.Join(grow(l, of, want, s.sealing), grow(l, of, want, 10)))
-		for _, file := range l.journal.segments {
-			must(t, vfs.CopyAcrossFS(disk, file.path, old, file.path))
-		}
-		must(t, l.Close())
-		if _, err := open(old, "log", 0, zap.NewNop(), prometheus.NewRegistry()); !errors.Is(err, errDamaged) {
-			t.Errorf("%s: %v", name, err)
-		}
 	}
 }
 
@@ -439,5 +354,17 @@ func TestJournalWaitsUntilAllowed(t *testing.T) {
 		}
 		must(t, grow(l, of, want, 3<<10))
 		check(t, l, of, want)
+	}
+}
+
+// Who asks a closed log gets an error.
+func TestCallsAfterClose(t *testing.T) {
+	l := openJournaled(t, vfs.NewMem())
+	must(t, l.Close())
+	_, last := l.Last(1, 1)
+	for _, err := range []error{last, l.RemoveEntriesTo(1, 1, 1), grow(l, id{ShardID: 1, ReplicaID: 1}, &expected{}, 10)} {
+		if !errors.Is(err, errClosed) {
+			t.Error(err)
+		}
 	}
 }

@@ -157,8 +157,12 @@ func (l *Log) openJournal() error {
 			return damaged(j.pathOf(at.segment), "it is missing or cut short, and had entry %d of group %d", at.index, of.ShardID)
 		}
 	}
-	j.end, err = j.active().replay(j.end, l.replayRecord)
-	return err
+	if j.end, err = j.active().replay(j.end, l.replayRecord); err != nil {
+		return err
+	}
+	// Behind the end may lie anything. After a seal that does no harm: see leaveGap.
+	defer l.lockForWriting()()
+	return l.sealWith(nil)
 }
 
 // Name implements raftio.ILogDB.
@@ -166,6 +170,8 @@ func (*Log) Name() string { return name }
 
 // BinaryFormat implements raftio.ILogDB.
 func (*Log) BinaryFormat() uint32 { return binaryFormat }
+
+var errClosed = errors.New("the Raft log is closed")
 
 // Close implements raftio.ILogDB. Commit indexes that were not worth a sync are
 // stored, so that the next start knows all that was committed.
@@ -178,6 +184,7 @@ func (l *Log) Close() error {
 		r.keepState()
 	}
 	err := l.sealWith(nil)
+	l.failed = errClosed
 	l.metrics.unregister()
 	return errors.Join(err, l.journal.close(), l.db.Close())
 }

@@ -58,14 +58,10 @@ func (l *Log) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, l
 	if err != nil {
 		return nil, 0, err
 	}
-	err = l.walk(r, low, high, func(encoded []byte) (bool, error) {
-		var entry raftpb.Entry
-		if err := entry.Unmarshal(encoded); err != nil {
-			return false, err
-		}
+	err = l.walk(r, low, high, func(entry raftpb.Entry) bool {
 		entries = append(entries, entry)
 		size += uint64(entry.SizeUpperLimit())
-		return size <= maxSize, nil
+		return size <= maxSize
 	})
 	if err != nil {
 		return nil, 0, fmt.Errorf("read the Raft log of group %d from entry %d on: %w", groupID, low, err)
@@ -73,20 +69,21 @@ func (l *Log) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, l
 	return entries, size, nil
 }
 
-// walk shows encoded entries from low to high (0 for no end), until one is missing or visit wants no more. What the journal has
+// walk shows entries from low to high (0 for no end), until one is missing or visit wants no more. What the journal has
 // comes first: a row of the same index may be of an entry that was replaced.
-func (l *Log) walk(r *replica, low, high uint64, visit func(encoded []byte) (more bool, err error)) (err error) {
+func (l *Log) walk(r *replica, low, high uint64, visit func(raftpb.Entry) (more bool)) (err error) {
 	var rows *pebble.Iterator
 	defer func() {
 		if rows != nil {
 			err = errors.Join(err, rows.Close())
 		}
 	}()
-	var buffer, encoded []byte
+	var buffer []byte
 	placed := r.places[r.places.from(low):]
 	for next, more := low, true; more && err == nil && next <= r.last && (high == 0 || next < high); next++ {
+		var entry raftpb.Entry
 		if len(placed) > 0 && placed[0].index == next {
-			encoded, err = l.journal.segment(placed[0].segment).entry(placed[0], &buffer)
+			entry, _, err = l.journal.segment(placed[0].segment).entry(placed[0], &buffer)
 			placed = placed[1:]
 		} else {
 			if rows == nil {
@@ -97,10 +94,10 @@ func (l *Log) walk(r *replica, low, high uint64, visit func(encoded []byte) (mor
 			if !advance(rows, r.id, next) {
 				return nil
 			}
-			encoded = rows.Value()
+			err = entry.Unmarshal(rows.Value())
 		}
 		if err == nil {
-			more, err = visit(encoded)
+			more = visit(entry)
 		}
 	}
 	return err

@@ -71,16 +71,20 @@ func (l *Log) replayRecord(offset int, body []byte) error {
 	return nil
 }
 
-// entry returns the encoded entry at a place, in a buffer that it may have to replace.
-func (s *segment) entry(at place, buffer *[]byte) ([]byte, error) {
+// entry returns the entry at a place, and its encoding in a buffer that it may have to replace.
+func (s *segment) entry(at place, buffer *[]byte) (entry raftpb.Entry, encoded []byte, err error) {
 	length := checksumBytes + int(at.size)
 	*buffer = slices.Grow((*buffer)[:0], length)[:length]
 	if err := s.read(*buffer, int(at.offset)-checksumBytes); err != nil {
-		return nil, err
+		return entry, nil, err
 	}
-	encoded := (*buffer)[checksumBytes:]
+	encoded = (*buffer)[checksumBytes:]
 	if checksum(encoded) != binary.BigEndian.Uint32(*buffer) {
-		return nil, damaged(s.path, "entry %d at byte %d has a wrong checksum", at.index, at.offset)
+		return entry, nil, damaged(s.path, "entry %d at byte %d has a wrong checksum", at.index, at.offset)
 	}
-	return encoded, nil
+	// An entry of the file's last use has a good checksum, too.
+	if err := entry.Unmarshal(encoded); err != nil || entry.Index != at.index {
+		return entry, nil, damaged(s.path, "byte %d has something else than entry %d: a write was lost", at.offset, at.index)
+	}
+	return entry, encoded, nil
 }

@@ -46,7 +46,7 @@ func (l *Log) makeRoom(updates []raftpb.Update) (bool, error) {
 	if size <= j.room() {
 		return true, nil
 	}
-	if j.spare == nil || size > j.spare.size {
+	if j.spare == nil || headerBytes+size > j.spare.size {
 		return false, nil
 	}
 	j.segments, j.spare, j.end = append(j.segments, j.spare), nil, 0
@@ -72,7 +72,7 @@ func (l *Log) saveInJournal(updates []raftpb.Update) error {
 		l.metrics.avoided.Inc()
 		return nil
 	}
-	l.record = slices.Grow(record, pageBytes)
+	l.record = slices.Grow(record, headerBytes+pageBytes)
 	start, active := time.Now(), l.journal.active()
 	if err := active.write(l.journal.end, l.record); err != nil {
 		return err

@@ -47,13 +47,17 @@ func damaged(path, format string, args ...any) error {
 
 // write fills in the header of a record, and writes it without a sync. It uses what the slice
 // has room for.
+//
+// Zeros follow it, also in the whole place of the next header. That may lie on two pages, of which a
+// crash leaves one unwritten: the new mark would get length, checksum and body of an old record.
 func (s *segment) write(offset int, record []byte) error {
 	body := record[headerBytes:]
 	binary.BigEndian.PutUint64(record, s.mark)
 	binary.BigEndian.PutUint32(record[8:], uint32(len(body)))
 	binary.BigEndian.PutUint32(record[12:], checksum(body))
 	end := offset + len(record)
-	padded := append(record, make([]byte, min(-end&(pageBytes-1), s.size-end))...)
+	zeros := headerBytes + -(end+headerBytes)&(pageBytes-1)
+	padded := append(record, make([]byte, min(zeros, s.size-end))...)
 	_, err := s.file.WriteAt(padded, int64(offset))
 	return err
 }
@@ -69,30 +73,51 @@ func (s *segment) read(into []byte, offset int) error {
 	return nil
 }
 
+// recordAt returns the record that the data begins with, nil unless it is whole.
+func (s *segment) recordAt(data []byte) []byte {
+	if len(data) < headerBytes || binary.BigEndian.Uint64(data) != s.mark {
+		return nil
+	}
+	length := headerBytes + int64(binary.BigEndian.Uint32(data[8:]))
+	if length == headerBytes || length > int64(len(data)) || checksum(data[headerBytes:length]) != binary.BigEndian.Uint32(data[12:]) {
+		return nil
+	}
+	return data[:length:length]
+}
+
+// recordIn tells whether a whole record begins anywhere in the data. A mark alone says nothing: a torn
+// record can make one of an old mark.
+func (s *segment) recordIn(data []byte) bool {
+	mark := binary.BigEndian.AppendUint64(nil, s.mark)
+	for at := bytes.Index(data, mark); at >= 0; at = bytes.Index(data, mark) {
+		if s.recordAt(data[at:]) != nil {
+			return true
+		}
+		data = data[at+1:]
+	}
+	return false
+}
+
 // replay shows the bodies of the records from an offset on, and returns where they end. They
 // are durable then.
 //
-// A record is written only once the one before it is durable. So a crash can tear the last one
-// alone, and one that has a mark behind it was damaged.
+// A record is written only once the one before it, or the seal that leads to it, is durable. So
+// a crash can tear the last one alone. If a record lies behind the end, one before it was damaged, or a seal is lost.
 func (s *segment) replay(from int, visit func(offset int, body []byte) error) (end int, err error) {
 	rest := make([]byte, s.size-from)
 	if err := s.read(rest, from); err != nil {
 		return 0, err
 	}
-	mark := binary.BigEndian.AppendUint64(nil, s.mark)
 	var last []byte
-	for end = from; len(rest) >= headerBytes && bytes.HasPrefix(rest, mark); {
-		length := headerBytes + int64(binary.BigEndian.Uint32(rest[8:]))
-		if length == headerBytes || length > int64(len(rest)) || checksum(rest[headerBytes:length]) != binary.BigEndian.Uint32(rest[12:]) {
-			break
-		}
-		if err := visit(end+headerBytes, rest[headerBytes:length]); err != nil {
+	end = from
+	for record := s.recordAt(rest); record != nil; record = s.recordAt(rest) {
+		if err := visit(end+headerBytes, record[headerBytes:]); err != nil {
 			return 0, err
 		}
-		last, rest, end = rest[:length:length], rest[length:], end+int(length)
+		last, rest, end = record, rest[len(record):], end+len(record)
 	}
-	if len(rest) > 0 && bytes.Contains(rest[1:], mark) {
-		return 0, damaged(s.path, "the record at byte %d cannot be read, though others follow", end)
+	if s.recordIn(rest) {
+		return 0, damaged(s.path, "records follow byte %d, but the one there cannot be read, or the store beside it has lost a write", end)
 	}
 	if last == nil {
 		return end, nil

@@ -100,7 +100,7 @@ func (l *Log) empty(oldest *segment) error {
 		encoded := make([][]byte, len(some))
 		for i, at := range some {
 			var err error
-			if encoded[i], err = oldest.entry(at, new([]byte)); err != nil {
+			if _, encoded[i], err = oldest.entry(at, new([]byte)); err != nil {
 				return err
 			}
 		}

@@ -50,6 +50,7 @@ func (l *Log) seal(batch *pebble.Batch) error {
 		}
 	}
 	if l.journal.active() != nil {
+		l.journal.leaveGap()
 		if err := batch.Set([]byte{kindPosition}, l.journal.position(), nil); err != nil {
 			return err
 		}
