@@ -202,8 +202,8 @@ func (j *journal) openSegment(number uint64) (*segment, error) {
 // for which saves have to wait.
 const fillBytes, fillStep = 16 << 10, 512 << 10
 
-// create makes a segment of zeros, durably. Like recycle, it leaves the list of segments alone.
-func (j *journal) create(number uint64, size int) (*segment, error) {
+// create makes a segment of zeros, durably, and calls rest after each step. Like recycle, it leaves the list of segments alone.
+func (j *journal) create(number uint64, size int, rest func()) (*segment, error) {
 	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), j.syncDir(j.fs.PathDir(j.dir))); err != nil {
 		return nil, err
 	}
@@ -215,6 +215,7 @@ func (j *journal) create(number uint64, size int) (*segment, error) {
 	for at := 0; at < size && err == nil; at += fillBytes {
 		if _, err = s.file.WriteAt(zeros[:min(fillBytes, size-at)], int64(at)); err == nil && (at+fillBytes)%fillStep == 0 {
 			err = s.file.SyncData()
+			rest()
 		}
 	}
 	if err == nil {

@@ -368,3 +368,21 @@ func TestCallsAfterClose(t *testing.T) {
 		}
 	}
 }
+
+// Filling a segment leaves the disk to saves, unless they will soon need that segment.
+func TestFillingRests(t *testing.T) {
+	of, want := id{ShardID: 1, ReplicaID: 1}, &expected{}
+	l := openIn(t, vfs.NewMem())
+	defer l.Close()
+	l.journal.sizes = journalSizes{first: 4 * fillStep, segment: 4 * fillStep, all: 16 * fillStep}
+	rests := 0
+	l.rest = func() {
+		rests++
+		must(t, grow(l, of, want, fillStep/3))
+	}
+	must(t, errors.Join(l.makeSpare(), grow(l, of, want, 5*fillStep/2), l.makeSpare()))
+	if rests != 2 || l.journal.spare == nil {
+		t.Errorf("%d rests in four steps, of which the last two were pressed", rests)
+	}
+	check(t, l, of, want)
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/storage/compactions"
 	"github.com/skerrydb/skerry/storage/paced"
 )
@@ -73,7 +74,7 @@ func (f Factory) Create(_ config.NodeHostConfig, _ config.LogDBCallback, dirs, _
 	if f.journaling != nil {
 		var ctx context.Context
 		ctx, l.stop = context.WithCancel(context.Background())
-		l.journaling = f.journaling
+		l.journaling, l.rest = f.journaling, func() { loops.Pause(ctx, fillRest) }
 		l.working.Go(func() { l.keepSpare(ctx) })
 	}
 	return l, nil
@@ -94,6 +95,7 @@ type Log struct {
 
 	// Of the goroutine that makes segments.
 	spareWanted chan struct{}
+	rest        func()
 	stop        context.CancelFunc
 	working     sync.WaitGroup
 
@@ -120,7 +122,7 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 	}
 	l := &Log{
 		db: db, fs: pacedFS, log: log, metrics: metrics, maxBatch: maxBatchBytes,
-		journaling: func() bool { return false }, spareWanted: make(chan struct{}, 1), stop: func() {},
+		journaling: func() bool { return false }, spareWanted: make(chan struct{}, 1), stop: func() {}, rest: func() {},
 		replicas: map[id]*replica{}, journal: journal{fs: fs, dir: fs.PathJoin(dir, "journal"), sizes: defaultSizes},
 	}
 	if err = l.openJournal(); err == nil {

@@ -20,6 +20,9 @@ const (
 	moveBytes = 256 << 10
 	// After a segment could not be made.
 	sparePause = 5 * time.Second
+	// After each step of filling a segment, which makes 25 MiB a second. A disk with a bound on its throughput
+	// would else spend it on zeros, and hold up saves.
+	fillRest = 20 * time.Millisecond
 )
 
 // keepSpare makes the next segment whenever that is wanted, until the context ends.
@@ -59,7 +62,7 @@ func (l *Log) makeSpare() error {
 		var spare *segment
 		var err error
 		if old == nil {
-			spare, err = j.create(number, size)
+			spare, err = j.create(number, size, l.restUnlessPressed)
 		} else if err = l.empty(old); err == nil {
 			spare, err = j.recycle(old, number, size)
 		}
@@ -70,6 +73,17 @@ func (l *Log) makeSpare() error {
 		j.segments, j.spare = slices.DeleteFunc(j.segments, func(s *segment) bool { return s == old }), spare
 		l.metrics.journalBytes.Store(int64(j.bytes()))
 		l.mu.Unlock()
+	}
+}
+
+// restUnlessPressed rests while the segment in use has a quarter left.
+func (l *Log) restUnlessPressed() {
+	l.mu.Lock()
+	active := l.journal.active()
+	pressed := active == nil || l.journal.room() < active.size/4
+	l.mu.Unlock()
+	if !pressed {
+		l.rest()
 	}
 }
 
