@@ -159,12 +159,8 @@ func (l *Log) openJournal() error {
 			return damaged(j.pathOf(at.segment), "it is missing or cut short, and had entry %d of group %d", at.index, of.ShardID)
 		}
 	}
-	if j.end, err = j.active().replay(j.end, l.replayRecord); err != nil {
-		return err
-	}
-	// Behind the end may lie anything. After a seal that does no harm: see leaveGap.
-	defer l.lockForWriting()()
-	return l.sealWith(nil)
+	j.end, err = j.active().replay(j.end, l.replayRecord)
+	return err
 }
 
 // Name implements raftio.ILogDB.

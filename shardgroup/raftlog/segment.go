@@ -120,7 +120,9 @@ func (s *segment) replay(from int, visit func(offset int, body []byte) error) (e
 		return 0, damaged(s.path, "records follow byte %d, but the one there cannot be read, or the store beside it has lost a write", end)
 	}
 	if last == nil {
-		return end, nil
+		// Whatever is there, the next header needs zeros: see write.
+		_, err := s.file.WriteAt(make([]byte, min(headerBytes, len(rest))), int64(end))
+		return end, errors.Join(err, s.file.SyncData())
 	}
 	// Its sync may have failed. Then the kernel shows it, but would never write it.
 	return end, errors.Join(s.write(end-len(last), last), s.file.SyncData())
