@@ -7,14 +7,38 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // CheckStores stops all nodes and looks into their stores: each must be sound, and
-// replicas of a group must hold the same. They should be idle, and have converged:
-// nothing may happen any more but changes of leaders.
+// replicas of a group must hold the same. They should be idle, and have converged.
+//
+// The controller may begin to move a replica at any time, and nodes may stop on both sides of
+// that entry. Then they run and converge again, twice at most: replicas that have diverged stay so.
 func (c *Cluster) CheckStores(ctx context.Context) error {
+	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Process.Running() })
+	for again := 2; ; again-- {
+		apart, faults := c.checkStores(ctx, running)
+		if apart == nil || faults != nil || again == 0 {
+			return errors.Join(faults, apart)
+		}
+		for _, n := range running {
+			if err := n.Start(); err != nil {
+				return errors.Join(apart, err)
+			}
+		}
+		if err := c.AwaitConverged(ctx, time.Minute); err != nil {
+			return errors.Join(apart, err)
+		}
+	}
+}
+
+// checkStores compares the replicas of nodes that ran: one that was removed keeps what it had then. It tells
+// differences between replicas that have not applied the same apart from other faults.
+func (c *Cluster) checkStores(ctx context.Context, running []*Node) (apart, others error) {
 	var stopping sync.WaitGroup
 	faults := make([]error, len(c.Nodes))
 	for i, n := range c.Nodes {
@@ -34,6 +58,9 @@ func (c *Cluster) CheckStores(ctx context.Context) error {
 		if err != nil {
 			faults = append(faults, err)
 		}
+		if !slices.Contains(running, n) {
+			continue
+		}
 		for _, h := range hashes {
 			if held[h.Group] == nil {
 				held[h.Group] = map[string]stateHash{}
@@ -42,9 +69,9 @@ func (c *Cluster) CheckStores(ctx context.Context) error {
 		}
 	}
 	for group, byNode := range held {
-		faults = append(faults, sameStates(group, byNode))
+		faults, apart = append(faults, sameStates(group, byNode)), errors.Join(apart, sameData(group, byNode))
 	}
-	return errors.Join(faults...)
+	return apart, errors.Join(faults...)
 }
 
 // stateHash is a row of: skerry inspect hash.
@@ -69,17 +96,23 @@ func (c *Cluster) hashes(ctx context.Context, n *Node) ([]stateHash, error) {
 	return hashes, nil
 }
 
-// sameStates compares replicas. Those that have applied the same are the same;
-// others may only differ in what changes of leaders do.
+// sameStates demands that replicas which have applied the same are the same.
 func sameStates(group uint64, byNode map[string]stateHash) error {
 	byState := map[uint64]string{}
-	data := map[string][]string{}
-	for node, h := range byNode {
+	for _, h := range byNode {
 		if before, known := byState[h.Applied]; known && before != h.State {
 			return fmt.Errorf("group %d: replicas have applied %d and differ: %v", group, h.Applied, byNode)
 		}
 		byState[h.Applied] = h.State
-		data[h.Data] = append(data[h.Data], node)
+	}
+	return nil
+}
+
+// sameData demands that replicas differ only in what changes of leaders do.
+func sameData(group uint64, byNode map[string]stateHash) error {
+	data := map[string]bool{}
+	for _, h := range byNode {
+		data[h.Data] = true
 	}
 	if len(data) > 1 {
 		return fmt.Errorf("group %d: replicas hold different data: %v", group, byNode)
