@@ -37,3 +37,12 @@ func (n *Node) counted(group uint64) load.Replica {
 	}
 	return nil
 }
+
+// countResults adds the result blocks of a poll that was served to the node's load.
+func (n *Node) countResults(request *nodev1.PollCompactionRequest) {
+	for _, update := range request.GetPoll().GetStatusUpdates() {
+		for _, block := range update.GetCompactedBlocks().GetNewBlocks() {
+			n.meter.Compacted(block.TenantName(), block.GetShard(), block.GetCompactionLevel())
+		}
+	}
+}

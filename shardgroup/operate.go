@@ -53,6 +53,7 @@ func (s service) PollCompaction(ctx context.Context, request *nodev1.PollCompact
 	if err != nil {
 		return nil, err
 	}
+	s.node.countResults(request)
 	return response, nil
 }
 

@@ -5,6 +5,8 @@ package nodev1
 const (
 	blockSeconds = 200e-6
 	byteSeconds  = 50e-9
+	// A result block costs the job's group its check, its outbox rows and its delivery.
+	resultSeconds = 60e-6
 	// Beside the time that a query works in the store.
 	querySeconds = 100e-6
 )
@@ -14,9 +16,9 @@ func (l *Load) Processors() float64 {
 	return l.WriteProcessors() + l.GetQueries()*querySeconds + l.GetQuerySeconds()
 }
 
-// WriteProcessors is the part of Processors that adds take.
+// WriteProcessors is the part of Processors that adds and compaction results take.
 func (l *Load) WriteProcessors() float64 {
-	return l.GetAdds()*blockSeconds + l.GetAddedBytes()*byteSeconds
+	return l.GetAdds()*blockSeconds + l.GetAddedBytes()*byteSeconds + l.GetResults()*resultSeconds
 }
 
 // Add adds another load.
@@ -30,6 +32,7 @@ func (l *Load) Add(other *Load) {
 func (l *Load) AddCalls(other *Load, part float64) {
 	l.Adds += part * other.GetAdds()
 	l.AddedBytes += part * other.GetAddedBytes()
+	l.Results += part * other.GetResults()
 	l.Queries += part * other.GetQueries()
 	l.QuerySeconds += part * other.GetQuerySeconds()
 }
@@ -42,4 +45,9 @@ func (s *RebalanceStatus) Pending() (moves int) {
 		}
 	}
 	return moves
+}
+
+// Empty reports whether the plan neither moves a range nor creates or removes a group.
+func (p *RebalancePlan) Empty() bool {
+	return len(p.GetMoves())+len(p.GetCreatedGroups())+len(p.GetRemovedGroups()) == 0
 }

@@ -143,10 +143,12 @@ type Load struct {
 	// Of the index, not compressed; estimated.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// In a second, lately: blocks that came and their bytes, reads and the seconds they worked.
-	Adds          float64 `protobuf:"fixed64,3,opt,name=adds,proto3" json:"adds,omitempty"`
-	AddedBytes    float64 `protobuf:"fixed64,4,opt,name=added_bytes,json=addedBytes,proto3" json:"added_bytes,omitempty"`
-	Queries       float64 `protobuf:"fixed64,5,opt,name=queries,proto3" json:"queries,omitempty"`
-	QuerySeconds  float64 `protobuf:"fixed64,6,opt,name=query_seconds,json=querySeconds,proto3" json:"query_seconds,omitempty"`
+	Adds         float64 `protobuf:"fixed64,3,opt,name=adds,proto3" json:"adds,omitempty"`
+	AddedBytes   float64 `protobuf:"fixed64,4,opt,name=added_bytes,json=addedBytes,proto3" json:"added_bytes,omitempty"`
+	Queries      float64 `protobuf:"fixed64,5,opt,name=queries,proto3" json:"queries,omitempty"`
+	QuerySeconds float64 `protobuf:"fixed64,6,opt,name=query_seconds,json=querySeconds,proto3" json:"query_seconds,omitempty"`
+	// Blocks a second that compaction jobs of the span reported as their results.
+	Results       float64 `protobuf:"fixed64,7,opt,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,6 +221,13 @@ func (x *Load) GetQueries() float64 {
 func (x *Load) GetQuerySeconds() float64 {
 	if x != nil {
 		return x.QuerySeconds
+	}
+	return 0
+}
+
+func (x *Load) GetResults() float64 {
+	if x != nil {
+		return x.Results
 	}
 	return 0
 }
@@ -529,7 +538,15 @@ type RebalancePlan struct {
 	// What stays uneven, and why; for people.
 	Notes []string `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
 	// Groups stay uneven, and some cannot take part.
-	Hindered      bool `protobuf:"varint,7,opt,name=hindered,proto3" json:"hindered,omitempty"`
+	Hindered bool `protobuf:"varint,7,opt,name=hindered,proto3" json:"hindered,omitempty"`
+	// The ids that new groups will get, and the groups that are removed once their ranges have moved.
+	CreatedGroups []uint64 `protobuf:"varint,8,rep,packed,name=created_groups,json=createdGroups,proto3" json:"created_groups,omitempty"`
+	RemovedGroups []uint64 `protobuf:"varint,9,rep,packed,name=removed_groups,json=removedGroups,proto3" json:"removed_groups,omitempty"`
+	// The number of groups with streams.
+	StreamGroupsBefore uint32 `protobuf:"varint,10,opt,name=stream_groups_before,json=streamGroupsBefore,proto3" json:"stream_groups_before,omitempty"`
+	StreamGroupsAfter  uint32 `protobuf:"varint,11,opt,name=stream_groups_after,json=streamGroupsAfter,proto3" json:"stream_groups_after,omitempty"`
+	// The number of groups or of stream groups is due to change.
+	Resizes       bool `protobuf:"varint,12,opt,name=resizes,proto3" json:"resizes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +626,41 @@ func (x *RebalancePlan) GetNotes() []string {
 func (x *RebalancePlan) GetHindered() bool {
 	if x != nil {
 		return x.Hindered
+	}
+	return false
+}
+
+func (x *RebalancePlan) GetCreatedGroups() []uint64 {
+	if x != nil {
+		return x.CreatedGroups
+	}
+	return nil
+}
+
+func (x *RebalancePlan) GetRemovedGroups() []uint64 {
+	if x != nil {
+		return x.RemovedGroups
+	}
+	return nil
+}
+
+func (x *RebalancePlan) GetStreamGroupsBefore() uint32 {
+	if x != nil {
+		return x.StreamGroupsBefore
+	}
+	return 0
+}
+
+func (x *RebalancePlan) GetStreamGroupsAfter() uint32 {
+	if x != nil {
+		return x.StreamGroupsAfter
+	}
+	return 0
+}
+
+func (x *RebalancePlan) GetResizes() bool {
+	if x != nil {
+		return x.Resizes
 	}
 	return false
 }
@@ -739,9 +791,13 @@ type RebalanceStatus struct {
 	// As measured last; unset if it was not.
 	Skew *Skew `protobuf:"bytes,4,opt,name=skew,proto3" json:"skew,omitempty"`
 	// Moves that would end an imbalance which has lasted.
-	AdvisedMoves  uint32 `protobuf:"varint,5,opt,name=advised_moves,json=advisedMoves,proto3" json:"advised_moves,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AdvisedMoves uint32 `protobuf:"varint,5,opt,name=advised_moves,json=advisedMoves,proto3" json:"advised_moves,omitempty"`
+	// What is left to do until replicas and leaders are spread; empty if nothing can be done. For people.
+	Spreading string `protobuf:"bytes,6,opt,name=spreading,proto3" json:"spreading,omitempty"`
+	// Why replicas are not spread any further; empty if nothing prevents it. For people.
+	SpreadingBlocked string `protobuf:"bytes,7,opt,name=spreading_blocked,json=spreadingBlocked,proto3" json:"spreading_blocked,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RebalanceStatus) Reset() {
@@ -809,17 +865,33 @@ func (x *RebalanceStatus) GetAdvisedMoves() uint32 {
 	return 0
 }
 
+func (x *RebalanceStatus) GetSpreading() string {
+	if x != nil {
+		return x.Spreading
+	}
+	return ""
+}
+
+func (x *RebalanceStatus) GetSpreadingBlocked() string {
+	if x != nil {
+		return x.SpreadingBlocked
+	}
+	return ""
+}
+
 // RebalanceAction begins a rebalance, or changes the one that has not ended.
 type RebalanceAction struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action RebalanceAction_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.node.v1.RebalanceAction_Action" json:"action,omitempty"`
-	// START: of a plan that PlanRebalance has made.
+	// START: of a plan that PlanRebalance has made, unless there is a goal.
 	PlanId string `protobuf:"bytes,2,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	// START: 0 for what the settings say. RESUME, also of one that runs: 0 for no change.
 	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	MovesAtOnce    uint32 `protobuf:"varint,4,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// START without a plan id: the cluster makes a plan for this goal once its groups are ready.
+	Goal          *v1.RebalanceGoal `protobuf:"bytes,5,opt,name=goal,proto3" json:"goal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RebalanceAction) Reset() {
@@ -880,11 +952,18 @@ func (x *RebalanceAction) GetMovesAtOnce() uint32 {
 	return 0
 }
 
+func (x *RebalanceAction) GetGoal() *v1.RebalanceGoal {
+	if x != nil {
+		return x.Goal
+	}
+	return nil
+}
+
 var File_node_v1_rebalance_proto protoreflect.FileDescriptor
 
 const file_node_v1_rebalance_proto_rawDesc = "" +
 	"\n" +
-	"\x17node/v1/rebalance.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\"\xa8\x01\n" +
+	"\x17node/v1/rebalance.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\"\xc2\x01\n" +
 	"\x04Load\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +
@@ -892,7 +971,8 @@ const file_node_v1_rebalance_proto_rawDesc = "" +
 	"\vadded_bytes\x18\x04 \x01(\x01R\n" +
 	"addedBytes\x12\x18\n" +
 	"\aqueries\x18\x05 \x01(\x01R\aqueries\x12#\n" +
-	"\rquery_seconds\x18\x06 \x01(\x01R\fquerySeconds\"\x99\x01\n" +
+	"\rquery_seconds\x18\x06 \x01(\x01R\fquerySeconds\x12\x18\n" +
+	"\aresults\x18\a \x01(\x01R\aresults\"\x99\x01\n" +
 	"\n" +
 	"LoadSample\x127\n" +
 	"\bkeyspace\x18\x01 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x14\n" +
@@ -912,7 +992,7 @@ const file_node_v1_rebalance_proto_rawDesc = "" +
 	"\x04goal\x18\x01 \x01(\v2 .skerry.cluster.v1.RebalanceGoalR\x04goal\"`\n" +
 	"\x15PlanRebalanceResponse\x121\n" +
 	"\x04plan\x18\x01 \x01(\v2\x1d.skerry.node.v1.RebalancePlanR\x04plan\x12\x14\n" +
-	"\x05waits\x18\x02 \x01(\tR\x05waits\"\x94\x02\n" +
+	"\x05waits\x18\x02 \x01(\tR\x05waits\"\xde\x03\n" +
 	"\rRebalancePlan\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\x05moves\x18\x02 \x03(\v2\x1e.skerry.cluster.v1.PlannedMoveR\x05moves\x121\n" +
@@ -920,32 +1000,41 @@ const file_node_v1_rebalance_proto_rawDesc = "" +
 	"\x06before\x18\x04 \x01(\v2\x14.skerry.node.v1.SkewR\x06before\x12*\n" +
 	"\x05after\x18\x05 \x01(\v2\x14.skerry.node.v1.SkewR\x05after\x12\x14\n" +
 	"\x05notes\x18\x06 \x03(\tR\x05notes\x12\x1a\n" +
-	"\bhindered\x18\a \x01(\bR\bhindered\"\x80\x01\n" +
+	"\bhindered\x18\a \x01(\bR\bhindered\x12%\n" +
+	"\x0ecreated_groups\x18\b \x03(\x04R\rcreatedGroups\x12%\n" +
+	"\x0eremoved_groups\x18\t \x03(\x04R\rremovedGroups\x120\n" +
+	"\x14stream_groups_before\x18\n" +
+	" \x01(\rR\x12streamGroupsBefore\x12.\n" +
+	"\x13stream_groups_after\x18\v \x01(\rR\x11streamGroupsAfter\x12\x18\n" +
+	"\aresizes\x18\f \x01(\bR\aresizes\"\x80\x01\n" +
 	"\tGroupLoad\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12,\n" +
 	"\x06before\x18\x02 \x01(\v2\x14.skerry.node.v1.LoadR\x06before\x12*\n" +
 	"\x05after\x18\x03 \x01(\v2\x14.skerry.node.v1.LoadR\x05after\".\n" +
 	"\x04Skew\x12\x12\n" +
 	"\x04load\x18\x01 \x01(\x01R\x04load\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x01R\x04size\"\xd9\x02\n" +
+	"\x04size\x18\x02 \x01(\x01R\x04size\"\xa4\x03\n" +
 	"\x0fRebalanceStatus\x12:\n" +
 	"\trebalance\x18\x01 \x01(\v2\x1c.skerry.cluster.v1.RebalanceR\trebalance\x12=\n" +
 	"\x06stages\x18\x02 \x03(\x0e2%.skerry.node.v1.RebalanceStatus.StageR\x06stages\x12\x14\n" +
 	"\x05waits\x18\x03 \x01(\tR\x05waits\x12(\n" +
 	"\x04skew\x18\x04 \x01(\v2\x14.skerry.node.v1.SkewR\x04skew\x12#\n" +
-	"\radvised_moves\x18\x05 \x01(\rR\fadvisedMoves\"f\n" +
+	"\radvised_moves\x18\x05 \x01(\rR\fadvisedMoves\x12\x1c\n" +
+	"\tspreading\x18\x06 \x01(\tR\tspreading\x12+\n" +
+	"\x11spreading_blocked\x18\a \x01(\tR\x10spreadingBlocked\"f\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_PLANNED\x10\x01\x12\x10\n" +
 	"\fSTAGE_MOVING\x10\x02\x12\x0e\n" +
 	"\n" +
 	"STAGE_DONE\x10\x03\x12\x11\n" +
-	"\rSTAGE_SKIPPED\x10\x04\"\xa2\x02\n" +
+	"\rSTAGE_SKIPPED\x10\x04\"\xd8\x02\n" +
 	"\x0fRebalanceAction\x12>\n" +
 	"\x06action\x18\x01 \x01(\x0e2&.skerry.node.v1.RebalanceAction.ActionR\x06action\x12\x17\n" +
 	"\aplan_id\x18\x02 \x01(\tR\x06planId\x12(\n" +
 	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\x12\"\n" +
-	"\rmoves_at_once\x18\x04 \x01(\rR\vmovesAtOnce\"h\n" +
+	"\rmoves_at_once\x18\x04 \x01(\rR\vmovesAtOnce\x124\n" +
+	"\x04goal\x18\x05 \x01(\v2 .skerry.cluster.v1.RebalanceGoalR\x04goal\"h\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fACTION_START\x10\x01\x12\x10\n" +
@@ -1004,11 +1093,12 @@ var file_node_v1_rebalance_proto_depIdxs = []int32{
 	0,  // 13: skerry.node.v1.RebalanceStatus.stages:type_name -> skerry.node.v1.RebalanceStatus.Stage
 	10, // 14: skerry.node.v1.RebalanceStatus.skew:type_name -> skerry.node.v1.Skew
 	1,  // 15: skerry.node.v1.RebalanceAction.action:type_name -> skerry.node.v1.RebalanceAction.Action
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	15, // 16: skerry.node.v1.RebalanceAction.goal:type_name -> skerry.cluster.v1.RebalanceGoal
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_rebalance_proto_init() }

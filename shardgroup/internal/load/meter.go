@@ -36,14 +36,14 @@ type span struct {
 	first, last uint64
 }
 
-type sums struct{ adds, bytes, queries, seconds float64 }
+type sums struct{ adds, bytes, queries, seconds, results float64 }
 
 func (s sums) plus(o sums, times float64) sums {
-	return sums{s.adds + times*o.adds, s.bytes + times*o.bytes, s.queries + times*o.queries, s.seconds + times*o.seconds}
+	return sums{s.adds + times*o.adds, s.bytes + times*o.bytes, s.queries + times*o.queries, s.seconds + times*o.seconds, s.results + times*o.results}
 }
 
 func (s sums) load() *nodev1.Load {
-	return &nodev1.Load{Adds: s.adds, AddedBytes: s.bytes, Queries: s.queries, QuerySeconds: s.seconds}
+	return &nodev1.Load{Adds: s.adds, AddedBytes: s.bytes, Queries: s.queries, QuerySeconds: s.seconds, Results: s.results}
 }
 
 // NewMeter returns one that counts from a moment on.
@@ -55,6 +55,18 @@ func (m *Meter) Added(tenant string, shard uint32, blocks, bytes int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.count(span{keyspace, point, point}, sums{adds: float64(blocks), bytes: float64(bytes)})
+}
+
+// Compacted counts a block that a compaction job reported as a result. It counts where the job's sources lie: a block of
+// level 1 is made of segments, so it is load of its shard's stream.
+func (m *Meter) Compacted(tenant string, shard, level uint32) {
+	if level <= 1 {
+		tenant = ""
+	}
+	keyspace, point := clusterv1.BlockPoint(tenant, shard)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.count(span{keyspace, point, point}, sums{results: 1})
 }
 
 // Effort is how the work of a read is divided between the keyspaces.
@@ -116,7 +128,7 @@ func (m *Meter) Fade(now time.Time, window time.Duration) {
 	left := math.Exp(-min(1, passed.Seconds()/window.Seconds()))
 	m.at, m.seconds = now, left*(m.seconds+passed.Seconds())
 	for at, s := range m.spans {
-		if m.spans[at] = (sums{}).plus(s, left); s.adds+s.queries < faded {
+		if m.spans[at] = (sums{}).plus(s, left); s.adds+s.queries+s.results < faded {
 			delete(m.spans, at)
 		}
 	}
