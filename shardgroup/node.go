@@ -221,7 +221,7 @@ func (n *Node) newHost(nodeID string) *raft.Host {
 			}
 		},
 		Led: func(groupID, replicaID uint64) {
-			if groupID == clusterv1.DirectoryGroup && replicaID != 0 {
+			if replicaID != 0 && (groupID == clusterv1.DirectoryGroup || n.ownsReplica(groupID, replicaID)) {
 				n.member.Led()
 			}
 		},

@@ -31,6 +31,7 @@ func TestAblations(t *testing.T) {
 		"removes before it adds":          {removesFirst, "removed before added"},
 		"takes everybody for alive":       {optimist, "voters would be alive"},
 		"knows no zones":                  {zoneless, "not spread over zones"},
+		"knows no streams":                {streamless, "stream replicas are crowded"},
 		"does not wait for learners":      {hasty, "entries behind"},
 		"adds without bound":              {boundless, "at the same time"},
 		"never rests":                     {restless, "never: still"},
@@ -90,6 +91,11 @@ func zoneless(p placement.Picture, c placement.Config) ([]placement.Action, []st
 		nodes[i] = &clusterv1.Node{NodeId: n.NodeId, State: n.State}
 	}
 	p.Map = &clusterv1.RangeMap{Cluster: p.Map.Cluster, Nodes: nodes, Groups: p.Map.Groups, Ranges: p.Map.Ranges}
+	return placement.Plan(p, c)
+}
+
+func streamless(p placement.Picture, c placement.Config) ([]placement.Action, []string) {
+	p.Map = &clusterv1.RangeMap{Cluster: p.Map.Cluster, Nodes: p.Map.Nodes, Groups: p.Map.Groups}
 	return placement.Plan(p, c)
 }
 

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 
@@ -12,71 +13,93 @@ import (
 // balancer evens out what nodes have to do, when nothing is more urgent.
 type balancer struct{ *world }
 
-// balanceReplicas begins one move, if nothing else goes on in the cluster: first to
-// spread a group better over zones, then to even out the nodes. Each move makes the
-// sum over groups of squared replicas by zone smaller, or keeps it and makes that of
-// squared weights by node smaller; so there is a last one.
+// gain is what a move takes off three sums of squares, in the order of their importance: of a group's replicas by zone,
+// of stream replicas by node, and of weights by node. Moves end because each of them lowers the first sum that it changes.
+type gain struct{ zones, streams, load int }
+
+func (a gain) exceeds(b gain) bool {
+	return cmp.Or(compare(a.zones, b.zones), compare(a.streams, b.streams), compare(a.load, b.load)) > 0
+}
+
+// move is a replica that is to be replaced by one on another node.
+type move struct {
+	group *group
+	from  *replica
+	to    *node
+	gain  gain
+}
+
+// balanceReplicas begins moves if nothing else goes on in the cluster: one of a large group, or several of small groups.
+// Each is chosen as if those before it were complete.
 func (w balancer) balanceReplicas() {
 	if w.Unsteady || !w.calm() {
 		return
 	}
-	var from *replica
-	var of *group
-	var to *node
-	bestZones, bestLoad, least := 0, 0, math.MaxInt
+	for w.adding == 0 && w.addingSmall < max(1, w.c.SmallAddsMax) {
+		m := w.bestMove()
+		if m.group == nil {
+			return
+		}
+		from, place := m.from.node, fmt.Sprintf("to take the place of replica %d on node %s", m.from.id, m.from.nodeID)
+		switch {
+		case m.gain.zones > 0:
+			w.addReplica(m.group, m.to, "%s: the group is spread over more zones", place)
+		case m.gain.streams > 0:
+			w.addReplica(m.group, m.to, "%s, which has %d stream replicas, this one %d", place, from.streams, m.to.streams)
+		case len(w.Weights) > 0:
+			w.addReplica(m.group, m.to, "%s, whose replicas weigh %d by load and size, this one's %d", place, from.load, m.to.load)
+		default:
+			w.addReplica(m.group, m.to, "%s, which has %d replicas, this one %d", place, from.load, m.to.load)
+		}
+		from.hold(m.group, -1)
+	}
+}
+
+// bestMove returns the move with the highest gain; one without a group if no move gains anything.
+func (w balancer) bestMove() (best move) {
+	leastLoad, leastStreams := math.MaxInt32, math.MaxInt32
 	for _, n := range w.nodes {
 		if n.welcomes() {
-			least = min(least, n.load)
+			leastLoad, leastStreams = min(leastLoad, n.load), min(leastStreams, n.streams)
 		}
-	}
-	// gains tells whether a move could be better than the best so far, by what it gains at most.
-	gains := func(zones, load int) bool {
-		zones = max(0, zones)
-		return zones > bestZones || zones == bestZones && load > bestLoad
 	}
 	for _, g := range w.groups {
-		if g.state == clusterv1.GroupState_GROUP_STATE_CREATING || g.moving || !w.movable(g) {
+		if w.busy[g.id] || g.moving || !w.movable(g) || w.addingSmall > 0 && !g.small {
 			continue
 		}
-		in, fullest, most := zones(g.rows), 0, 0
+		in, fullest, mostLoad, mostStreams := zones(g.rows), 0, 0, 0
 		for _, count := range in {
 			fullest = max(fullest, count)
 		}
 		for _, r := range g.rows {
-			most = max(most, r.node.load)
+			mostLoad, mostStreams = max(mostLoad, r.node.load), max(mostStreams, r.node.streams)
 		}
-		// Quickly past groups and nodes that cannot gain: nearly all, at rest.
-		if !gains(fullest-w.emptiest(in)-1, w.eases(g, g.burden(), most, least)) {
+		// This bound on the gain skips nearly all groups and nodes of a cluster at rest.
+		promises := func(inZone, streams, load int) bool {
+			bound := gain{max(0, fullest-inZone-1), yes(g.streams) * (mostStreams - streams - 1), w.eases(g, g.burden(), mostLoad, load)}
+			return bound.exceeds(best.gain)
+		}
+		if !promises(w.emptiest(in), leastStreams, leastLoad) {
 			continue
 		}
 		for _, n := range w.nodes {
-			if !gains(fullest-in[n.zone]-1, w.eases(g, g.burden(), most, n.load)) || !n.welcomes() || g.occupied(n.id) {
+			if !promises(in[n.zone], n.streams, n.load) || !n.welcomes() || g.occupied(n.id) {
 				continue
 			}
 			r := g.displaced(n)
 			if r == nil {
 				continue
 			}
-			better := in[r.node.zone] - in[n.zone] - 1
-			if r.node.zone == n.zone {
-				better = 0
+			by := gain{streams: yes(g.streams) * (r.node.streams - n.streams - 1), load: w.eases(g, g.burden(), r.node.load, n.load)}
+			if r.node.zone != n.zone {
+				by.zones = in[r.node.zone] - in[n.zone] - 1
 			}
-			even := w.eases(g, g.burden(), r.node.load, n.load)
-			if better < 0 || better < bestZones || better == bestZones && even <= bestLoad {
-				continue
+			if by.exceeds(best.gain) {
+				best = move{g, r, n, by}
 			}
-			of, from, to, bestZones, bestLoad = g, r, n, better, even
 		}
 	}
-	switch {
-	case of == nil:
-	case bestZones > 0:
-		w.addReplica(of, to, "to take the place of replica %d on node %s: the group is spread over more zones", from.id, from.nodeID)
-	case len(w.Weights) > 0:
-		w.addReplica(of, to, "to take the place of replica %d on node %s, whose replicas weigh %d by load and size, this one's %d", from.id, from.nodeID, from.node.load, to.load)
-	default:
-		w.addReplica(of, to, "to take the place of replica %d on node %s, which has %d replicas, this one %d", from.id, from.nodeID, from.node.load, to.load)
-	}
+	return best
 }
 
 // eases is half of what the sum of squares falls by if a weight goes from one node to another. Weights are
@@ -107,7 +130,7 @@ func (w *world) emptiest(in map[string]int) int {
 // and perhaps never begins, if its founders are lost: nobody waits for it. LOST nodes
 // matter as far as other groups have replicas there.
 func (w balancer) calm() bool {
-	if w.adding > 0 || len(w.actions) > 0 {
+	if w.adding+w.addingSmall > 0 || len(w.actions) > 0 {
 		return false
 	}
 	for _, n := range w.nodes {
@@ -136,8 +159,8 @@ func (w balancer) calm() bool {
 // be that one.
 func (g *group) displaced(n *node) *replica {
 	added := &replica{id: ^uint64(0), node: n, nodeID: n.id, report: &nodev1.GroupReplica{}}
-	n.load += g.burden()
-	defer func() { n.load -= g.burden() }()
+	n.hold(g, 1)
+	defer n.hold(g, -1)
 	if r := g.worst(append(g.kept(), added)); r != added {
 		return r
 	}
@@ -164,8 +187,13 @@ func (w *world) heir(g *group, from *replica) *replica {
 		return nil
 	}
 	return slices.MinFunc(heirs, func(a, b *replica) int {
-		return cmp.Or(compare(a.node.leads, b.node.leads), compare(a.id, b.id))
+		return cmp.Or(g.leadsLess(a.node, b.node), compare(a.id, b.id))
 	})
+}
+
+// leadsLess orders nodes by how well they suit as the group's next leader.
+func (g *group) leadsLess(a, b *node) int {
+	return cmp.Or(yes(g.streams)*compare(a.streamLeads, b.streamLeads), compare(a.leads, b.leads))
 }
 
 func (w *world) mayLead(g *group, r *replica) bool {
@@ -174,9 +202,9 @@ func (w *world) mayLead(g *group, r *replica) bool {
 
 func (w *world) transfer(g *group, to *replica, format string, args ...any) {
 	if from := g.replicas[g.leader]; from != nil && from.node != nil {
-		from.node.leads -= g.weight()
+		from.node.lead(g, -1)
 	}
-	to.node.leads += g.weight()
+	to.node.lead(g, 1)
 	w.act(Action{Kind: TransferLeader, Group: g.id, Replica: to.id, Node: to.nodeID}, format, args...)
 }
 
@@ -213,8 +241,8 @@ func (w balancer) transferred(g *group) bool {
 	return slices.ContainsFunc(w.actions, func(a Action) bool { return a.Group == g.id && a.Kind == TransferLeader })
 }
 
-// balanceLeaders moves leaders between nodes that may lead. Each move makes the sum
-// of squared loads smaller, by twice its gain: so there is a last one.
+// balanceLeaders moves leaders between nodes that may lead. Each move has a gain, first in
+// stream leaders by node and then in weight, so there is a last one.
 func (w balancer) balanceLeaders() {
 	if w.settings.GetLeaderBalanceOff() || !w.settled || w.Unsteady {
 		return
@@ -222,7 +250,7 @@ func (w balancer) balanceLeaders() {
 	for range w.c.BalanceMax {
 		var of *group
 		var to *replica
-		gain := 0
+		var best gain
 		for _, g := range w.groups {
 			from := g.leading()
 			// A move of the directory's leader ends this controller's work.
@@ -234,14 +262,22 @@ func (w balancer) balanceLeaders() {
 			if heir == nil {
 				continue
 			}
-			if by := w.eases(g, g.weight(), from.node.leads, heir.node.leads); by > gain {
-				of, to, gain = g, heir, by
+			by := gain{
+				streams: yes(g.streams) * (from.node.streamLeads - heir.node.streamLeads - 1),
+				load:    w.eases(g, g.weight(), from.node.leads, heir.node.leads),
+			}
+			if by.exceeds(best) {
+				of, to, best = g, heir, by
 			}
 		}
 		if of == nil {
 			return
 		}
 		from := of.leading()
+		if best.streams > 0 {
+			w.transfer(of, to, "node %s leads %d groups with streams, this one %d", from.nodeID, from.node.streamLeads, to.node.streamLeads)
+			continue
+		}
 		why := "node %s leads %d, this one %d"
 		if len(w.Weights) > 0 {
 			why = "what node %s leads weighs %d by its adds, this one's %d"
@@ -253,7 +289,7 @@ func (w balancer) balanceLeaders() {
 func (w balancer) seasonedHeir(g *group, from *replica) *replica {
 	var chosen *replica
 	for _, r := range g.rows {
-		if r != from && w.mayLead(g, r) && r.node.seasoned && (chosen == nil || r.node.leads < chosen.node.leads) {
+		if r != from && w.mayLead(g, r) && r.node.seasoned && (chosen == nil || g.leadsLess(r.node, chosen.node) < 0) {
 			chosen = r
 		}
 	}

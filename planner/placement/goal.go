@@ -103,8 +103,12 @@ func (w stepper) need(g *group) (need, bool) {
 
 // add places one learner of a group, if one may be.
 func (w stepper) add(n need) {
-	if w.adding >= w.c.AddsMax {
-		w.note("group %d: %s; waits, since %d replicas catch up already", n.g.id, n.why, w.adding)
+	adding, limit := w.adding, w.c.AddsMax
+	if n.g.small {
+		adding, limit = w.addingSmall, w.c.SmallAddsMax
+	}
+	if adding >= limit {
+		w.note("group %d: %s; waits, since %d replicas catch up already", n.g.id, n.why, adding)
 		return
 	}
 	to := w.target(n.g)
@@ -117,24 +121,26 @@ func (w stepper) add(n need) {
 
 func (w *world) addReplica(g *group, to *node, format string, args ...any) {
 	w.act(Action{Kind: AddReplica, Group: g.id, Node: to.id}, format, args...)
-	w.adding++
-	to.replicas++
-	to.load += g.burden()
+	w.countLearner(g)
+	to.hold(g, 1)
 }
 
 // target is the best node for another replica of a group; nil if there is none.
 func (w *world) target(g *group) *node {
-	return best(w.nodes, zones(g.kept()), func(n *node) bool { return n.eligible() && !g.occupied(n.id) })
+	order := func(a, b *node) int {
+		return cmp.Or(yes(g.streams)*compare(a.streams, b.streams), compare(a.load, b.load))
+	}
+	return best(w.nodes, zones(g.kept()), order, func(n *node) bool { return n.eligible() && !g.occupied(n.id) })
 }
 
-// best chooses a node: the emptiest zone, then a disk that is not slow, then the least weight of replicas.
-func best(nodes []*node, zones map[string]int, allowed func(*node) bool) *node {
+// best chooses a node: the emptiest zone, then a disk that is not slow, then by the given order.
+func best(nodes []*node, zones map[string]int, order func(a, b *node) int, allowed func(*node) bool) *node {
 	var chosen *node
 	for _, n := range nodes {
 		if !allowed(n) {
 			continue
 		}
-		if chosen == nil || cmp.Or(compare(zones[n.zone], zones[chosen.zone]), yes(n.slow)-yes(chosen.slow), compare(n.load, chosen.load), compare(n.id, chosen.id)) < 0 {
+		if chosen == nil || cmp.Or(compare(zones[n.zone], zones[chosen.zone]), yes(n.slow)-yes(chosen.slow), order(n, chosen), compare(n.id, chosen.id)) < 0 {
 			chosen = n
 		}
 	}
@@ -178,31 +184,35 @@ func (w *world) noTarget(g *group) string {
 // call it with a map that has this one. It fails without any node that may be given
 // replicas.
 func ChooseNodes(p Picture, c Config) ([]string, error) {
-	p.Weights = nil // it will weigh as much as others, once it is filled
 	w := newWorld(p, c)
 	if w == nil {
 		return nil, errors.New("there is no map yet")
 	}
-	eligible := 0
-	for _, n := range w.nodes {
-		eligible += yes(n.eligible())
+	nodes := w.nodesForGroup(false)
+	if len(nodes) == 0 {
+		return nil, fmt.Errorf("no node can take a replica%s", w.unfit())
 	}
-	want := min(Factor(w.settings, 0), eligible)
+	return nodes, nil
+}
+
+// nodesForGroup chooses the nodes of a new group. They are compared by their number of replicas and not by weight,
+// because the group will weigh as much as others once it is filled.
+func (w *world) nodesForGroup(streams bool) []string {
+	want := min(Factor(w.settings, 0), w.eligible)
 	if want%2 == 0 {
 		want--
 	}
-	if want < 1 {
-		return nil, fmt.Errorf("no node can take a replica%s", w.unfit())
+	order := func(a, b *node) int {
+		return cmp.Or(yes(streams)*compare(a.streams, b.streams), compare(a.replicas, b.replicas))
 	}
-	in, chosen := map[string]int{}, map[string]bool{}
+	in := map[string]int{}
 	var out []string
 	for range want {
-		n := best(w.nodes, in, func(n *node) bool { return n.eligible() && !chosen[n.id] })
+		n := best(w.nodes, in, order, func(n *node) bool { return n.eligible() && !slices.Contains(out, n.id) })
 		in[n.zone]++
-		chosen[n.id] = true
 		out = append(out, n.id)
 	}
-	return out, nil
+	return out
 }
 
 // unfit says of each node that may come back why it is given nothing.

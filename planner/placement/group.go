@@ -23,7 +23,12 @@ type group struct {
 	leader uint64
 	// Has its identity.
 	initialised bool
-	streams     bool
+	// It has streams, or the rebalance is about to give it some.
+	streams bool
+	// It has so few blocks that a copy takes a moment.
+	small bool
+	// The newest replica of a group that has more than its goal; nil otherwise.
+	arriving *replica
 	// A range comes or goes.
 	moving bool
 	// For its load and size.
@@ -198,6 +203,29 @@ func (g *group) kept() []*replica {
 		}
 	}
 	return out
+}
+
+// setArriving changes which replica is to take the place of another one; nil for none.
+func (g *group) setArriving(r *replica) {
+	count := func(r *replica, count int) {
+		if r != nil {
+			r.node.arrivingLoad += count * g.burden()
+			r.node.arrivingStreams += count * yes(g.streams)
+		}
+	}
+	count(g.arriving, -1)
+	count(r, 1)
+	g.arriving = r
+}
+
+// crowding returns what a replica's node holds, without the undecided moves of other groups. The stream replicas count
+// only for a group with streams.
+func (g *group) crowding(r *replica) (streams, load int) {
+	streams, load = r.node.streams-r.node.arrivingStreams, r.node.load-r.node.arrivingLoad
+	if r == g.arriving {
+		streams, load = streams+1, load+g.burden()
+	}
+	return streams * yes(g.streams), load
 }
 
 func (g *group) rowOn(id string) *replica {

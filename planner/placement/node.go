@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -26,6 +27,10 @@ type node struct {
 	slow bool
 	// Replicas in the map that stay, what they weigh, and what they weigh that lead here.
 	replicas, load, leads int
+	// Of those replicas, the ones of groups with streams, and the ones of these that lead.
+	streams, streamLeads int
+	// The parts of load and streams that belong to replicas which are to take the place of another one.
+	arrivingLoad, arrivingStreams int
 }
 
 func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration) *node {
@@ -40,13 +45,28 @@ func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration
 	n.silent = max(0, p.Now.Sub(max(view.LastHeard, p.Since)))
 	n.alive = heard && p.Now.Sub(view.LastHeard) <= c.AliveWithin
 	n.dead = !n.alive && n.silent >= repairAfter
-	n.seasoned = n.alive && (view.HeardSince == 0 || p.Now.Sub(view.HeardSince) >= c.Seasoned)
+	// The wait is for nodes that come and go. A node that has reported ever since it joined has not done that.
+	fresh := row.GetJoinedAt() != 0 && view.HeardSince.Sub(planner.Time(row.GetJoinedAt())).Abs() <= 2*c.AliveWithin
+	n.seasoned = n.alive && (view.HeardSince == 0 || fresh || p.Now.Sub(view.HeardSince) >= c.Seasoned)
 	return n
 }
 
 // clockWrong nodes can serve, but must not decide what is deleted.
 func (n *node) clockWrong() bool {
 	return n.report.GetClock().GetVerdict() == nodev1.ClockReport_VERDICT_WRONG
+}
+
+// hold counts a replica of a group on the node, or with a count of -1 takes one away.
+func (n *node) hold(g *group, count int) {
+	n.replicas += count
+	n.load += count * g.burden()
+	n.streams += count * yes(g.streams)
+}
+
+// lead counts the leader of a group on the node, or with a count of -1 takes it away.
+func (n *node) lead(g *group, count int) {
+	n.leads += count * g.weight()
+	n.streamLeads += count * yes(g.streams)
 }
 
 // eligible nodes may be given replicas.

@@ -55,8 +55,8 @@ type world struct {
 	notes   []string
 	// Groups that have their step, or wait for one that was begun.
 	busy map[uint64]bool
-	// Learners that catch up.
-	adding int
+	// Learners that catch up, of large groups and of small ones.
+	adding, addingSmall int
 }
 
 // newWorld is nil without a map.
@@ -89,9 +89,15 @@ func newWorld(p Picture, c Config) *world {
 			streams[r.GetGroupId()] = true
 		}
 	}
+	for _, move := range p.Rebalance.GetMoves() {
+		if p.Rebalance.Open() && move.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+			streams[move.GetToGroup()] = true
+		}
+	}
 	for _, row := range p.Map.GetGroups() {
 		g := newGroup(row, w.byID, reports[row.GetGroupId()], w.settings)
 		g.streams, g.moving, g.extra = streams[g.id], p.Moving[g.id], p.Weights[g.id]
+		g.small = c.SmallAddsMax > 0 && g.leading() != nil && g.leading().report.GetBlocks() <= c.SmallBlocks
 		w.groups = append(w.groups, g)
 		w.weigh(g)
 	}
@@ -121,16 +127,26 @@ func (w *world) countPlaces() {
 func (w *world) weigh(g *group) {
 	for _, r := range g.rows {
 		if r.node != nil && r.role != leavingRole {
-			r.node.replicas++
-			r.node.load += g.burden()
+			r.node.hold(g, 1)
 		}
 		// One that catches up, or has yet to start.
 		if r.role == learnerRole && r.trouble() == "" && !(r.member() && g.caughtUp(r, w.c.GapMax)) {
-			w.adding++
+			w.countLearner(g)
 		}
 	}
 	if r := g.replicas[g.leader]; r != nil && r.node != nil {
-		r.node.leads += g.weight()
+		r.node.lead(g, 1)
+	}
+	if kept := g.kept(); len(kept) > w.goal(g, false) {
+		g.setArriving(kept[len(kept)-1])
+	}
+}
+
+func (w *world) countLearner(g *group) {
+	if g.small {
+		w.addingSmall++
+	} else {
+		w.adding++
 	}
 }
 
@@ -208,12 +224,16 @@ type Config struct {
 	// Nothing new is begun for that long after Picture.Since, so that everybody can
 	// report first. What was begun goes on.
 	Settle time.Duration
-	// Leaders are not balanced to a node that reports for less than that.
+	// Leaders are not balanced to a node that reports for less than that, unless it has just joined.
 	Seasoned time.Duration
 	// Log entries that a replica may be behind its leader to become a voter or to lead.
 	GapMax uint64
 	// Learners that catch up at the same time in the whole cluster.
 	AddsMax int
+	// Groups with at most SmallBlocks are copied in a moment, so SmallAddsMax of their learners may catch up besides.
+	// With a SmallAddsMax of 0 no group counts as small.
+	SmallBlocks  uint64
+	SmallAddsMax int
 	// Leaders moved in one plan: off nodes that must not lead, and for balance.
 	EvacuationsMax int
 	BalanceMax     int
@@ -228,6 +248,8 @@ func Defaults() Config {
 		Seasoned:       30 * time.Second,
 		GapMax:         1000,
 		AddsMax:        2,
+		SmallBlocks:    10_000,
+		SmallAddsMax:   12,
 		EvacuationsMax: 16,
 		BalanceMax:     2,
 	}
@@ -244,6 +266,7 @@ func (c Config) Validate() error {
 	fault(c.AliveWithin <= 0, "nodes must be allowed to be silent between two reports, not %v", c.AliveWithin)
 	fault(c.LearnerSilence < 0 || c.Settle < 0 || c.Seasoned < 0, "negative waiting time")
 	fault(c.AddsMax < 1, "at least 1 replica must be allowed to catch up, not %d", c.AddsMax)
+	fault(c.SmallAddsMax < 0, "negative number of small replicas that catch up, %d", c.SmallAddsMax)
 	fault(c.EvacuationsMax < 1, "at least 1 leader must be allowed to move in one plan, not %d", c.EvacuationsMax)
 	fault(c.BalanceMax < 0, "negative number of leaders to balance, %d", c.BalanceMax)
 	return errors.Join(faults...)

@@ -38,7 +38,11 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 			most = max(most, min(voters, g.factor))
 		}
 	}
-	out.Busy = w.adding > 0
+	out.Busy = w.adding+w.addingSmall > 0
+	out.Capacity = clusterv1.CapacityOf(p.Map.GetNodes(), Factor(w.settings, 0))
+	if nodes := w.nodesForGroup(false); len(nodes) >= max(most, 1) {
+		out.NewGroup = rebalance.NewGroup{Nodes: nodes, StreamNodes: w.nodesForGroup(true)}
+	}
 	for _, g := range w.groups {
 		if g.id == DirectoryGroup {
 			continue

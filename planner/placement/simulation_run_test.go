@@ -138,6 +138,36 @@ func (s *cluster) wanted() error {
 			return fmt.Errorf("replicas are uneven: %v", load)
 		}
 	}
+	return s.streamsSpread(usable)
+}
+
+// streamsSpread checks that no node has two stream replicas more than another node of its zone, and that no stream
+// group is led by a node with two stream leaders more than one of its voters' nodes.
+func (s *cluster) streamsSpread(usable int) error {
+	replicas, leaders := map[string]int{}, map[string]int{}
+	groups := slices.DeleteFunc(slices.Clone(s.m.Groups), func(g *clusterv1.Group) bool { return s.weight(g.GroupId) == 1 })
+	for _, g := range groups {
+		r := s.groups[g.GroupId]
+		leaders[r.members.Voters[r.leader]]++
+		for _, on := range r.members.Voters {
+			replicas[on]++
+		}
+	}
+	for _, a := range s.m.Nodes {
+		for _, b := range s.m.Nodes {
+			if usable > 2 && b.State == up && a.Zone == b.Zone && replicas[a.NodeId] > replicas[b.NodeId]+1 {
+				return fmt.Errorf("stream replicas are crowded: %v", replicas)
+			}
+		}
+	}
+	for _, g := range groups {
+		r := s.groups[g.GroupId]
+		for _, on := range r.members.Voters {
+			if leaders[r.members.Voters[r.leader]] > leaders[on]+1 {
+				return fmt.Errorf("stream leaders are crowded: %v", leaders)
+			}
+		}
+	}
 	return nil
 }
 

@@ -56,6 +56,7 @@ type raft struct {
 	seen map[uint64]*nodev1.Membership
 	// When its number of voters last changed.
 	changed int
+	blocks  uint64
 }
 
 type cluster struct {
@@ -72,6 +73,8 @@ type cluster struct {
 	late []placement.Action
 	// How often an action was carried out, by kind.
 	done map[placement.Kind]int
+	// The chance that a new group is small.
+	smallPercent int
 	// Faults happen.
 	bad bool
 	// Replicas whose rows were VOTER.
@@ -107,6 +110,7 @@ func newCluster(seed uint64, plan planFunc) *cluster {
 			Settings: &clusterv1.Settings{RepairAfter: int64(30 * time.Second)},
 		}},
 	}
+	s.smallPercent = 50 * s.random.IntN(3)
 	zones := s.random.IntN(5)
 	for range 1 + s.random.IntN(6) {
 		s.join(zones)
@@ -146,7 +150,12 @@ func (s *cluster) found() {
 		s.counted[id] = true
 	}
 	s.m.Groups = append(s.m.Groups, g)
-	s.m.Ranges = append(s.m.Ranges, &clusterv1.Range{GroupId: g.GroupId, Keyspace: clusterv1.Keyspace(1 + s.random.IntN(2))})
+	if g.GroupId != placement.DirectoryGroup {
+		s.m.Ranges = append(s.m.Ranges, &clusterv1.Range{GroupId: g.GroupId, Keyspace: clusterv1.Keyspace(1 + s.random.IntN(2))})
+	}
+	if !s.chance(s.smallPercent) {
+		r.blocks = 2 * s.c.SmallBlocks
+	}
 	s.groups[g.GroupId] = r
 }
 
@@ -176,7 +185,7 @@ func (s *cluster) report(at *machine) {
 			}
 			report.Replicas = append(report.Replicas, &nodev1.GroupReplica{
 				GroupId: g.GroupId, ReplicaId: row.ReplicaId, LeaderReplicaId: leader, Term: r.term, AppliedIndex: r.applied[row.ReplicaId],
-				Membership: r.seen[row.ReplicaId], Initialised: r.applied[row.ReplicaId] > 0, State: state,
+				Membership: r.seen[row.ReplicaId], Initialised: r.applied[row.ReplicaId] > 0, State: state, Blocks: r.blocks,
 			})
 		}
 	}

@@ -201,7 +201,7 @@ func (s *cluster) mayRemove(r *raft, a placement.Action) error {
 
 // check checks what must always hold.
 func (s *cluster) check() error {
-	adding := 0
+	adding, addingSmall := 0, 0
 	for _, g := range s.m.Groups {
 		r := s.groups[g.GroupId]
 		nodes := map[string]bool{}
@@ -219,12 +219,16 @@ func (s *cluster) check() error {
 		}
 		for _, row := range g.Replicas {
 			if _, votes := r.members.Voters[row.ReplicaId]; row.Role == learner && !votes && r.applied[row.ReplicaId] == 0 {
-				adding++
+				if r.blocks > s.c.SmallBlocks {
+					adding++
+				} else {
+					addingSmall++
+				}
 			}
 		}
 	}
-	if adding > s.c.AddsMax+4 {
-		return fmt.Errorf("round %d: %d replicas are added at the same time", s.round, adding)
+	if adding > s.c.AddsMax+4 || addingSmall > s.c.SmallAddsMax+4 {
+		return fmt.Errorf("round %d: %d large and %d small replicas are added at the same time", s.round, adding, addingSmall)
 	}
 	return nil
 }

@@ -241,14 +241,22 @@ func (w stepper) dismiss(g *group) bool {
 	case !r.voter && r.alive() && w.Unsteady: // it may have been chosen by weights that this controller lacks so far
 	case !r.voter:
 		w.setRole(g, r, leavingRole, "it is not needed any more")
+		g.decideMove(r)
 		return true
 	// A voter goes only when those that take its place vote.
 	case voting < len(kept) || !g.otherVoterRow(r):
 	case g.slackWithout(r) >= min(now, slack(goal, goal)):
 		w.setRole(g, r, leavingRole, "%d voters are enough, and the others are spread best", goal)
+		g.decideMove(r)
 		return true
 	}
 	return false
+}
+
+// decideMove counts a surplus replica as gone, so that the next group of the same plan decides on what remains.
+func (g *group) decideMove(leaving *replica) {
+	leaving.node.hold(g, -1)
+	g.setArriving(nil)
 }
 
 func votersOf(rows []*replica) int {
@@ -303,16 +311,22 @@ func (w *world) surplus(g *group) *replica {
 // voters to be kept, once both vote.
 func (w *world) movable(g *group) bool { return w.most(g, false) != 2 || w.goal(g, false) == 2 }
 
-// worst is the replica whose leaving leaves the best spread: over zones, then over
-// nodes. It decides about moves before they begin and when they end.
+// worst is the replica whose leaving leaves the best spread: over zones, then of stream
+// replicas, then of weight. It decides about moves before they begin and when they end.
 func (g *group) worst(kept []*replica) *replica {
 	in := zones(kept)
+	// Without its leader the directory needs a new controller, which begins nothing for a while.
+	controls := func(r *replica) int { return yes(g.id == DirectoryGroup && r.id == g.leader) }
 	return slices.MinFunc(kept, func(a, b *replica) int {
+		streamsA, loadA := g.crowding(a)
+		streamsB, loadB := g.crowding(b)
 		return cmp.Or(
 			-compare(in[a.node.zone], in[b.node.zone]),
 			yes(a.node.alive)-yes(b.node.alive),
 			yes(a.node.noLeader() == "")-yes(b.node.noLeader() == ""),
-			-compare(a.node.load, b.node.load),
+			controls(a)-controls(b),
+			-compare(streamsA, streamsB),
+			-compare(loadA, loadB),
 			yes(a.voter)-yes(b.voter),
 			yes(a.id == g.leader)-yes(b.id == g.leader),
 			-compare(a.id, b.id),

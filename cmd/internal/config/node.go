@@ -94,7 +94,7 @@ func (n Node) RaftAdvertised() string {
 // StreamGroupCount is the number of groups that share the streams of a new
 // cluster of one process. Two are read at the same time, and an entry of one
 // process costs little; the nodes of a cluster do more with longer entries
-// (clusterv1.DefaultStreamGroups).
+// (clusterv1.CapacityOf).
 func (f Founding) StreamGroupCount() int {
 	if f.StreamGroups > 0 {
 		return f.StreamGroups
@@ -142,7 +142,7 @@ func (f *Founding) founding() settings {
 	return settings{
 		{"groups", "N", "number of data groups, 1 to 1024; used only when the data folder is new",
 			(*number)(&f.Groups), between(&f.Groups, 1, 1024)},
-		{"streams.groups", "N", "number of data groups that take segments, up to all of them; used only when the data folder is new; 0 is automatic: 1, or 2 from 8 groups up",
+		{"streams.groups", "N", "number of data groups that take segments, up to all of them; used only when the data folder is new; 0 is automatic: 2, or 1 if there is one group",
 			(*number)(&f.StreamGroups), between(&f.StreamGroups, 0, f.Groups)},
 	}
 }

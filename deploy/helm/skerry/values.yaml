@@ -19,7 +19,7 @@ overrides: {}
 init:
   enabled: true
   groups: 4              # groups of data; at least as many as the nodes that you expect
-  streamsGroups: 0       # how many of them take new segments; 0: 1, or 2 from 8 groups up
+  streamsGroups: 0       # how many of them take new segments; 0: one stream replica for each node
 
 # Moves replicas off nodes before an upgrade removes them.
 decommission:

@@ -1,7 +1,8 @@
 // Package rebalance decides which parts of the hash spaces go to which groups, and when.
 //
-//	samples ─► atoms ─► streams: how many groups, then even ─► tenants: even ─► Plan
-//	Pilot: has the imbalance lasted? ─► the directory's record ─► splits, moves, merges
+//	nodes ─► groups to create or remove ─┐
+//	samples ─► atoms ────────────────────┴─► streams: how many groups, then even ─► tenants: even ─► Plan
+//	Pilot: has the imbalance lasted? ─► the directory's record ─► new groups, splits, moves, merges, removals
 //
 // It has no clock and does no I/O. Nodes use it through package placement, which judges the groups for it.
 package rebalance
@@ -32,7 +33,15 @@ type Cluster struct {
 	Room map[string]uint64
 	// Replicas catch up, or groups are removed: that comes first.
 	Busy bool
+	// Capacity is the number of groups that suits the nodes.
+	Capacity clusterv1.Capacity
+	// NewGroup is where the next group would be created.
+	NewGroup NewGroup
 }
+
+// NewGroup holds the nodes for a new group without streams, and for one with streams. Both are empty if the group would
+// have fewer voters than the others.
+type NewGroup struct{ Nodes, StreamNodes []string }
 
 // Group is a group of data, judged.
 type Group struct {

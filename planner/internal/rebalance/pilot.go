@@ -30,9 +30,10 @@ type Pilot struct {
 	plan    Plan
 	looked  planner.Time
 	version uint64
-	// Since when each group is uneven, streams need more groups, groups are too few, and the rebalance does not go on.
-	uneven                    map[uint64]planner.Time
-	spreading, short, waiting planner.Time
+	// Since when each group is uneven, streams need more groups, groups are too few, the number of groups is due to change,
+	// and the rebalance does not go on.
+	uneven                              map[uint64]planner.Time
+	spreading, short, resizing, waiting planner.Time
 	// The version of the map at which the last step was asked for.
 	asked  uint64
 	scales scales
@@ -67,14 +68,16 @@ func (p *Pilot) Look(c Cluster, survey Survey) {
 	}
 	was := p.uneven
 	if !p.knows(c) || c.Rebalance.Open() {
-		was = nil
+		was, p.resizing = nil, 0
 	}
 	p.plan, p.looked, p.version, p.uneven = c.Plan(survey, goal), c.Now, c.Map.GetCluster().GetMapVersion(), map[uint64]planner.Time{}
 	for _, id := range p.plan.uneven {
 		p.uneven[id] = cmp.Or(was[id], c.Now)
 	}
 	p.short, p.spreading = c.since(p.short, p.plan.short != ""), c.since(p.spreading, p.plan.spreads)
-	p.scales.weigh(c, p.plan.GetGroups(), survey.Missing)
+	p.resizing = c.since(p.resizing, p.plan.resizeReason != "")
+	existing := p.plan.GetGroups()[:len(p.plan.GetGroups())-len(p.plan.GetCreatedGroups())]
+	p.scales.weigh(c, existing, survey.Missing)
 }
 
 // knows tells whether the last look still counts.
@@ -82,10 +85,16 @@ func (p *Pilot) knows(c Cluster) bool {
 	return p.looked != 0 && !c.off() && c.Now.Sub(p.looked) <= max(c.settings().RebalanceAfterOrDefault(), time.Minute)
 }
 
-// advises tells whether some group was uneven at each look, for as long as the settings ask.
+// advises reports whether, at each look for as long as the settings ask, the same group was uneven or the number of
+// groups was due to change.
 func (p *Pilot) advises(c Cluster) bool {
-	return p.knows(c) && !c.Rebalance.Open() && len(p.plan.GetMoves()) > 0 && len(p.uneven) > 0 &&
-		p.looked.Sub(slices.Min(slices.Collect(maps.Values(p.uneven)))) >= c.settings().RebalanceAfterOrDefault()
+	if !p.knows(c) || c.Rebalance.Open() || p.plan.Empty() {
+		return false
+	}
+	lasted := func(since planner.Time) bool {
+		return since != 0 && p.looked.Sub(since) >= c.settings().RebalanceAfterOrDefault()
+	}
+	return lasted(p.resizing) || slices.ContainsFunc(slices.Collect(maps.Values(p.uneven)), lasted)
 }
 
 // holdsBack says why the cluster does not begin by itself what is advised; empty if it does.
@@ -101,6 +110,8 @@ func (p *Pilot) holdsBack(c Cluster) string {
 		return ""
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
 		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
+	case len(p.plan.GetCreatedGroups())+len(p.plan.GetRemovedGroups()) > 0: // nodes came or left, which is no swing of the load
+		return ""
 	}
 	for _, op := range c.Operations {
 		if op.GetKind() == clusterv1.Operation_KIND_MOVE && op.GetError() == "" && lately(op.GetEndedAt()) &&
@@ -121,7 +132,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 	fresh := p.version == c.Map.GetCluster().GetMapVersion()
 	switch r := c.Rebalance; {
 	case fresh && c.automatic() && p.advises(c) && p.holdsBack(c) == "":
-		return c.step(nil, "rebalance=auto: "+p.plan.Moves[0].GetWhy(), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{
+		return c.step(nil, "rebalance=auto: "+p.plan.reason(), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{
 			BeginRebalance: &clusterv1.Rebalance{Id: r.GetId() + 1, Moves: p.plan.GetMoves(), Automatic: true},
 		}})
 	case r.Open() && r.GetAutomatic() && !c.automatic():
@@ -134,10 +145,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 		if !fresh || p.looked != c.Now || ailing && c.Now.Sub(waiting) < newGroupsPatience {
 			return nil
 		}
-		if p.waiting = 0; len(p.plan.GetMoves()) > 0 {
-			return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is made", p.plan.GetMoves()...)
-		}
-		return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{"nothing can be moved now, skerry rebalance start fills the new groups later"}, p.plan.GetNotes()...), "; "))
+		return p.adoptPlan(c)
 	}
 	progress := p.progress(c)
 	if progress.waits != "" {
@@ -154,6 +162,27 @@ func (p *Pilot) Next(c Cluster) *Step {
 		return c.steer(clusterv1.Rebalance_STATE_STOPPED, progress.waits)
 	}
 	return progress.step
+}
+
+// adoptPlan gives the moves of the last look to a rebalance that has none. Without moves, the rebalance only creates
+// and removes groups, and ends.
+func (p *Pilot) adoptPlan(c Cluster) *Step {
+	if len(p.plan.GetMoves()) > 0 {
+		p.waiting = 0
+		return c.steer(clusterv1.Rebalance_STATE_RUNNING, "its plan is made", p.plan.GetMoves()...)
+	}
+	if step, _ := c.createGroup(); step != nil {
+		return step
+	}
+	why := "nothing can be moved now"
+	switch {
+	case c.Rebalance.GetGoal().GetFill():
+		why += ", skerry rebalance start fills the new groups later"
+	case !p.plan.GetHindered() || !p.plan.Empty():
+		return c.finish(0)
+	}
+	p.waiting = 0
+	return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{why}, p.plan.GetNotes()...), "; "))
 }
 
 // progress is that of the cluster, which waits if the map has not changed since a step was asked for.
@@ -199,19 +228,24 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		find(warning, "groups-too-few", "cluster", p.plan.short, "adds and compaction may fall behind",
 			"skerry groups create -fill; or, if the groups keep up: skerry settings set group-adds=N")
 	}
+	command := func(manual string) string {
+		if c.automatic() {
+			return "nothing: the cluster rebalances by itself; see skerry rebalance status"
+		}
+		return manual
+	}
 	const stays = "groups stay uneven, and no other rebalance begins"
 	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 		find(info, "rebalance-paused", subject, "it is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
 	case c.Rebalance.Open() && p.stuck(c) && waits != "":
 		find(warning, "rebalance-stuck", subject, "it does not go on: "+waits, stays, "mend that, or run skerry rebalance stop")
+	case p.knows(c) && !c.Rebalance.Open() && p.resizing != 0 && !p.plan.spreads:
+		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
+			"too few groups leave nodes without their share of the work, and too many make each query cost more", command("skerry rebalance start -wait"))
 	case p.advises(c):
-		command := "skerry rebalance plan, then skerry rebalance start"
-		if c.automatic() {
-			command = "nothing: the cluster rebalances by itself; see skerry rebalance status"
-		}
-		find(info, "groups-uneven", "cluster", p.plan.Moves[0].GetWhy(), fmt.Sprintf("a rebalance would take the skew of load from %.2f to %.2f, and that of size from %.2f to %.2f",
-			p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command)
+		find(info, "groups-uneven", "cluster", p.plan.reason(), fmt.Sprintf("a rebalance would take the skew of load from %.2f to %.2f, and that of size from %.2f to %.2f",
+			p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
 	}
 	return all
 }

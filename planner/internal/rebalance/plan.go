@@ -21,16 +21,27 @@ type Plan struct {
 	spreads bool
 	// Why they cannot, if there are too few groups.
 	short string
+	// resizeReason says why the plan changes the number of groups or of stream groups. It is empty if it does not.
+	resizeReason string
+}
+
+// reason says why a plan that is not empty should be carried out.
+func (p Plan) reason() string {
+	if p.resizeReason != "" {
+		return p.resizeReason
+	}
+	return p.Moves[0].GetWhy()
 }
 
 // making is a plan while it is made.
 type making struct {
 	Cluster
-	goal      *clusterv1.RebalanceGoal
 	gainLeast float64
 	// Groups that take part, in order, and their mean.
 	groups []uint64
 	mean   vector
+	// Groups that are to give away all their ranges and be removed.
+	surplus []uint64
 	// What nodes can still take, and for a group the node that could not take a deal.
 	room  map[string]uint64
 	full  map[uint64]string
@@ -46,38 +57,54 @@ func (c Cluster) urgentFrom() vector {
 
 // Plan returns what would even out the groups. The goal may be nil.
 func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
-	m := &making{Cluster: c, goal: goal, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
-	if goal.GetFill() {
+	c, created := c.withNewGroups()
+	m := &making{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
+	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
+	count := c.countStreamGroups(goal, len(held(ofStreams)), sum(ofStreams).GetAdds())
+	m.surplus = slices.DeleteFunc(c.surplusGroups(count.want), func(id uint64) bool {
+		return c.Groups[id].Unfit != "" || slices.Contains(survey.Missing, id)
+	})
+	fills := goal.GetFill() || len(created)+len(m.surplus) > 0
+	if fills {
 		m.gainLeast = fillGainLeast
 	}
-	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
 	if float64(sum(ofTenants).GetBytes()) <= max(countsFrom[bySize], float64(sum(ofStreams).GetBytes())/100) {
-		ofTenants = c.atoms(tenants, survey, 16*len(c.Groups))
+		ofTenants = c.atoms(tenants, survey, 16*(len(c.Groups)-len(m.surplus)))
 	}
-	if goal.GetStreamGroups() > 0 && vectorOf(sum(ofStreams)).over(countsFrom).most() <= 1 {
-		ofStreams = c.atoms(streams, survey, 16*int(goal.GetStreamGroups()))
+	if count.want != count.have && sum(ofStreams).Processors() <= countsFrom[byLoad] {
+		ofStreams = c.shardAtoms(survey, count.want)
 	}
 	has := held(ofStreams, ofTenants)
-	if m.choose(survey, has); len(m.groups) > 0 {
+	m.choose(survey, has)
+	if len(m.groups) > 0 {
 		ofTenants = wholeTenants(ofTenants, m.mean)
-		m.evenStreams(ofStreams, held(ofTenants))
+		m.evenStreams(ofStreams, count, held(ofTenants))
 		for _, a := range ofStreams {
 			a.width = 0 // it is not of the tenants' space
 		}
+		m.vacate(ofTenants, m.groups, m.isSurplus)
 		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
 		b.even()
-		b.judge(goal.GetFill())
+		b.judge(fills)
 	}
 	m.list(streams, ofStreams)
 	m.list(tenants, ofTenants)
 	slices.SortStableFunc(m.plan.Moves, func(a, b *clusterv1.PlannedMove) int { // streams first, then from the fullest group
 		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
 	})
+	m.listGroupChanges(created, slices.Concat(ofStreams, ofTenants))
 	m.explain(ofTenants)
 	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
-	m.plan.Hindered = (m.plan.Hindered || len(m.full) > 0) && (max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance || goal.GetStreamGroups() > 0)
+	uneven := max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance
+	m.plan.Hindered = (m.plan.Hindered || len(m.full) > 0) && (uneven || goal.GetStreamGroups() > 0 || count.want != count.have)
+	if m.missingGroups() > len(created) {
+		m.plan.Hindered = true
+		m.note(noNodesForGroups)
+	}
 	return m.plan
 }
+
+func (m *making) isSurplus(group uint64) bool { return slices.Contains(m.surplus, group) }
 
 // held returns what each group is to have.
 func held(atoms ...[]*atom) map[uint64]vector {
@@ -92,7 +119,7 @@ func held(atoms ...[]*atom) map[uint64]vector {
 // would be kept for it.
 func (m *making) choose(survey Survey, has map[uint64]vector) {
 	mean := func(groups []uint64) (mean vector) {
-		for _, id := range groups {
+		for _, id := range slices.Concat(groups, m.surplus) {
 			mean = mean.plus(has[id])
 		}
 		for measure, all := range mean {
@@ -102,7 +129,7 @@ func (m *making) choose(survey Survey, has map[uint64]vector) {
 		}
 		return mean
 	}
-	all := slices.Sorted(maps.Keys(m.Groups))
+	all := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Groups)), m.isSurplus)
 	ofAll, left := mean(all), map[string][]uint64{}
 	for _, id := range all {
 		why, takesPart := "", true
@@ -207,7 +234,7 @@ func (c Cluster) foresee(plan *nodev1.RebalancePlan, atoms []*atom) {
 		byID[a.server].Before.Add(a.load)
 		byID[a.owner].After.Add(a.load)
 	}
-	skew := func(of func(*nodev1.GroupLoad) *nodev1.Load, measure int) float64 {
+	skew := func(of func(*nodev1.GroupLoad) *nodev1.Load, measure, groups int) float64 {
 		most, all := 0.0, 0.0
 		for _, g := range plan.Groups {
 			most, all = max(most, vectorOf(of(g))[measure]), all+vectorOf(of(g))[measure]
@@ -215,11 +242,12 @@ func (c Cluster) foresee(plan *nodev1.RebalancePlan, atoms []*atom) {
 		if all <= countsFrom[measure] {
 			return 1
 		}
-		return most * float64(len(plan.Groups)) / all
+		return most * float64(groups) / all
 	}
 	before, after := (*nodev1.GroupLoad).GetBefore, (*nodev1.GroupLoad).GetAfter
-	plan.Before = &nodev1.Skew{Load: skew(before, byLoad), Size: skew(before, bySize)}
-	plan.After = &nodev1.Skew{Load: skew(after, byLoad), Size: skew(after, bySize)}
+	groupsBefore, groupsAfter := len(plan.Groups)-len(plan.CreatedGroups), len(plan.Groups)-len(plan.RemovedGroups)
+	plan.Before = &nodev1.Skew{Load: skew(before, byLoad, groupsBefore), Size: skew(before, bySize, groupsBefore)}
+	plan.After = &nodev1.Skew{Load: skew(after, byLoad, groupsAfter), Size: skew(after, bySize, groupsAfter)}
 }
 
 // Outdated says why a plan that was made of an older map and survey must not be carried out; nil if it may.
@@ -228,6 +256,10 @@ func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap,
 		return a.GetRangeId() == b.GetRangeId() && a.GetOperationId() == b.GetOperationId()
 	}) {
 		return errors.New("ranges were split, merged or moved")
+	}
+	c, created := c.withNewGroups()
+	if !slices.Equal(created, plan.GetCreatedGroups()) {
+		return errors.New("nodes or groups have changed")
 	}
 	if !slices.EqualFunc(plan.GetGroups(), slices.Sorted(maps.Keys(c.Groups)), func(g *nodev1.GroupLoad, id uint64) bool { return g.GetGroupId() == id }) {
 		return errors.New("groups were created or removed")
@@ -244,7 +276,7 @@ func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap,
 			}
 		}
 	}
-	today := &nodev1.RebalancePlan{}
+	today := &nodev1.RebalancePlan{RemovedGroups: plan.GetRemovedGroups()}
 	c.foresee(today, slices.Concat(atoms[streams], atoms[tenants]))
 	if worse := today.After.Load; worse > today.Before.Load && worse > (1+tolerance)*plan.GetAfter().GetLoad() {
 		return fmt.Errorf("the load has changed: its skew would go from %.2f to %.2f", today.Before.Load, worse)

@@ -60,14 +60,14 @@ func (c Cluster) layout() (n uint64) {
 	return n
 }
 
-// stale tells whether ranges have changed, a node has come, or a group was not weighed.
+// stale tells whether ranges have changed, a node has come or left, or a group was not weighed.
 func (s *scales) stale(c Cluster) bool {
 	for id, g := range c.Groups {
 		if g.Unfit == "" && s.peaks[id] == nil {
 			return true
 		}
 	}
-	return s.layout != c.layout() || s.nodes != len(c.Map.GetNodes())
+	return s.layout != c.layout() || s.nodes != c.Capacity.Nodes
 }
 
 // unit is the mean of the peaks.
@@ -83,8 +83,9 @@ func (s *scales) unit(c Cluster) vector {
 // weigh takes a look's loads. Peaks begin anew with other ranges. All rise when a group has been heavier for a while,
 // and for a new node. One falls after a day, or if its first look has met a burst. A group whose size is missing keeps its own.
 func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) {
-	anew, rises := s.layout != c.layout(), s.nodes != len(c.Map.GetNodes())
-	if s.layout, s.nodes = c.layout(), len(c.Map.GetNodes()); anew {
+	anew, rises := s.layout != c.layout(), s.nodes != c.Capacity.Nodes
+	s.layout, s.nodes = c.layout(), c.Capacity.Nodes
+	if anew {
 		s.first = c.Now
 	}
 	after, unit, was, hefts := c.settings().RebalanceAfterOrDefault(), s.unit(c), s.peaks, map[uint64]heft{}

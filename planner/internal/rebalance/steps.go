@@ -115,6 +115,14 @@ func (c Cluster) progress() (p progress) {
 	moves := c.Rebalance.GetMoves()
 	next := make([]*clusterv1.Range, len(moves))
 	p.stages = make([]nodev1.RebalanceStatus_Stage, len(moves))
+	p.step, p.waits = c.createGroup()
+	if p.step != nil || p.waits != "" {
+		for i := range moves {
+			p.stages[i] = nodev1.RebalanceStatus_STAGE_PLANNED
+		}
+		p.streams = slices.ContainsFunc(moves, func(m *clusterv1.PlannedMove) bool { return m.GetKeyspace() == streams })
+		return p
+	}
 	count, taking, sending, goesOn := map[nodev1.RebalanceStatus_Stage]int{}, map[uint64]bool{}, map[string]int{}, false
 	for i, move := range moves {
 		p.stages[i], next[i] = c.stage(move)
@@ -168,7 +176,7 @@ func (c Cluster) advance(move *clusterv1.PlannedMove, r *clusterv1.Range) *Step 
 }
 
 // finish merges what has moved with its neighbours in the same group, so that ranges do not become ever more. Then
-// it ends the rebalance.
+// it removes the surplus groups that are empty, and ends the rebalance.
 func (c Cluster) finish(done int) *Step {
 	if slices.ContainsFunc(c.Operations, func(op *clusterv1.Operation) bool { return c.own(op) && !op.Ended() }) {
 		return nil
@@ -184,6 +192,9 @@ func (c Cluster) finish(done int) *Step {
 				StartMerge: &raftlogv1.StartMerge{RangeId: a.GetRangeId(), Epoch: a.GetEpoch(), NextRangeId: b.GetRangeId(), NextEpoch: b.GetEpoch()},
 			}})
 		}
+	}
+	if step := c.removeGroup(); step != nil {
+		return step
 	}
 	outcome := fmt.Sprintf("moves made: %d of %d", done, len(c.Rebalance.GetMoves()))
 	if done < len(c.Rebalance.GetMoves()) {

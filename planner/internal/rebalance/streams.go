@@ -4,106 +4,119 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
+	"strings"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Parts of the adds that a group can take. Streams get more groups above the first, so many that each has the second
-// at most. They get fewer if these would stay below the third.
-const spreadAbove, spreadTo, gatherTo = 0.75, 0.6, 0.4
+// presumedShards is the number of shards that idle streams are divided for. Pyroscope numbers its shards from 1, and so
+// few points lie too unevenly in the hash space for equal parts of it to get equal numbers.
+const presumedShards = 64
 
-// evenStreams gives the streams as many groups as they need, and evens them out among these. They get no more: each
-// query asks all groups with streams, and adds share fewer entries of the log.
-func (m *making) evenStreams(atoms []*atom, ofTenants map[uint64]vector) {
-	has := held(atoms)
-	holders := slices.Sorted(maps.Keys(has))
-	if slices.ContainsFunc(atoms, func(a *atom) bool { return a.pinned || !slices.Contains(m.groups, a.home) }) {
+// shardAtoms cuts the streams at their shards and gives each shard the same width. It is for streams with too little
+// load to divide them by. The shards are those that get adds, or the presumed ones if these are too few for the groups.
+func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
+	var points []uint64
+	for _, s := range survey.Samples {
+		if s.GetKeyspace() == streams && s.GetLoad().GetAdds() > 0 {
+			points = append(points, s.GetFirst())
+		}
+	}
+	slices.Sort(points)
+	points = slices.Compact(points)
+	if len(points) < 2*groups {
+		points = nil
+		survey.Samples = slices.Clone(survey.Samples)
+		for shard := range max(presumedShards, 4*groups) {
+			point := clusterv1.StreamPoint(uint32(shard + 1))
+			points = append(points, point)
+			survey.Samples = append(survey.Samples, &nodev1.LoadSample{Keyspace: streams, First: point, Last: point})
+		}
+	}
+	atoms := c.atoms(streams, survey, 0)
+	for _, point := range points {
+		atoms[holder(atoms, point)].width += 1 / float64(len(points))
+	}
+	return atoms
+}
+
+// evenStreams gives the streams their number of groups, and evens them out among these.
+func (m *making) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
+	m.plan.StreamGroupsBefore, m.plan.StreamGroupsAfter = uint32(count.have), uint32(count.have)
+	if zones := m.Capacity.SmallZones; len(zones) > 0 {
+		m.note("unequal zones limit the streams to %d of the groups: add nodes to zone %s", m.Capacity.StreamGroups, strings.Join(zones, " and zone "))
+	}
+	if slices.ContainsFunc(atoms, func(a *atom) bool { return a.pinned || !slices.Contains(m.groups, a.home) && !m.isSurplus(a.home) }) {
 		m.note("streams stay as they are while some are in an operation, or in a group that takes no part")
+		m.plan.Resizes = min(count.want, len(m.Groups)) != count.have
 		return
 	}
-	want, why, urgent := m.streamGroups(atoms, len(holders))
-	lighter := func(by map[uint64]vector) func(a, b uint64) int {
-		return func(a, b uint64) int { return cmp.Compare(by[a].over(m.mean).most(), by[b].over(m.mean).most()) }
-	}
-	groups := slices.SortedStableFunc(slices.Values(holders), lighter(has))
-	for len(groups) > want && m.gather(atoms, groups[0], groups[len(groups)-want:]) {
-		groups = groups[1:]
-	}
-	for _, id := range slices.SortedStableFunc(slices.Values(m.groups), lighter(ofTenants)) {
-		if len(groups) < want && m.Groups[id].Closed == "" && !slices.Contains(groups, id) {
-			groups = append(groups, id)
+	holders := slices.Sorted(maps.Keys(held(atoms)))
+	groups := m.chooseStreamGroups(held(atoms), count.want, ofTenants)
+	if len(groups) < count.want {
+		m.note("%s, but only %d can take streams; to make more: skerry groups create -fill", count.why, len(groups))
+		if count.overloaded && count.have == len(m.Groups) {
+			m.plan.short = fmt.Sprintf("%s, and the cluster has %d", count.why, len(m.Groups))
 		}
 	}
-	if len(groups) < want {
-		m.note("%s, but only %d can take streams; to make more: skerry groups create -fill", why, len(groups))
-		if urgent && len(holders) == len(m.Groups) {
-			m.plan.short = fmt.Sprintf("%s, and the cluster has %d", why, len(m.Groups))
-		}
-	}
-	slices.Sort(groups)
+	m.vacate(atoms, groups, func(id uint64) bool { return !slices.Contains(groups, id) })
 	var ignored []int
-	if want == len(holders) && m.sharesOfData(atoms) < 1 {
+	if vectorOf(sum(atoms)).over(m.mean)[bySize] < 1 {
 		ignored = []int{bySize} // few segments wait, and others a moment later
 	}
 	b := m.newBoard(streams, atoms, groups, nil, ignored...)
 	b.even()
-	b.judge(len(groups) < len(holders) || len(groups) > len(holders) && m.goal.GetStreamGroups() > 0)
-	if got := len(held(atoms)); got < len(groups) {
-		m.note("%s, but they can be divided among %d only: too few shards have segments", why, got)
+	b.judge(!slices.Equal(groups, holders))
+	got := len(held(atoms))
+	if got < len(groups) {
+		m.note("%s, but they can be divided among %d only: too few shards have segments", count.why, got)
 	}
-	if len(held(atoms)) == len(holders) {
-		if load := sum(atoms); want == len(holders) && vectorOf(load).over(m.mean)[byLoad] > (1+tolerance)*float64(want) {
-			m.note("streams stay in %d of the groups, as each more costs each query a call: they take %.0f adds a second, and one group can take %d (group-adds); to spread them all the same: -streams.groups",
-				want, load.GetAdds(), m.settings().GroupAddsOrDefault())
-		}
+	if got == count.have {
 		return
 	}
 	for _, a := range atoms {
-		a.why = why
+		a.why = cmp.Or(count.why, a.why)
 	}
-	if urgent {
-		m.plan.uneven, m.plan.spreads = append(m.plan.uneven, holders...), want > len(holders)
-	}
+	m.plan.StreamGroupsAfter = uint32(got)
+	m.plan.Resizes, m.plan.resizeReason, m.plan.spreads = true, count.why, count.overloaded
 }
 
-func (m *making) sharesOfData(atoms []*atom) float64 {
-	return vectorOf(sum(atoms)).over(m.mean)[bySize]
-}
-
-// streamGroups returns how many groups the streams are to have, and why. It is urgent if their adds ask for it.
-func (m *making) streamGroups(atoms []*atom, have int) (want int, why string, urgent bool) {
-	if asked := int(m.goal.GetStreamGroups()); asked > 0 {
-		return asked, fmt.Sprintf("streams are to be in %d of the groups", asked), false
-	}
-	adds, limit, data := sum(atoms).GetAdds(), float64(m.settings().GroupAddsOrDefault()), m.sharesOfData(atoms)
-	groupsAt := func(part float64) int { return int(math.Ceil(adds / (part * limit))) }
-	forData := int(math.Round(data))
-	enough := max(groupsAt(gatherTo), int(math.Ceil(1.5*data)), clusterv1.DefaultStreamGroups(len(m.Groups)))
-	switch {
-	case groupsAt(spreadAbove) > have:
-		want = max(groupsAt(spreadTo), forData)
-		return want, fmt.Sprintf("%.0f adds a second need %d groups", adds, want), true
-	case forData > have:
-		return forData, fmt.Sprintf("segments are %.1f times a group's share of the data", data), false
-	case enough < have && m.automatic():
-		return enough, fmt.Sprintf("%.0f adds a second fit into %d of the groups", adds, enough), true
-	}
-	return have, "", false
-}
-
-// gather gives all streams of a group to one of some others; false if none takes them.
-func (m *making) gather(atoms []*atom, from uint64, others []uint64) bool {
-	leaving := slices.DeleteFunc(slices.Clone(atoms), func(a *atom) bool { return a.owner != from })
-	for _, to := range others {
-		if m.Groups[to].Closed == "" && m.fits(to, sum(leaving).GetBytes()) {
-			m.reserve(to, sum(leaving).GetBytes())
-			for _, a := range leaving {
-				a.owner = to
-			}
-			return true
+// chooseStreamGroups returns up to want groups, in order of their ids. Those with the most streams keep them. A further
+// group is one whose nodes hold the fewest stream replicas, so that few replicas have to move afterwards.
+func (m *making) chooseStreamGroups(has map[uint64]vector, want int, ofTenants map[uint64]vector) []uint64 {
+	groups := slices.DeleteFunc(slices.Sorted(maps.Keys(has)), m.isSurplus)
+	slices.SortStableFunc(groups, func(a, b uint64) int { return m.lighter(has)(b, a) })
+	groups = groups[:min(want, len(groups))]
+	for len(groups) < want {
+		candidates := slices.DeleteFunc(slices.Clone(m.groups), func(id uint64) bool { return m.Groups[id].Closed != "" || slices.Contains(groups, id) })
+		if len(candidates) == 0 {
+			break
 		}
+		replicas := map[string]int{}
+		for _, id := range groups {
+			for _, node := range m.Groups[id].Nodes {
+				replicas[node]++
+			}
+		}
+		shared := func(id uint64) (count int) {
+			for _, node := range m.Groups[id].Nodes {
+				count += replicas[node]
+			}
+			return count
+		}
+		groups = append(groups, slices.MinFunc(candidates, func(a, b uint64) int {
+			return cmp.Or(cmp.Compare(shared(a), shared(b)), m.lighter(ofTenants)(a, b))
+		}))
 	}
-	return false
+	slices.Sort(groups)
+	return groups
+}
+
+// lighter orders groups by what they hold, the lightest first.
+func (m *making) lighter(has map[uint64]vector) func(a, b uint64) int {
+	return func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(has[a].over(m.mean).most(), has[b].over(m.mean).most()), cmp.Compare(has[a][byWidth], has[b][byWidth]))
+	}
 }

@@ -41,8 +41,10 @@ type world struct {
 	sources []*source
 	// Load follows the time of day, and is noisy.
 	waves bool
-	disks map[string]*nodev1.DiskReport
-	lost  map[uint64]bool
+	// The number of groups follows the nodes. Otherwise only the first three nodes count, and scripts create the groups.
+	follows bool
+	disks   map[string]*nodev1.DiskReport
+	lost    map[uint64]bool
 
 	// Bytes that moves still have to copy, and what has moved.
 	left         map[uint64]float64
@@ -209,7 +211,11 @@ func (w *world) cluster() rebalance.Cluster {
 			})
 		}
 	}
-	return placement.JudgeRanges(p, placement.Defaults(), w.Operations)
+	c := placement.JudgeRanges(p, placement.Defaults(), w.Operations)
+	if !w.follows {
+		c.Capacity = clusterv1.CapacityOf(w.Map.Nodes[:3], 3)
+	}
+	return c
 }
 
 // tick lets some time pass.

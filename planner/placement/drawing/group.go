@@ -70,7 +70,7 @@ func (d *Drawing) group(id string, words []string) error {
 		return report[id]
 	}
 	var removed []uint64
-	empty, mute := false, false
+	empty, mute, blocks := false, false, uint64(1_000_000)
 	err := each(words, func(key, value string) error {
 		switch key = strings.TrimSuffix(key, ":"); key {
 		case "differs", "replaced": // after the replicas
@@ -90,6 +90,8 @@ func (d *Drawing) group(id string, words []string) error {
 				d.Weights = map[uint64]placement.Weight{}
 			}
 			d.Weights[g.GroupId] = placement.Weight{Replica: int(number(replica)), Leader: int(number(leader))}
+		case "small":
+			blocks = 0
 		case "creating":
 			g.State = clusterv1.GroupState_GROUP_STATE_CREATING
 		case "empty": // without identity
@@ -133,7 +135,7 @@ func (d *Drawing) group(id string, words []string) error {
 	for _, on := range []map[uint64]string{rows.nodes, membership.Voters, membership.Learners} {
 		for id, node := range on {
 			r := of(id)
-			r.LeaderReplicaId = rows.leader + other.leader
+			r.LeaderReplicaId, r.Blocks = rows.leader+other.leader, blocks
 			if r.Initialised = !empty; !mute {
 				r.Membership = membership
 			}

@@ -64,7 +64,7 @@ func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 }
 
 // DefaultStreamGroups is the number of groups that share the streams of a new
-// cluster: one, and two from eight groups up.
+// cluster whose nodes are not known: one, and two from eight groups up. See CapacityOf.
 func DefaultStreamGroups(groups int) int {
 	if groups >= 8 {
 		return 2

@@ -26,7 +26,7 @@ func (r *Rebalance) Open() bool {
 const rebalanceMark = "rebal"
 
 // RebalanceRequestID is the request id of an operation that a rebalance begins. It names the range, too, which the
-// operation uses up.
+// operation uses up. For a group that a rebalance creates, it names the group in place of the range.
 func RebalanceRequestID(rebalance uint32, rangeID uint64) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte(rebalanceMark), rebalance), binary.BigEndian.AppendUint64(nil, rangeID)[1:]...)
 }
@@ -37,6 +37,11 @@ func (o *Operation) Rebalance() uint32 {
 		return binary.BigEndian.Uint32(rest)
 	}
 	return 0
+}
+
+// CreatedByRebalance reports whether a rebalance created the group, so that another one may remove it.
+func (g *Group) CreatedByRebalance() bool {
+	return bytes.HasPrefix(g.GetRequestId(), []byte(rebalanceMark))
 }
 
 // Span returns the points that move.

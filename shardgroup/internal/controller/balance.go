@@ -62,7 +62,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	var survey placement.Survey
 	looks := b.pilot.Due(ranges) // nobody else changes it
 	if looks {
-		survey, err = b.survey(ctx, picture)
+		survey, err = b.survey(ctx, picture, backgroundSurveyTimeout)
 		b.options.Steps.WithLabelValues("measure load", map[bool]string{true: "ok", false: "failed"}[err == nil]).Inc()
 	}
 	b.piloting.Lock()
@@ -107,9 +107,11 @@ func (b *balancer) weigh(p *placement.Picture) {
 // status tells how it stands.
 func (b *balancer) status(p placement.Picture, operations []*clusterv1.Operation) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 	ranges := placement.JudgeRanges(p, b.placement(), operations)
+	spreading, blocked := placement.Spreading(p, b.placement())
 	b.piloting.Lock()
 	defer b.piloting.Unlock()
 	status, findings := b.pilot.Status(ranges)
+	status.Spreading, status.SpreadingBlocked = spreading, blocked
 	if b.unmeasured != nil && len(status.GetStages()) == 0 {
 		status.Waits = "the load is not measured: " + b.unmeasured.Error()
 	}

@@ -30,14 +30,15 @@ type shownPlans struct {
 type shownPlan struct {
 	*nodev1.RebalancePlan
 	of   *clusterv1.RangeMap
+	goal *clusterv1.RebalanceGoal
 	made time.Time
 }
 
-func (s *shownPlans) keep(plan *nodev1.RebalancePlan, of *clusterv1.RangeMap) {
+func (s *shownPlans) keep(plan *nodev1.RebalancePlan, of *clusterv1.RangeMap, goal *clusterv1.RebalanceGoal) {
 	plan.Id = hex.EncodeToString(raft.NewRequestID()[:4])
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.plans = append(s.plans[max(0, len(s.plans)+1-plansKept):], shownPlan{plan, of, time.Now()})
+	s.plans = append(s.plans[max(0, len(s.plans)+1-plansKept):], shownPlan{plan, of, goal, time.Now()})
 }
 
 func (s *shownPlans) find(id string) (shownPlan, bool) {
@@ -57,23 +58,26 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 	if err != nil {
 		return nil, err
 	}
-	if err := checkGoal(goal, len(picture.Map.GetGroups())-1); err != nil {
+	ranges := placement.JudgeRanges(picture, c.placement(), operations)
+	if err := checkGoal(goal, ranges, 0); err != nil {
 		return nil, err
 	}
-	survey, err := c.survey(ctx, picture)
+	survey, err := c.survey(ctx, picture, surveyTimeout)
 	if errors.Is(err, errOldNode) {
 		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 	} else if err != nil {
 		return &nodev1.PlanRebalanceResponse{Waits: err.Error()}, nil
 	}
-	plan := placement.JudgeRanges(picture, c.placement(), operations).Plan(survey, goal).RebalancePlan
-	if len(plan.GetMoves()) > 0 {
-		c.balancer.shown.keep(plan, picture.Map)
+	plan := ranges.Plan(survey, goal).RebalancePlan
+	if !plan.Empty() {
+		c.balancer.shown.keep(plan, picture.Map, goal)
 	}
 	return &nodev1.PlanRebalanceResponse{Plan: plan}, nil
 }
 
-func checkGoal(goal *clusterv1.RebalanceGoal, groups int) error {
+// checkGoal refuses more stream groups than the cluster will have groups, with those that the request adds.
+func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
+	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
 		return fmt.Errorf("%w: streams cannot be in %d of %d groups: ask for fewer, or run skerry groups create", fault.ErrBadRequest, goal.GetStreamGroups(), groups)
 	}
@@ -137,24 +141,37 @@ func (o *operating) startRebalance(ctx context.Context, want *nodev1.RebalanceAc
 		return nil, err
 	}
 	if o.begunBefore() {
-		return o.beginRebalance(ctx, &clusterv1.Rebalance{Moves: o.picture.Rebalance.GetMoves()})
+		return o.beginRebalance(ctx, &clusterv1.Rebalance{Moves: o.picture.Rebalance.GetMoves(), Goal: o.picture.Rebalance.GetGoal()})
+	}
+	rebalance := &clusterv1.Rebalance{BytesPerSecond: want.GetBytesPerSecond(), MovesAtOnce: want.GetMovesAtOnce()}
+	if want.GetPlanId() == "" && want.GetGoal() != nil {
+		if err := checkGoal(want.GetGoal(), o.ranges(), 0); err != nil {
+			return nil, err
+		}
+		rebalance.Goal = want.GetGoal()
+		return o.beginRebalance(ctx, rebalance)
 	}
 	plan, known := o.balancer.shown.find(want.GetPlanId())
 	if !known {
 		return nil, fmt.Errorf("%w: plan %.20q is not known: plans are kept for an hour, and while the directory has the same leader; make another one with skerry rebalance plan",
 			fault.ErrUnwise, want.GetPlanId())
 	}
-	survey, err := o.survey(ctx, o.picture)
+	survey, err := o.survey(ctx, o.picture, surveyTimeout)
 	if err != nil {
 		survey = placement.Survey{} // the map may tell already
 	}
-	if err := placement.JudgeRanges(o.picture, o.placement(), o.operations).Outdated(plan.RebalancePlan, plan.of, survey); err != nil {
+	if err := o.ranges().Outdated(plan.RebalancePlan, plan.of, survey); err != nil {
 		return nil, fmt.Errorf("%w: plan %s is out of date: %w; make another one with skerry rebalance plan", fault.ErrUnwise, plan.GetId(), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
 	}
-	return o.beginRebalance(ctx, &clusterv1.Rebalance{Moves: plan.GetMoves(), BytesPerSecond: want.GetBytesPerSecond(), MovesAtOnce: want.GetMovesAtOnce()})
+	rebalance.Moves, rebalance.Goal = plan.GetMoves(), plan.goal
+	return o.beginRebalance(ctx, rebalance)
+}
+
+func (o *operating) ranges() placement.Ranges {
+	return placement.JudgeRanges(o.picture, o.placement(), o.operations)
 }
 
 // beginRebalance records one, which the balancer carries out.
@@ -163,9 +180,14 @@ func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) 
 		r.Id--
 	}
 	what, settings := "makes the moves of the plan", o.picture.Map.GetCluster().GetSettings()
-	if len(r.GetMoves()) == 0 {
+	switch {
+	case len(r.GetMoves()) > 0:
+	case r.GetGoal().GetFill():
 		what = "moves to the new groups what evens out the load"
+	default:
+		what = "fits the groups to the nodes, with a plan that it makes once all groups are ready"
 	}
+	r.Goal = &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(r.GetGoal().GetStreamGroups(), o.ranges().ChosenStreamGroups()), Fill: r.GetGoal().GetFill()}
 	step := fmt.Sprintf("rebalance %d %s: %s at most, %d at a time", r.GetId(), what,
 		rateText(cmp.Or(r.GetBytesPerSecond(), settings.RebalanceRateOrDefault())), cmp.Or(r.GetMovesAtOnce(), settings.RebalanceMovesOrDefault()))
 	response, err := o.change(ctx, []string{step}, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{BeginRebalance: r}})
@@ -192,7 +214,7 @@ func (o *operating) besideRebalance(steps []string) []string {
 
 // createAndFill creates groups, and begins a rebalance whose plan is made once they are ready.
 func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroupsAction) (*nodev1.OperateResponse, error) {
-	if err := cmp.Or(o.mayBegin(), checkGoal(want.GetFill(), len(o.picture.Map.GetGroups())-1+int(want.GetCount()))); err != nil {
+	if err := cmp.Or(o.mayBegin(), checkGoal(want.GetFill(), o.ranges(), int(want.GetCount()))); err != nil {
 		return nil, err
 	}
 	if nodes, err := placement.ChooseNodes(o.picture, o.placement()); err == nil && !o.begunBefore() {

@@ -160,6 +160,7 @@ func (c *Controller) Run(ctx context.Context) {
 		}
 		wait = controlInterval
 		if c.step(ctx) {
+			loops.Wake(c.balancer.due) // its weights hold for one version of the map
 			wait = controlPause
 		}
 	}
@@ -188,7 +189,16 @@ func (c *Controller) Hear(report *nodev1.NodeReport) error {
 	}
 	c.views[id] = view
 	c.gather(m)
+	if !slices.EqualFunc(before.Report.GetReplicas(), report.GetReplicas(), sameStanding) {
+		loops.Wake(c.wake)
+	}
 	return nil
+}
+
+// sameStanding reports whether two reports of a replica agree in everything that a step of placement may wait for.
+func sameStanding(a, b *nodev1.GroupReplica) bool {
+	return a.GetReplicaId() == b.GetReplicaId() && a.GetState() == b.GetState() && a.GetLeaderReplicaId() == b.GetLeaderReplicaId() &&
+		a.GetInitialised() == b.GetInitialised() && a.GetMembership().GetConfigId() == b.GetMembership().GetConfigId()
 }
 
 // gather tells those who wait once all nodes have reported. The caller holds the lock.
@@ -218,9 +228,11 @@ func (c *Controller) awaitReports(ctx context.Context) {
 	}
 }
 
-// awaitMembers gives groups that elect a leader the time to tell who their members are, after a start of many nodes.
+// awaitMembers gives groups that elect a leader the time to tell who their members are: after a start of many nodes,
+// or while leaders leave a node that was decommissioned a moment ago.
 func (c *Controller) awaitMembers(ctx context.Context) {
-	for ctx.Err() == nil && c.now().Sub(c.since) <= c.placement().AliveWithin {
+	deadline := max(c.since.Add(c.placement().AliveWithin), c.now().Add(c.options.HeartbeatInterval))
+	for ctx.Err() == nil && c.now() <= deadline {
 		picture, _, err := c.picture()
 		if err != nil || !slices.ContainsFunc(placement.Judge(picture, c.placement()).Groups, func(g placement.GroupHealth) bool { return g.MembersUnknown }) {
 			return

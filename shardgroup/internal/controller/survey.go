@@ -21,6 +21,8 @@ const (
 	groupSamples, samplesMost = 128, 1 << 15
 	// Routers ask elsewhere after 2 s.
 	surveyTimeout = 1500 * time.Millisecond
+	// Nobody waits for the balancer's own surveys, so busy nodes get more time.
+	backgroundSurveyTimeout = 10 * time.Second
 	// Nodes that are asked at a time.
 	surveyAtOnce = 64
 )
@@ -29,8 +31,8 @@ var errOldNode = errors.New("it runs a release that measures no load: upgrade it
 
 // survey asks all nodes that live for their calls, and then one replica of each group for its sizes: shard by shard of
 // the tenants that have turned out to be hot.
-func (c *Controller) survey(ctx context.Context, p placement.Picture) (survey placement.Survey, err error) {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout time.Duration) (survey placement.Survey, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	groups, alive := len(p.Map.GetGroups())-1, c.placement().AliveWithin
 	samples := min(groupSamples*groups, samplesMost)

@@ -75,6 +75,7 @@ func (c *common) takeMap(m *clusterv1.RangeMap) {
 			c.registered.Store(false) // others took it for gone, and must hear where it is
 		}
 		loops.Wake(c.kick)
+		c.reportChanges(m)
 	}
 }
 

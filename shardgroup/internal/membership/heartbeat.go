@@ -12,6 +12,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
 const (
@@ -23,6 +24,9 @@ const (
 	// After a report that nobody took, since the directory has no leader, or one that has just
 	// begun; doubled each time, up to the interval.
 	heartbeatRetry = 20 * time.Millisecond
+	// Each step of a change of replicas waits for reports. So after a change of the map, the nodes of a changing group
+	// send quickReports reports within quickIntervals heartbeat intervals.
+	quickReports, quickIntervals = 10, 2
 )
 
 // reporter tells the directory's leader what the node does.
@@ -49,10 +53,32 @@ func (r *reporter) sendHeartbeats(ctx context.Context) {
 			timer.Stop()
 		}
 		if begin := time.Now(); r.sendHeartbeat(ctx) {
-			wait, retry = max(0, r.options.HeartbeatInterval-time.Since(begin)), heartbeatRetry
+			wait, retry = max(0, r.interval()-time.Since(begin)), heartbeatRetry
 		} else {
 			wait = min(retry, r.options.HeartbeatInterval)
 			retry = min(2*retry, r.options.HeartbeatInterval)
+		}
+	}
+}
+
+// interval returns the time from this report to the next one.
+func (r *reporter) interval() time.Duration {
+	if r.quick.Load() <= 0 {
+		return r.options.HeartbeatInterval
+	}
+	r.quick.Add(-1)
+	return r.options.HeartbeatInterval * quickIntervals / quickReports
+}
+
+// reportChanges makes the next reports quick if the map shows that one of the node's groups is changing its replicas.
+func (c *common) reportChanges(m *clusterv1.RangeMap) {
+	for _, g := range m.GetGroups() {
+		changing := g.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING || len(g.Voters()) < len(g.GetReplicas())
+		if changing && g.ReplicaOn(c.cluster.Record.GetNodeId()) != nil {
+			if c.quick.Swap(quickReports) <= 0 {
+				loops.Wake(c.beat)
+			}
+			return
 		}
 	}
 }

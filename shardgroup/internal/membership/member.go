@@ -80,6 +80,8 @@ type common struct {
 	kick chan struct{}
 	// Wakes the heartbeats: there is news that must not wait.
 	beat chan struct{}
+	// The number of reports that are still to follow each other quickly.
+	quick atomic.Int32
 	// Told when the local replica of the directory has applied something.
 	applied chan struct{}
 	// The cluster knows this start of the node.
@@ -144,7 +146,7 @@ func (m *Member) Applied() { loops.Wake(m.applied) }
 // Changed says that the replicas that run may not be those that should.
 func (m *Member) Changed() { loops.Wake(m.kick) }
 
-// Led says that the directory has another leader, who knows nobody yet.
+// Led says that a group has a new leader: the directory, whose leader knows no node yet, or a group that this node now leads.
 func (m *Member) Led() { loops.Wake(m.beat) }
 
 // Stopping tells whether the node gives its leaders away and takes no new ones.

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -19,10 +20,13 @@ func rebalanceCommands() []cli.Command {
 	return []cli.Command{
 		rebalancePlanCommand(),
 		{
-			Name: "rebalance start", Summary: "move ranges until the groups are even",
-			Detail: `It makes a plan and has the cluster carry it out, while adds and queries go on. With -plan
-it takes the one that skerry rebalance plan has shown, unless that is out of date. If a
-rebalance runs already, -wait waits for that one.
+			Name: "rebalance start", Summary: "fit the groups to the nodes, and move ranges until the groups are even",
+			Detail: `It makes a plan and has the cluster carry it out, while adds and queries go on. Run it after
+nodes have joined or left: it creates or removes groups, and spreads streams and tenants. With
+-plan it takes the one that skerry rebalance plan has shown, unless that is out of date.
+
+-wait returns when replicas and leaders are spread, too. If a rebalance runs already, it waits
+for that one.
 
 ` + ChangeHelp,
 			Setup: setUpRebalanceStart,
@@ -77,6 +81,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
 			last, err := rebalancing(ask)
 			w := rebalanceWish(action)
+			w.left = untilSpread(std)
 			plain := action.GetPlanId() == "" && action.GetBytesPerSecond() == 0 && action.GetMovesAtOnce() == 0 && goal.GetStreamGroups() == 0
 			switch {
 			case err != nil:
@@ -93,13 +98,53 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			if err == nil && ch.client.Format.Value == client.FormatTable {
 				err = newPlanView(plan).write(std.Out)
 			}
-			if action.PlanId = plan.GetId(); len(plan.GetMoves()) == 0 {
-				if w.Nothing = noMoves; plan.GetHindered() {
-					return nil, cmp.Or(err, errors.New(hindered))
-				}
+			switch {
+			case err != nil:
+			case plan.GetResizes():
+				// Replicas and leaders move right after nodes have changed, so the cluster makes the plan again at a calm moment.
+				action.Goal = goal
+			case !plan.Empty():
+				action.PlanId = plan.GetId()
+			case plan.GetHindered():
+				err = errors.New(hindered)
+			default:
+				err = onlySpread(ask, w, ch.wait)
 			}
 			return w, err
 		})
+	}
+}
+
+// onlySpread completes a wish for which no range has to move. Replicas and leaders may still be on their way.
+func onlySpread(ask *Asker, w *Wish, wait bool) error {
+	state, err := ask.Cluster()
+	if wait && state.GetRebalance().GetSpreading() != "" {
+		w.begun = &nodev1.OperateResponse{Steps: []string{noMoves}}
+	} else {
+		w.Nothing = noMoves
+	}
+	return err
+}
+
+// untilSpread waits for the rebalance that the response names, if it names one, and then for replicas and leaders.
+func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, error) {
+	ended := false
+	return func(state State, response *nodev1.OperateResponse) (string, error) {
+		if !ended && response.GetRebalanceId() != 0 {
+			left, err := rebalanceLeft(state, response)
+			if left != "" || err != nil {
+				return left, err
+			}
+			ended = true
+		}
+		status := state.GetRebalance()
+		if status.GetSpreading() != "" {
+			return "spreading replicas and leaders: " + status.GetSpreading(), nil
+		}
+		if status.GetSpreadingBlocked() != "" {
+			fmt.Fprintf(std.Err, "replicas may stay uneven for now: %s\n", output.OneLine(status.GetSpreadingBlocked()))
+		}
+		return "", nil
 	}
 }
 

@@ -46,7 +46,7 @@ divided by the mean: 1 is even.
 					return err
 				}
 				view, last := newPlanView(plan), noMoves
-				if len(view.Moves) > 0 {
+				if !plan.Empty() {
 					last = "to carry it out: skerry rebalance start -plan " + output.OneLine(view.ID)
 				} else if plan.GetHindered() {
 					last = hindered
@@ -65,7 +65,7 @@ divided by the mean: 1 is even.
 
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
-	set.Func("streams.groups", "`N` groups that are to share the streams (default: as many as they need)", setNumber(&goal.StreamGroups, 4096))
+	set.Func("streams.groups", "`N` groups that are to share the streams (default: as many as the nodes and the adds call for)", setNumber(&goal.StreamGroups, 4096))
 	return goal
 }
 
@@ -92,13 +92,19 @@ func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev
 
 // planView is a plan in the order of fields that JSON output promises.
 type planView struct {
-	// Empty without moves.
+	// Empty if there is nothing to do.
 	ID     string            `json:"plan_id"`
 	Moves  []plannedMoveView `json:"moves"`
 	Groups []groupLoadView   `json:"groups"`
 	Before skewView          `json:"skew_before"`
 	After  skewView          `json:"skew_after"`
 	Notes  []string          `json:"notes"`
+	// The ids that new groups will get, and the groups that will be removed.
+	Created []uint64 `json:"created_group_ids"`
+	Removed []uint64 `json:"removed_group_ids"`
+	// The number of groups with streams.
+	StreamGroupsBefore uint32 `json:"stream_groups_before"`
+	StreamGroupsAfter  uint32 `json:"stream_groups_after"`
 }
 
 type plannedMoveView struct {
@@ -156,6 +162,8 @@ func newPlanView(plan *nodev1.RebalancePlan) planView {
 	view := planView{
 		ID: plan.GetId(), Moves: newPlannedMoveViews(plan.GetMoves()), Groups: []groupLoadView{},
 		Before: newSkewView(plan.GetBefore()), After: newSkewView(plan.GetAfter()), Notes: append([]string{}, plan.GetNotes()...),
+		Created: append([]uint64{}, plan.GetCreatedGroups()...), Removed: append([]uint64{}, plan.GetRemovedGroups()...),
+		StreamGroupsBefore: plan.GetStreamGroupsBefore(), StreamGroupsAfter: plan.GetStreamGroupsAfter(),
 	}
 	for _, g := range plan.GetGroups() {
 		view.Groups = append(view.Groups, groupLoadView{g.GetGroupId(), newLoadView(g.GetBefore()), newLoadView(g.GetAfter())})
@@ -193,6 +201,15 @@ func (v planView) write(w io.Writer) error {
 		if err := movesTable(v.Moves, "WHY", func(m plannedMoveView) string { return m.Why }).Write(w); err != nil {
 			return err
 		}
+	}
+	if len(v.Created) > 0 {
+		text += "to be created: " + nodev1.GroupNames(v.Created) + "\n"
+	}
+	if len(v.Removed) > 0 {
+		text += "to be removed: " + nodev1.GroupNames(v.Removed) + "\n"
+	}
+	if v.StreamGroupsBefore != v.StreamGroupsAfter {
+		text += fmt.Sprintf("groups with streams: from %d to %d\n", v.StreamGroupsBefore, v.StreamGroupsAfter)
 	}
 	for _, note := range v.Notes {
 		text += "note: " + output.OneLine(note) + "\n"

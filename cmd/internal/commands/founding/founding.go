@@ -2,6 +2,7 @@
 package founding
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -50,8 +51,8 @@ func Command() cli.Command {
 			i := &initialization{now: time.Now, pause: pollPause, look: net.DefaultResolver.LookupNetIP}
 			i.client.Timeout = 10 * time.Second
 			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all founding nodes (-node.address of each, as the others reach it)")
-			set.IntVar(&i.groups, "groups", 4, "`N` number of data groups, 1 to 1024")
-			set.IntVar(&i.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams, up to all of them; 0 is automatic: 1, or 2 from 8 groups up")
+			set.IntVar(&i.groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
+			set.IntVar(&i.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
 			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are as many nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve")
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for that, and for each node to take its part")
@@ -134,6 +135,15 @@ func (i *initialization) establish(ctx context.Context, std cli.Streams, address
 	return nextSteps(std.Out, nodes, i.client.Security.Given())
 }
 
+const maxGroups = 1024
+
+// given returns the names of the flags on the command line.
+func (i *initialization) given() map[string]bool {
+	given := map[string]bool{}
+	i.flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	return given
+}
+
 // check returns the addresses.
 func (i *initialization) check(args []string) ([]string, error) {
 	if len(args) > 0 {
@@ -149,11 +159,11 @@ func (i *initialization) check(args []string) ([]string, error) {
 	if err := checkAddresses(addresses); err != nil {
 		return nil, flags.Usagef("-nodes: %w", err)
 	}
-	if i.groups < 1 || i.groups > 1024 {
+	if i.groups < 0 || i.groups > maxGroups || i.groups == 0 && i.given()["groups"] {
 		return nil, flags.Usagef("-groups is %d: want 1 to 1024", i.groups)
 	}
-	if i.streamGroups < 0 || i.streamGroups > i.groups {
-		return nil, flags.Usagef("-streams.groups is %d: want 0 to %d", i.streamGroups, i.groups)
+	if most := cmp.Or(i.groups, maxGroups); i.streamGroups < 0 || i.streamGroups > most {
+		return nil, flags.Usagef("-streams.groups is %d: want 0 to %d", i.streamGroups, most)
 	}
 	if i.replicationFactor < 1 || i.replicationFactor > foundersMax || i.replicationFactor%2 == 0 {
 		return nil, flags.Usagef("-replication-factor is %d: want 1, 3 or 5: an even number tolerates no more failures than one less", i.replicationFactor)
@@ -194,13 +204,12 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 	for _, node := range nodes {
 		node.State, node.JoinedAt, node.StateSince = clusterv1.NodeState_NODE_STATE_UP, created, created
 	}
-	streams := i.streamGroups
-	if streams == 0 {
-		streams = clusterv1.DefaultStreamGroups(i.groups)
-	}
+	capacity := clusterv1.CapacityOf(nodes, i.replicationFactor)
+	groups := cmp.Or(i.groups, max(capacity.Groups, i.streamGroups))
+	streams := cmp.Or(i.streamGroups, min(capacity.StreamGroups, groups))
 	m, err := layoutCluster(clusterv1.InitialLayout{
 		ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:],
-		Groups: i.groups, StreamGroups: streams, CreatedAt: created,
+		Groups: groups, StreamGroups: streams, CreatedAt: created,
 	}, i.replicationFactor)
 	if err == nil && i.backup != nil {
 		err = i.backup.Prepare(m, i.reason)

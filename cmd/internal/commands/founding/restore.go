@@ -3,7 +3,6 @@ package founding
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"time"
 
@@ -29,9 +28,7 @@ func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	given := map[string]bool{}
-	i.flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	i.restores(b, client.Actor(), given)
+	i.restores(b, client.Actor(), i.given())
 	return nil
 }
 

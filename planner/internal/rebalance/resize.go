@@ -1,0 +1,156 @@
+package rebalance
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// WantedGroups returns the number of data groups that the nodes call for. It is 0 while every node holds every group,
+// because more groups cannot spread any work then.
+func (c Cluster) WantedGroups() int {
+	if c.Capacity.Nodes <= c.settings().ReplicationFactorOrDefault() {
+		return 0
+	}
+	return c.Capacity.Groups
+}
+
+// staying returns the data groups that are not being removed, in order of their ids.
+func (c Cluster) staying() []*clusterv1.Group {
+	return slices.DeleteFunc(slices.Clone(c.Map.GetGroups()), func(g *clusterv1.Group) bool {
+		return g.GetGroupId() == clusterv1.DirectoryGroup || g.GetState() == clusterv1.GroupState_GROUP_STATE_LEAVING
+	})
+}
+
+// missingGroups returns how many groups the cluster lacks.
+func (c Cluster) missingGroups() int { return max(0, c.WantedGroups()-len(c.staying())) }
+
+// withNewGroups returns the cluster as it will be once the missing groups exist, and the ids that they will get.
+func (c Cluster) withNewGroups() (Cluster, []uint64) {
+	if len(c.NewGroup.Nodes) == 0 {
+		return c, nil
+	}
+	var ids []uint64
+	c.Groups = maps.Clone(c.Groups)
+	for i := range c.missingGroups() {
+		id := c.Map.GetCluster().GetNextGroupId() + uint64(i)
+		c.Groups[id] = Group{}
+		ids = append(ids, id)
+	}
+	return c, ids
+}
+
+// surplusGroups returns the groups that rebalances created and the nodes no longer call for, the newest first. At least
+// keep groups remain. Groups that an operator added after the last of them count as extra, or a rebalance would undo that.
+func (c Cluster) surplusGroups(keep int) []uint64 {
+	var ids []uint64
+	groups := c.staying()
+	extra := 0
+	for _, g := range slices.Backward(groups) {
+		remaining := len(groups) - len(ids)
+		switch {
+		case remaining <= max(keep, 1) || remaining-extra <= c.WantedGroups():
+			return ids
+		case g.CreatedByRebalance():
+			ids = append(ids, g.GetGroupId())
+		case len(ids) == 0:
+			extra++
+		}
+	}
+	return ids
+}
+
+// createGroup returns the step that creates the next missing group. A rebalance creates groups only before its first
+// operation, so nodes that join later wait for the next plan. The step is nil if no group is due, or if waits says why not.
+func (c Cluster) createGroup() (step *Step, waits string) {
+	if c.missingGroups() == 0 || slices.ContainsFunc(c.Operations, c.own) {
+		return nil, ""
+	}
+	id := c.Map.GetCluster().GetNextGroupId()
+	nodes, needed := c.NewGroup.Nodes, false
+	for _, move := range c.Rebalance.GetMoves() {
+		needed = needed || move.GetToGroup() >= id
+		if move.GetToGroup() == id && move.GetKeyspace() == streams {
+			nodes = c.NewGroup.StreamNodes
+		}
+	}
+	switch {
+	case len(nodes) == 0 && needed:
+		return nil, noNodesForGroups
+	case len(nodes) == 0:
+		return nil, ""
+	}
+	return c.groupStep(id, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_CreateGroup{
+		CreateGroup: &raftlogv1.CreateGroup{NodeIds: nodes},
+	}}), ""
+}
+
+const noNodesForGroups = "no group can be created: too few nodes can take a replica; see skerry nodes"
+
+// removeGroup returns the step that removes a surplus group without ranges, or nil.
+func (c Cluster) removeGroup() *Step {
+	for _, id := range c.surplusGroups(0) {
+		owns := slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
+		if !owns && c.Groups[id].Unfit == "" {
+			return c.groupStep(id, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_LeaveGroup{
+				LeaveGroup: &raftlogv1.LeaveGroup{GroupId: id},
+			}})
+		}
+	}
+	return nil
+}
+
+// groupStep gives a change the request id by which a group is later recognised as created by a rebalance.
+func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Step {
+	step := c.step(nil, "the number of groups follows the number of nodes", change)
+	step.Actor = fmt.Sprintf("rebalance %d", c.Rebalance.GetId())
+	step.RequestID = clusterv1.RebalanceRequestID(c.Rebalance.GetId(), group)
+	return step
+}
+
+// vacate gives each run of atoms in a surplus group to the emptiest group that can take it. The board evens them out
+// afterwards, and since a plan lists only the first and the last owner of an atom, nothing is copied twice.
+func (m *making) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
+	has := held(atoms)
+	for first, end := 0, 0; first < len(atoms); first = end {
+		from := atoms[first]
+		for end < len(atoms) && atoms[end].owner == from.owner && atoms[end].pinned == from.pinned {
+			end++
+		}
+		if from.pinned || !leaves(from.owner) {
+			continue
+		}
+		run := atoms[first:end]
+		bytes := sum(run).GetBytes()
+		for _, to := range slices.SortedStableFunc(slices.Values(takers), m.lighter(has)) {
+			if m.Groups[to].Closed != "" || !m.fits(to, bytes) {
+				continue
+			}
+			m.reserve(to, bytes)
+			for _, a := range run {
+				has[to] = has[to].plus(a.vector())
+				a.owner, a.why = to, fmt.Sprintf("group %d is to be removed", a.home)
+			}
+			break
+		}
+	}
+}
+
+// listGroupChanges records which groups the plan creates and removes.
+func (m *making) listGroupChanges(created []uint64, atoms []*atom) {
+	m.plan.CreatedGroups = created
+	has := held(atoms)
+	for _, id := range slices.Backward(m.surplus) {
+		if _, owns := has[id]; !owns {
+			m.plan.RemovedGroups = append(m.plan.RemovedGroups, id)
+		}
+	}
+	if change := len(created) - len(m.plan.RemovedGroups); change != 0 {
+		groups := len(m.staying())
+		m.plan.Resizes = true
+		m.plan.resizeReason = fmt.Sprintf("the cluster has %d data groups, and its nodes call for %d", groups, groups+change)
+	}
+}

@@ -1,0 +1,69 @@
+package rebalance
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// usableAdds is the part of the setting group-adds that a stream group is planned for.
+const usableAdds = 0.75
+
+// streamCount is the number of groups that should share the streams.
+type streamCount struct {
+	have, want int
+	why        string
+	// overloaded is set if the groups that have the streams are near their limit of adds.
+	overloaded bool
+}
+
+// countStreamGroups follows the nodes, unless an operator chose a number or the adds need more. The count falls only to
+// what three times the adds would need, so day and night do not move streams back and forth.
+func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
+	if asked := int(goal.GetStreamGroups()); asked > 0 {
+		return streamCount{have: have, want: asked, why: fmt.Sprintf("streams are to be in %d of the groups", asked)}
+	}
+	groupsFor := func(adds float64) int {
+		return int(math.Ceil(adds / (usableAdds * float64(c.settings().GroupAddsOrDefault()))))
+	}
+	chosen := int(c.ChosenStreamGroups())
+	least, why := c.Capacity.StreamGroups, fmt.Sprintf("the nodes call for streams in %d of the groups", c.Capacity.StreamGroups)
+	switch {
+	case chosen > 0:
+		least, why = chosen, fmt.Sprintf("an operator chose streams in %d of the groups", chosen)
+	case c.Capacity.Nodes == 1:
+		least = min(have, 2) // skerry serve starts with two
+	}
+	enough := max(least, groupsFor(3*adds))
+	switch {
+	case groupsFor(adds) > max(have, least):
+		return streamCount{have, groupsFor(adds), fmt.Sprintf("%.0f adds a second need %d groups", adds, groupsFor(adds)), true}
+	case least > have:
+		return streamCount{have, least, why, groupsFor(adds) > have}
+	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
+		// Until a node has left, a number above that of the nodes may be an operator's choice at skerry init.
+		return streamCount{have: have, want: enough, why: fmt.Sprintf("the nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
+	}
+	return streamCount{have: have, want: have}
+}
+
+// ChosenStreamGroups returns the number of stream groups that an operator gave to an earlier rebalance, or 0 if the
+// nodes have changed too much since. Each manual rebalance records it again, because the directory keeps only the last one.
+func (c Cluster) ChosenStreamGroups() uint32 {
+	chosen, since := c.Rebalance.GetGoal().GetStreamGroups(), c.Rebalance.GetStartedAt()
+	joined := slices.ContainsFunc(c.Map.GetNodes(), func(n *clusterv1.Node) bool { return n.GetJoinedAt() > since })
+	if chosen == 0 || c.automatic() || c.nodeLeftSince(since) || joined && int(chosen) < c.Capacity.StreamGroups {
+		return 0
+	}
+	holders := map[uint64]bool{}
+	for _, r := range c.ranges(&clusterv1.RangeRef{Keyspace: streams}) {
+		holders[r.GetGroupId()] = true
+	}
+	return max(chosen, uint32(len(holders)))
+}
+
+func (c Cluster) nodeLeftSince(unixNano int64) bool {
+	return slices.ContainsFunc(c.Map.GetNodes(), func(n *clusterv1.Node) bool { return !n.Stays() && n.GetStateSince() > unixNano })
+}

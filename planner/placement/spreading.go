@@ -1,0 +1,61 @@
+package placement
+
+import (
+	"fmt"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// Spreading says what is left to do until replicas and leaders are spread as far as they can be now. It is empty when
+// there is nothing to wait for. Blocked then names a fault that keeps replicas from being spread further, if there is one.
+func Spreading(p Picture, c Config) (left, blocked string) {
+	w := newWorld(p, c)
+	if w == nil {
+		return "", ""
+	}
+	blocked = w.balanceBlocker()
+	changing, electing := 0, 0
+	for _, g := range w.groups {
+		if g.unfit() == "no quorum" || slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role != voterRole && (r.node == nil || !r.node.alive) }) {
+			continue // waiting would not end
+		}
+		steady := g.state != clusterv1.GroupState_GROUP_STATE_CREATING && g.state != clusterv1.GroupState_GROUP_STATE_LEAVING
+		changing += yes(!steady || slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role != voterRole && !r.failed() }))
+		electing += yes(g.leading() == nil)
+	}
+	// The plan is made without the waiting times, since steps that only wait for them are still to come.
+	unsteady := p.Unsteady
+	p.Unsteady, c.Settle, c.Seasoned = false, 0, 0
+	actions, _ := Plan(p, c)
+	switch {
+	case changing > 0:
+		left = fmt.Sprintf("the replicas of %s are changing", count(changing, "group"))
+	case len(actions) > 0:
+		left = "next: " + actions[0].String()
+	case blocked != "":
+	case electing > 0 || !(balancer{w}).calm():
+		left = "waiting for all groups to report a leader and their voters"
+	case unsteady && len(w.nodes) > 1:
+		left = "measuring the load of the groups"
+	}
+	return left, blocked
+}
+
+// balanceBlocker names a lasting reason why no replica moves for balance; empty if there is none.
+func (w *world) balanceBlocker() string {
+	for _, n := range w.nodes {
+		lost := n.state == clusterv1.NodeState_NODE_STATE_REMOVED || n.state == clusterv1.NodeState_NODE_STATE_LOST
+		if !lost && !n.eligible() {
+			return fmt.Sprintf("node %s takes no replicas: %s", n.id, n.unfit())
+		}
+	}
+	for _, g := range w.groups {
+		for _, r := range g.rows {
+			if r.trouble() != "" {
+				return fmt.Sprintf("group %d: %s", g.id, r.trouble())
+			}
+		}
+	}
+	return ""
+}

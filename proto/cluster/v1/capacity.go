@@ -1,0 +1,107 @@
+package clusterv1
+
+import (
+	"maps"
+	"slices"
+)
+
+const (
+	// replicasPerNode is the number of data replicas that a node should hold: enough to even out the nodes, and few
+	// enough for log entries to carry many commands.
+	replicasPerNode = 4
+	// maxStreamGroupsByNodes caps the stream groups that nodes alone justify, because every query calls each of them.
+	maxStreamGroupsByNodes = 8
+	maxGroupsByNodes       = 1024
+)
+
+// Capacity is the number of groups that suits a set of nodes.
+type Capacity struct {
+	// Nodes is the number of nodes that are UP or DRAINING.
+	Nodes int
+	// Groups is the number of data groups that gives each node about four replicas.
+	Groups int
+	// StreamGroups is the number of groups that can take streams without sharing a node.
+	StreamGroups int
+	// SmallZones are the zones whose lack of nodes keeps StreamGroups below what the number of nodes allows.
+	SmallZones []string
+}
+
+// Stays reports whether the node is UP or DRAINING, so that it keeps its replicas.
+func (n *Node) Stays() bool {
+	return n.StateOrUp() == NodeState_NODE_STATE_UP || n.StateOrUp() == NodeState_NODE_STATE_DRAINING
+}
+
+// CapacityOf returns the capacity of nodes for groups with the given number of replicas. Nodes count by their state in
+// the map and never by liveness, so a node that is away for a while changes nothing.
+func CapacityOf(nodes []*Node, replicationFactor int) Capacity {
+	var capacity Capacity
+	var sizes []int
+	zones := map[string]int{}
+	for _, node := range nodes {
+		if !node.Stays() {
+			continue
+		}
+		capacity.Nodes++
+		if node.GetZone() == "" {
+			sizes = append(sizes, 1) // placement treats a node without a zone as a zone of its own
+		} else {
+			zones[node.GetZone()]++
+		}
+	}
+	if capacity.Nodes == 0 {
+		return Capacity{Groups: 1, StreamGroups: 1}
+	}
+	spread := newZoneSpread(slices.AppendSeq(sizes, maps.Values(zones)), min(max(replicationFactor, 1), capacity.Nodes))
+	capacity.Groups = spread.groups(replicasPerNode, maxGroupsByNodes)
+	capacity.StreamGroups = spread.groups(1, maxStreamGroupsByNodes)
+	possible := min(capacity.Nodes/spread.replicas, maxStreamGroupsByNodes)
+	for _, zone := range slices.Sorted(maps.Keys(zones)) {
+		if capacity.StreamGroups < possible && zones[zone] < possible*max(1, spread.perZone-1) {
+			capacity.SmallZones = append(capacity.SmallZones, zone)
+		}
+	}
+	return capacity
+}
+
+// zoneSpread describes the most even spread of one group's replicas over zones.
+type zoneSpread struct {
+	// sizes holds the number of nodes of each zone.
+	sizes    []int
+	replicas int
+	// perZone is the most replicas that the group has in one zone. Each zone with enough nodes has at most one less.
+	perZone int
+}
+
+// newZoneSpread requires at least as many nodes as replicas.
+func newZoneSpread(sizes []int, replicas int) zoneSpread {
+	spread := zoneSpread{sizes: sizes, replicas: replicas}
+	for placed := 0; placed < replicas; {
+		spread.perZone++
+		for _, size := range sizes {
+			if size >= spread.perZone {
+				placed++
+			}
+		}
+	}
+	return spread
+}
+
+// groups returns how many groups fit, up to a limit, if a node holds at most perNode replicas.
+func (s zoneSpread) groups(perNode, limit int) int {
+	count := 1
+	for count < limit && s.fit(count+1, perNode) {
+		count++
+	}
+	return count
+}
+
+func (s zoneSpread) fit(groups, perNode int) bool {
+	room := 0
+	for _, size := range s.sizes {
+		if groups*min(size, s.perZone-1) > perNode*size {
+			return false
+		}
+		room += min(perNode*size, groups*min(size, s.perZone))
+	}
+	return room >= groups*s.replicas
+}
