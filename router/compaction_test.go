@@ -210,20 +210,29 @@ func TestReportsStandForThemselves(t *testing.T) {
 	})
 }
 
-// Groups that give nothing are not asked again by every poll.
+// A group with nothing due gets no offers, and one that counts work but gives none is not asked again by every poll.
 func TestIdleGroupsAreNotAskedAgainAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 1, 1, 1)
-		r := c.start(t, Options{})
-		c.queue(2, 0, 10, 1)
-		c.work(2).paused = true
-		for range 20 {
-			mustPoll(t, r, 4)
-		}
-		if got := len(c.calls(fanout.OfferCall)); got != 1 {
-			t.Errorf("a paused group was asked %d times in one second", got)
-		}
-	})
+	for name, test := range map[string]struct {
+		work   fakeWork
+		offers int
+	}{
+		"paused":                     {fakeWork{paused: true}, 0},
+		"paused, an earlier release": {fakeWork{paused: true, legacy: true}, 1},
+		"stuck":                      {fakeWork{stuck: true}, 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, 1, 1, 1)
+			r := c.start(t, Options{})
+			*c.work(2) = test.work
+			c.queue(2, 0, 10, 1)
+			for range 20 {
+				mustPoll(t, r, 4)
+			}
+			if got := len(c.calls(fanout.OfferCall)); got != test.offers {
+				t.Errorf("%s: the group got %d offers in one second, want %d", name, got, test.offers)
+			}
+		})
+	}
 }
 
 func TestReportsFollowTheirRange(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -27,6 +28,10 @@ type fakeWork struct {
 	generous bool
 	// Fills no slots in a call with reports, as earlier releases.
 	apart bool
+	// Neither counts due work nor assigns jobs in the call that creates them, as earlier releases.
+	legacy bool
+	// Counts due work, but hands out nothing.
+	stuck bool
 }
 
 // fakeKey is what waits to become a job.
@@ -40,6 +45,8 @@ type fakeKey struct {
 type fakeJob struct {
 	name  string
 	level uint32
+	// When its blocks were queued.
+	oldest int64
 	// 0 if no worker has it.
 	token uint64
 	done  bool
@@ -134,10 +141,18 @@ func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompaction
 		w.report(update, out)
 	}
 	out.Filled = in.GetAlsoFill() && !w.apart
-	if (!in.GetReportsOnly() || out.Filled) && !w.paused {
-		w.fill(int(in.GetPoll().GetJobCapacity()+out.Freed), out)
+	if (!in.GetReportsOnly() || out.Filled) && !w.paused && !w.stuck {
+		slots := int(in.GetPoll().GetJobCapacity() + out.Freed)
+		w.fill(slots, out)
+		if left := slots - len(out.Poll.CompactionJobs); left > 0 && in.GetAssignCreated() && !w.legacy {
+			w.fill(left, out)
+		}
 	}
-	out.Backlog = w.backlog()
+	if in.GetCountDue() && !w.legacy {
+		out.Due = w.due()
+	} else {
+		out.Backlog = w.backlog()
+	}
 	return out, nil
 }
 
@@ -179,8 +194,34 @@ func (w *fakeWork) fill(slots int, out *nodev1.PollCompactionResponse) {
 	for ; slots > 0 && len(w.keys) > 0; slots-- {
 		key := w.keys[0]
 		w.keys = w.keys[1:]
-		w.jobs = append(w.jobs, &fakeJob{name: metastorev1.JobName([]string{key.tenant}, key.tenant, key.shard, key.level), level: key.level})
+		w.jobs = append(w.jobs, &fakeJob{
+			name: metastorev1.JobName([]string{key.tenant}, key.tenant, key.shard, key.level), level: key.level, oldest: key.oldest,
+		})
 	}
+}
+
+// due counts up to 16 jobs, as groups do.
+func (w *fakeWork) due() *nodev1.DueWork {
+	due, left := &nodev1.DueWork{}, 16
+	for level := uint32(0); level < 3 && left > 0 && !w.paused; level++ {
+		var queued []int64
+		for _, job := range w.jobs {
+			if job.level == level && job.token == 0 {
+				queued = append(queued, job.oldest)
+			}
+		}
+		for _, key := range w.keys {
+			if key.level == level {
+				queued = append(queued, key.oldest)
+			}
+		}
+		if jobs := min(len(queued), left); jobs > 0 {
+			due.Levels = append(due.Levels, &nodev1.DueLevel{Level: level, Jobs: uint32(jobs), AgeNanos: time.Now().UnixNano() - slices.Min(queued)})
+			left -= jobs
+		}
+	}
+	due.More = left == 0
+	return due
 }
 
 func (w *fakeWork) backlog() []*nodev1.LevelBacklog {

@@ -295,6 +295,54 @@ func TestReportsOnly(t *testing.T) {
 	}
 }
 
+// A group counts only the work that a poll would get, and hands out new jobs in the call that creates them.
+func TestDueWork(t *testing.T) {
+	node, m, clock := openAt(t, nil)
+	ask := func(slots uint32, entries uint64) (response *nodev1.PollCompactionResponse) {
+		t.Helper()
+		request := pollRequest(slots)
+		request.ReportsOnly, request.CountDue, request.AssignCreated = slots == 0, true, true
+		wantEntries(t, node, entries, func() {
+			response = retried(t, func() (*nodev1.PollCompactionResponse, error) {
+				return node.Service().PollCompaction(t.Context(), request)
+			})
+		})
+		if got := response.GetPoll(); len(got.GetCompactionJobs()) != int(slots) || len(got.GetAssignments()) != int(slots) {
+			t.Fatalf("got %v for %d slots", got, slots)
+		}
+		return response
+	}
+	wantDue := func(when string, response *nodev1.PollCompactionResponse, jobs uint32, more bool) {
+		t.Helper()
+		due, counted := response.GetDue(), uint32(0)
+		for _, level := range due.GetLevels() {
+			counted += level.GetJobs()
+		}
+		if due == nil || counted != jobs || due.GetMore() != more || len(response.GetBacklog()) > 0 {
+			t.Errorf("%s: got %v and backlog %v, want %d jobs, more: %t", when, due, response.GetBacklog(), jobs, more)
+		}
+	}
+	for serial := range 20 {
+		add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
+	}
+	wantDue("while blocks wait for more", ask(0, 0), 0, false)
+	clock.advance(time.Minute)
+	aged := ask(0, 0)
+	wantDue("once blocks have aged", aged, 16, true)
+	if age := time.Duration(aged.GetDue().GetLevels()[0].GetAgeNanos()); age < 59*time.Second || age > time.Minute {
+		t.Errorf("the oldest work is %s old, want a minute", age)
+	}
+	wantDue("after jobs were created and assigned", ask(6, 2), 14, false)
+	wantDue("after jobs were assigned that the call before created", ask(6, 1), 8, false)
+	clock.advance(time.Minute)
+	wantDue("after leases ended", ask(0, 0), 16, true)
+	pause := &nodev1.ControlCompactionRequest{GroupId: dataGroup, Action: nodev1.ControlCompactionRequest_ACTION_PAUSE}
+	if _, err := node.Service().ControlCompaction(t.Context(), pause); err != nil {
+		t.Fatal(err)
+	}
+	wantDue("while paused", ask(0, 0), 0, false)
+}
+
 func TestPollsAreBounded(t *testing.T) {
 	node, m, _ := openAt(t, nil)
 	for name, request := range map[string]*nodev1.PollCompactionRequest{

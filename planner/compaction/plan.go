@@ -86,21 +86,7 @@ func (m *maker) level(level uint32) error {
 	if err := m.readReturned(level); err != nil {
 		return err
 	}
-	// Keys below the cutoff are aged and those of the second list are not, so the
-	// two lists together are in the order of the oldest block.
-	cutoff := m.now.Add(-m.rules.AgeMax)
-	for key, err := range m.view.OldestKeys(level) {
-		if err != nil {
-			return err
-		}
-		if key.Oldest >= cutoff {
-			break
-		}
-		if more, err := m.visit(key); err != nil || !more {
-			return err
-		}
-	}
-	for key, err := range m.view.FullKeys(level, m.rules.BlocksMax, cutoff) {
+	for key, err := range m.dueKeys(level) {
 		if err != nil {
 			return err
 		}

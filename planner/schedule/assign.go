@@ -87,6 +87,9 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 }
 
 func (p *poll) grant(job Job, failures uint32, reason planner.Reason) {
+	if p.granted != nil {
+		p.granted(job)
+	}
 	p.touched[job.Name] = true
 	p.Assign = append(p.Assign, Grant{
 		Was: job.ref(), Token: p.LastToken + uint64(len(p.Assign)) + 1,

@@ -79,6 +79,8 @@ type poll struct {
 	Decision
 	// Jobs that the decision changes already.
 	touched map[string]bool
+	// Called with each job that is assigned; may be nil.
+	granted func(Job)
 }
 
 func (p *poll) room() int {

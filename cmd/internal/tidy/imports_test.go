@@ -83,7 +83,7 @@ var borders = []border{
 		reason: "it introduces planner and state machine to each other, and knows nothing of those who route to it",
 	},
 	{
-		folder: "router", ours: []string{"router", "proto"},
+		folder: "router", ours: []string{"router", "planner/offers", "proto"},
 		reason: "it runs without state, also in a process without groups: groups are reached by their API only",
 	},
 	{

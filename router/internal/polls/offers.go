@@ -2,9 +2,11 @@ package polls
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/planner/offers"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -13,46 +15,43 @@ import (
 )
 
 const (
-	// Times that slots are offered in one poll. What one group leaves goes on to
-	// the next; and a group creates jobs in one call and assigns them in another.
-	offerRounds = 6
-	// Offers to one group in one poll.
-	offersEach = 3
+	// Rounds of offers in one poll. One is enough unless a hint was wrong, or a leader of an earlier release created
+	// jobs without assigning them.
+	offerRounds = 4
 	// Reports that may go with an offer: more could take so long that its jobs are lost.
 	reportsWithOffer = 128
 	// The least time for such a call.
 	withReportsMin = time.Second
-	// Groups whose backlog one poll asks for.
+	// Groups that one poll probes at most.
 	probesMax = 32
 	// A group that does not answer must not eat up the poll's time.
 	offerTimeout = 2 * time.Second
 	probeTimeout = 500 * time.Millisecond
 )
 
-// offer fills slots with jobs, the most urgent first. It never fails: what was
-// obtained is the worker's.
+// offer fills slots with jobs, the most urgent first. It never fails: the worker gets the jobs that were obtained.
 func (p *poll) offer(ctx context.Context, slots int) {
 	m := p.fanout.Source.Map()
 	if slots <= 0 || m == nil {
 		return
 	}
-	p.backlogs.follow(m)
+	p.probe(ctx, m)
 	calls := make(chan struct{}, p.options.Calls)
-	p.probe(ctx, calls)
 	for round := 0; round < offerRounds && slots > 0 && ctx.Err() == nil; round++ {
-		claims := p.backlogs.claim(slots, p.asked, round == 0)
-		if len(claims) == 0 {
+		chosen := p.unsent
+		p.unsent = nil
+		if len(chosen) == 0 {
+			chosen = p.hints.startOffers(slots, 0)
+		}
+		if len(chosen) == 0 {
 			return
 		}
-		taken := make([]int, len(claims))
+		taken := make([]int, len(chosen))
 		var all sync.WaitGroup
-		for i, c := range claims {
-			p.asked[c.group]++
-			if i > 0 {
-				all.Go(func() { taken[i] = p.offerGroup(ctx, calls, c) })
-			}
+		for i := 1; i < len(chosen); i++ {
+			all.Go(func() { taken[i] = p.offerGroup(ctx, calls, chosen[i]) })
 		}
-		taken[0] = p.offerGroup(ctx, calls, claims[0]) // on a stack that has grown already
+		taken[0] = p.offerGroup(ctx, calls, chosen[0]) // on a stack that has grown already
 		all.Wait()
 		for _, n := range taken {
 			slots -= n
@@ -60,77 +59,94 @@ func (p *poll) offer(ctx context.Context, slots int) {
 	}
 }
 
-// reportWithOffer sends the reports in one call with an offer, which saves the group a Raft entry, and tells
-// whether they were taken. It does so only if one group gets them all: no other can fail the poll then, and lose
-// the jobs with it.
+// withdrawUnsent ends the offers that the poll chose but did not send.
+func (p *poll) withdrawUnsent() {
+	for _, offer := range p.unsent {
+		p.hints.withdraw(offer)
+	}
+	p.unsent = nil
+}
+
+// reportWithOffer sends the reports in one call with an offer, which saves the group a Raft entry, and returns whether
+// the group took them. It does so only if one group gets all reports: then no other group can fail the poll, which would
+// lose the jobs.
 func (p *poll) reportWithOffer(ctx context.Context, slots int) bool {
 	m := p.fanout.Source.Map()
-	deadline, _ := ctx.Deadline()
-	within := time.Until(deadline) / 2 // the other half is for the reports alone
-	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || within < withReportsMin {
+	if slots == 0 || m == nil || len(p.updates) > reportsWithOffer || timeWithOffer(ctx) < withReportsMin {
 		return false
 	}
 	parts := fanout.Cover(m, p.reports.spans)
 	if len(parts) != 1 {
 		return false
 	}
-	mine := p.reports.of(parts[0])
-	if len(p.queue(mine)) > 1 {
+	group, mine := parts[0].Group, p.reports.of(parts[0])
+	if len(p.queue(mine)) > 1 || p.hints.keptApart(group) {
 		return false
 	}
-	p.backlogs.follow(m)
-	c, claimed := p.backlogs.claimFor(parts[0].Group, slots)
-	if !claimed {
+	p.probe(ctx, m)
+	p.unsent = p.hints.startOffers(slots, group)
+	i := slices.IndexFunc(p.unsent, func(o offers.Offer) bool { return o.Group == group })
+	if i < 0 || timeWithOffer(ctx) < withReportsMin {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, within)
+	offer := p.unsent[i]
+	p.unsent = slices.Delete(p.unsent, i, i+1)
+	ctx, cancel := context.WithTimeout(ctx, timeWithOffer(ctx))
 	defer cancel()
-	answer, err := p.sendOffer(ctx, make(chan struct{}, 1), c, p.updatesAt(mine))
+	response, err := p.sendOffer(ctx, make(chan struct{}, 1), offer, p.updatesAt(mine))
 	if err != nil {
-		p.backlogs.keepApart(c.group)
+		p.hints.keepApart(group)
 		return false
 	}
-	if freed := p.reported(mine, answer); answer.GetFilled() {
-		p.asked[c.group]++
-		p.takeOffered(c, freed, answer)
+	freed := p.reported(mine, response)
+	if response.GetFilled() {
+		p.takeOffered(offer, freed, response)
 	} else {
-		p.backlogs.withdrawn(c, answer.GetBacklog())
+		p.hints.withdraw(offer)
+		p.hints.learn(group, response)
 	}
 	return true
 }
 
+// timeWithOffer is the timeout of a call with reports and an offer. The other half of the time is kept for sending the
+// reports alone if that call fails.
+func timeWithOffer(ctx context.Context) time.Duration {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline) / 2
+}
+
 // offerGroup offers slots to one group and returns how many it took.
-func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, c claim) (taken int) {
-	answer, err := p.sendOffer(ctx, calls, c, nil)
+func (p *poll) offerGroup(ctx context.Context, calls chan struct{}, offer offers.Offer) (taken int) {
+	response, err := p.sendOffer(ctx, calls, offer, nil)
 	if err != nil {
 		return 0
 	}
-	return p.takeOffered(c, 0, answer)
+	return p.takeOffered(offer, 0, response)
 }
 
-// sendOffer makes the call. If it fails, it ends the claim.
-func (p *poll) sendOffer(ctx context.Context, calls chan struct{}, c claim, updates []*metastorev1.CompactionJobStatusUpdate) (answer *nodev1.PollCompactionResponse, err error) {
+// sendOffer makes the call, and ends the offer if the call fails.
+func (p *poll) sendOffer(
+	ctx context.Context, calls chan struct{}, offer offers.Offer, updates []*metastorev1.CompactionJobStatusUpdate,
+) (*nodev1.PollCompactionResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
 	defer cancel()
-	err = p.fanout.Group(ctx, fanout.OfferCall, c.group, calls, untouched, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
-		answer, err = node.PollCompaction(ctx, &nodev1.PollCompactionRequest{
-			GroupId: c.group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(c.slots), StatusUpdates: updates},
-			ReportsOnly: len(updates) > 0, AlsoFill: len(updates) > 0,
-		})
-		return nil, err
+	response, err := p.call(ctx, fanout.OfferCall, calls, untouched, &nodev1.PollCompactionRequest{
+		GroupId: offer.Group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(offer.Slots), StatusUpdates: updates},
+		ReportsOnly: len(updates) > 0, AlsoFill: len(updates) > 0, CountDue: true, AssignCreated: true,
 	})
 	if err != nil {
-		p.backlogs.failed(c)
+		p.hints.fail(offer)
 		p.missed(err, "offer")
 		p.metrics.offers.WithLabelValues("failed").Inc()
 	}
-	return answer, err
+	return response, err
 }
 
-// takeOffered keeps the jobs of an answer and ends the claim. The group may also have filled slots that reports freed.
-func (p *poll) takeOffered(c claim, freed int, answer *nodev1.PollCompactionResponse) (taken int) {
-	taken = p.take(c.group, c.slots+freed, answer.GetPoll())
-	if p.backlogs.offered(c, taken, answer.GetBacklog()) {
+// takeOffered keeps the jobs of a response and ends the offer. The group may also have filled slots that reports freed.
+func (p *poll) takeOffered(offer offers.Offer, freed int, response *nodev1.PollCompactionResponse) (taken int) {
+	taken = p.take(offer.Group, offer.Slots+freed, response.GetPoll())
+	p.hints.finishOffer(offer, taken, response)
+	if taken > 0 {
 		p.metrics.offers.WithLabelValues("taken").Inc()
 	} else {
 		p.metrics.offers.WithLabelValues("empty").Inc()
@@ -138,34 +154,51 @@ func (p *poll) takeOffered(c claim, freed int, answer *nodev1.PollCompactionResp
 	return taken
 }
 
-// probe asks groups that were not heard of for long what waits in them. It costs
-// no slot.
-func (p *poll) probe(ctx context.Context, calls chan struct{}) {
-	known := p.backlogs
+// probe asks groups with expired hints what is due, once in a poll. A probe takes no slot and no Raft entry.
+func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
+	if p.probed {
+		return
+	}
+	p.probed = true
+	p.hints.follow(m)
+	groups := p.hints.startProbes(probesMax)
+	if len(groups) == 0 {
+		return
+	}
+	p.metrics.probes.Add(float64(len(groups)))
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	calls := make(chan struct{}, p.options.Calls)
 	var all sync.WaitGroup
-	for _, group := range known.stale(probesMax) {
+	for _, group := range groups {
 		all.Go(func() {
-			var answer *nodev1.PollCompactionResponse
-			err := p.fanout.Group(ctx, fanout.ProbeCall, group, calls, nil, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
-				answer, err = node.PollCompaction(ctx, &nodev1.PollCompactionRequest{
-					GroupId: group, ReportsOnly: true, Poll: &metastorev1.PollCompactionJobsRequest{},
-				})
-				return nil, err
+			response, err := p.call(ctx, fanout.ProbeCall, calls, nil, &nodev1.PollCompactionRequest{
+				GroupId: group, Poll: &metastorev1.PollCompactionJobsRequest{}, ReportsOnly: true, CountDue: true,
 			})
 			if err != nil {
-				known.failed(claim{group: group})
+				p.hints.fail(offers.Offer{Group: group})
 				p.missed(err, "probe")
 				return
 			}
-			known.learn(group, answer.GetBacklog())
+			p.hints.learn(group, response)
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.heard++
 		})
 	}
 	all.Wait()
+}
+
+// call sends a request to the leader of its group. After an error it tries another replica if again is nil or allows it.
+func (p *poll) call(
+	ctx context.Context, name string, calls chan struct{}, again func(error) bool, request *nodev1.PollCompactionRequest,
+) (response *nodev1.PollCompactionResponse, err error) {
+	ask := func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
+		response, err = node.PollCompaction(ctx, request)
+		return nil, err
+	}
+	err = p.fanout.Group(ctx, name, request.GetGroupId(), calls, again, ask)
+	return response, err
 }
 
 func (p *poll) missed(err error, phase string) {

@@ -160,12 +160,12 @@ func (p *poll) unreported(err error) {
 
 func (p *poll) reportPart(ctx context.Context, node nodev1.NodeServiceClient, group uint64, mine []int) error {
 	answer, err := node.PollCompaction(ctx, &nodev1.PollCompactionRequest{
-		GroupId: group, ReportsOnly: true, Poll: &metastorev1.PollCompactionJobsRequest{StatusUpdates: p.updatesAt(mine)},
+		GroupId: group, ReportsOnly: true, CountDue: true, Poll: &metastorev1.PollCompactionJobsRequest{StatusUpdates: p.updatesAt(mine)},
 	})
 	if err != nil {
 		return err
 	}
-	p.backlogs.learn(group, answer.GetBacklog())
+	p.hints.learn(group, answer)
 	p.reported(mine, answer)
 	return nil
 }

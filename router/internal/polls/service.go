@@ -1,5 +1,5 @@
 // Package polls answers compaction workers: it hands their reports to the groups of the jobs,
-// and offers their free slots to groups where work waits.
+// and offers their free slots to groups with due work.
 package polls
 
 import (
@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/planner/offers"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
@@ -33,11 +34,11 @@ const (
 // Service answers compaction workers.
 type Service struct {
 	metastorev1.UnimplementedCompactionServiceServer
-	fanout   *fanout.Fanout
-	backlogs *backlogs
-	options  Options
-	log      *zap.Logger
-	metrics  *pollMetrics
+	fanout  *fanout.Fanout
+	hints   *hints
+	options Options
+	log     *zap.Logger
+	metrics *pollMetrics
 }
 
 // Options bound polls.
@@ -49,16 +50,16 @@ type Options struct {
 
 // New makes the service of compaction workers.
 func New(fanout *fanout.Fanout, options Options, log *zap.Logger) *Service {
-	return &Service{fanout: fanout, backlogs: newBacklogs(), options: options, log: log, metrics: newPollMetrics()}
+	return &Service{fanout: fanout, hints: newHints(), options: options, log: log, metrics: newPollMetrics()}
 }
 
 // PollCompactionJobs hands reports to the groups of their jobs, then offers the
-// worker's free slots to groups where work waits:
+// worker's free slots to groups with due work:
 //
 //	reports ─► each to its job's group ─► a result not taken? ─► UNAVAILABLE
 //	                                             │ no
-//	slots + those that reports freed ─► probe groups long unheard of
-//	                                 ─► offer, most urgent backlog first ─┐
+//	slots + those that reports freed ─► probe groups whose hints have expired
+//	                                 ─► offer, most urgent work first ────┐
 //	                                      ▲ while slots are left          │
 //	                                      └───────────────────────────────┘
 //
@@ -75,6 +76,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
 	p := newPoll(s, request.GetStatusUpdates())
+	defer p.withdrawUnsent()
 	// An answer that comes too late loses the jobs in it: the last part of the
 	// time is kept for sending it.
 	start := time.Now()
@@ -112,7 +114,9 @@ type poll struct {
 	updates []*metastorev1.CompactionJobStatusUpdate
 	points  []fanout.Span // of their jobs; none of those that no group gets
 	reports reports
-	asked   map[uint64]int // offers by group
+	probed  bool
+	// Offers that were chosen before the reports were sent, and wait until all reports are taken.
+	unsent []offers.Offer
 
 	mu       sync.Mutex
 	answered []bool // by update
@@ -128,7 +132,7 @@ type poll struct {
 
 // newPoll finds the points that the updates are for.
 func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll {
-	p := &poll{Service: s, updates: updates, asked: map[uint64]int{}, points: make([]fanout.Span, len(updates)), answered: make([]bool, len(updates))}
+	p := &poll{Service: s, updates: updates, points: make([]fanout.Span, len(updates)), answered: make([]bool, len(updates))}
 	strange := map[string]bool{}
 	for i, update := range updates {
 		tenant, shard, _, err := metastorev1.ParseJobName(update.GetName())
@@ -275,6 +279,7 @@ func levelLabel(level uint32) string {
 // pollMetrics count polls of compaction workers.
 type pollMetrics struct {
 	polls, updates, offers, jobs, unreachable *prometheus.CounterVec
+	probes                                    prometheus.Counter
 }
 
 func newPollMetrics() *pollMetrics {
@@ -289,8 +294,12 @@ func newPollMetrics() *pollMetrics {
 		}, []string{"outcome"}),
 		offers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_offers_total",
-			Help: "Offers of workers' slots to groups: taken, by jobs or for new ones; empty, nothing was due; failed.",
+			Help: "Offers of workers' slots to groups: taken, the group gave jobs; empty, it gave none; failed.",
 		}, []string{"outcome"}),
+		probes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "skerry_router_poll_probes_total",
+			Help: "Calls that only ask a group which compaction work is due.",
+		}),
 		jobs: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_jobs_total",
 			Help: "Compaction jobs handed to workers, by level of their sources.",
@@ -305,5 +314,5 @@ func newPollMetrics() *pollMetrics {
 // Collectors are the package's metrics.
 func (s *Service) Collectors() []prometheus.Collector {
 	m := s.metrics
-	return []prometheus.Collector{m.polls, m.updates, m.offers, m.jobs, m.unreachable}
+	return []prometheus.Collector{m.polls, m.updates, m.offers, m.probes, m.jobs, m.unreachable}
 }

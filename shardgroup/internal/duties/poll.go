@@ -88,26 +88,67 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	if p.group.Epoch() == 0 {
 		return nil, ErrNotLeading // before it waits for its turn
 	}
+	if isProbe(request) {
+		return p.probe(request)
+	}
 	if err := p.enter(ctx); err != nil {
 		return nil, err
 	}
 	defer p.leave()
 	asked := schedule.FromPoll(request.GetPoll())
 	asked.ReportsOnly = request.GetReportsOnly() && !request.GetAlsoFill()
+	d, err := p.carryOut(ctx, asked)
+	if err != nil {
+		return nil, err
+	}
+	if request.GetAssignCreated() {
+		p.assignCreated(ctx, d)
+	}
+	d.response.Filled = d.response.Filled && request.GetAlsoFill()
+	// The remaining work is only a hint, and the worker must get its jobs even without it.
+	if err := p.group.Inspect(func(v statemachine.View) error { return p.describe(v, request, d.response) }); err != nil {
+		p.log.Debug("counting the remaining work failed", zap.Error(err))
+	}
+	return d.response, nil
+}
+
+// carryOut decides a poll and applies the decision, and decides again if the state machine refuses it.
+func (p *polls) carryOut(ctx context.Context, asked schedule.Request) (decision, error) {
 	var err error
 	for range maxDecisions {
-		var response *nodev1.PollCompactionResponse
-		if response, err = p.once(ctx, asked); !errors.Is(err, errStale) {
-			if response != nil {
-				response.Filled = response.Filled && request.GetAlsoFill()
-			}
-			return response, err
+		var d decision
+		d, err = p.once(ctx, asked)
+		if !errors.Is(err, errStale) {
+			return d, err
 		}
 		p.metrics.decisions.WithLabelValues("refused").Inc()
 		p.log.Debug("a decision was refused, deciding anew", zap.Error(err))
 	}
 	p.log.Warn("a poll was decided again and again, and always refused", zap.Int("times", maxDecisions), zap.Error(err))
-	return nil, fmt.Errorf("%w: decided %d times, always too late: %w", fault.ErrNotReady, maxDecisions, err)
+	return decision{}, fmt.Errorf("%w: decided %d times, always too late: %w", fault.ErrNotReady, maxDecisions, err)
+}
+
+// assignCreated fills the slots that a decision left with the jobs that it created, and adds them to its response. A
+// decision cannot assign its own jobs, so this takes a second one. If that fails, the first response is still valid.
+func (p *polls) assignCreated(ctx context.Context, first decision) {
+	left := min(first.Slots, p.config.PollJobsMax) - len(first.Assign)
+	if left <= 0 || len(first.Create) == 0 {
+		return
+	}
+	if deadline, limited := ctx.Deadline(); limited {
+		// The first response must reach the caller even if the second proposal hangs.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-assignWithin))
+		defer cancel()
+	}
+	second, err := p.carryOut(ctx, schedule.Request{Capacity: uint32(left)})
+	if err != nil {
+		p.log.Debug("assigning new jobs failed, they wait for the next poll", zap.Error(err))
+		return
+	}
+	jobs, more := first.response.GetPoll(), second.response.GetPoll()
+	jobs.CompactionJobs = append(jobs.CompactionJobs, more.GetCompactionJobs()...)
+	jobs.Assignments = append(jobs.Assignments, more.GetAssignments()...)
 }
 
 // enter waits for the poll's turn; it must be followed by leave if it returns
@@ -136,51 +177,44 @@ type decision struct {
 }
 
 // once decides a poll and carries it out. errStale asks for another attempt.
-func (p *polls) once(ctx context.Context, asked schedule.Request) (*nodev1.PollCompactionResponse, error) {
+func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, err
+		return decision{}, err
 	}
 	d, err := p.decide(asked)
 	if err != nil {
-		return nil, err
+		return decision{}, err
 	}
 	p.decided()
 	// Jobs whose assignment nobody hears of wait for the end of a lease, and count it
 	// as a failure.
 	if deadline, limited := ctx.Deadline(); limited && len(d.Assign) > 0 && time.Until(deadline) < assignWithin {
-		return nil, fmt.Errorf("%w: too little time is left to hand out jobs", context.DeadlineExceeded)
+		return decision{}, fmt.Errorf("%w: too little time is left to hand out jobs", context.DeadlineExceeded)
 	}
 	if d.Empty() {
 		// A deposed leader knows nothing of jobs that were handed out since, and would
 		// tell their owners that they may forget them.
 		if len(asked.Updates) > 0 {
 			if err := p.confirm(ctx, d.epoch); err != nil {
-				return nil, err
+				return decision{}, err
 			}
 		}
 		p.metrics.decisions.WithLabelValues("empty").Inc()
 		p.metrics.reported(d.Decision)
-		return d.response, nil
+		return d, nil
 	}
 	err = p.propose(ctx, d)
 	if len(d.Complete) > 0 { // even if it is not known whether it was applied
 		p.completed()
 	}
 	if err != nil {
-		return nil, err
+		return decision{}, err
 	}
 	p.metrics.decisions.WithLabelValues("applied").Inc()
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
 	p.ended(ctx, d.Complete)
-	// What waits now is a hint: an answer without it is as good.
-	if err := p.group.Inspect(func(v statemachine.View) (err error) {
-		d.response.Backlog, err = backlog(v, p.group.LogTime(v), p.rules().Compaction)
-		return err
-	}); err != nil {
-		p.log.Debug("counting what waits failed", zap.Error(err))
-	}
-	return d.response, nil
+	return d, nil
 }
 
 // decide reads the replica's state and decides on it.
@@ -205,12 +239,7 @@ func (p *polls) decide(asked schedule.Request) (decision, error) {
 		if d.Decision, d.response.Filled, err = decidePoll(view, config, p.group.LogTime(v), asked); err != nil {
 			return err
 		}
-		if d.response.Poll, err = d.Answer(view.WorkerJob); err != nil {
-			return err
-		}
-		if d.Empty() { // else it is counted once the decision is applied
-			d.response.Backlog, err = backlog(v, p.group.LogTime(v), config.Compaction)
-		}
+		d.response.Poll, err = d.Answer(view.WorkerJob)
 		return err
 	})
 	if err != nil {

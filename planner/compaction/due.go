@@ -1,0 +1,102 @@
+package compaction
+
+import (
+	"iter"
+
+	"github.com/skerrydb/skerry/planner"
+)
+
+// Due is the work of one level that a poll would get now.
+type Due struct {
+	// Level of the sources. Jobs that only delete objects have the level len(Config.Levels), because they come last.
+	Level uint32
+	Jobs  int
+	// When the oldest of this work was queued. It is meaningless without jobs.
+	Oldest planner.Time
+}
+
+// Add counts jobs whose work was queued at a given time.
+func (d *Due) Add(jobs int, queued planner.Time) {
+	if d.Jobs == 0 || queued < d.Oldest {
+		d.Oldest = queued
+	}
+	d.Jobs += jobs
+}
+
+// CountDue counts the jobs that Make could create at one level, up to limit. It reads keys and batches but no blocks, so
+// the count is an estimate for a key with blocks for several jobs. It is zero only if Make would create none.
+func CountDue(view View, config Config, now planner.Time, level uint32, limit int) (Due, error) {
+	m := maker{view: view, config: config, now: now, jobsMax: limit, outboxFull: map[uint32]bool{}}
+	due := Due{Level: level}
+	if limit <= 0 {
+		return due, nil
+	}
+	if int(level) >= len(config.Levels) {
+		return m.countCleanups(level)
+	}
+	m.rules = config.Levels[level]
+	if err := m.readReturned(level); err != nil {
+		return Due{}, err
+	}
+	for _, batch := range m.returned {
+		due.Add(1, batch.NotBefore)
+	}
+	for key, err := range m.dueKeys(level) {
+		if err != nil {
+			return Due{}, err
+		}
+		blocked, err := m.blocked(level, key.Shard)
+		if err != nil {
+			return Due{}, err
+		}
+		if !blocked {
+			due.Add(max(1, key.Blocks/m.rules.BlocksMax), key.Oldest)
+		}
+		if due.Jobs >= limit || blocked && m.skip() {
+			break
+		}
+	}
+	due.Jobs = min(due.Jobs, limit)
+	return due, nil
+}
+
+// dueKeys lists the aged keys of a level and then the full keys that are not aged, so the whole list is in the order
+// of the oldest block.
+func (m *maker) dueKeys(level uint32) iter.Seq2[Key, error] {
+	return func(yield func(Key, error) bool) {
+		cutoff, queued := m.now.Add(-m.rules.AgeMax), false
+		for key, err := range m.view.OldestKeys(level) {
+			queued = true
+			if err == nil && key.Oldest >= cutoff {
+				break
+			}
+			if !yield(key, err) {
+				return
+			}
+		}
+		if queued {
+			m.view.FullKeys(level, m.rules.BlocksMax, cutoff)(yield)
+		}
+	}
+}
+
+// countCleanups counts the jobs without blocks that overdue tombstones would get.
+func (m *maker) countCleanups(level uint32) (Due, error) {
+	due, tombstones := Due{Level: level}, 0
+	if m.config.TombstonesMax == 0 {
+		return due, nil
+	}
+	for tombstone, err := range m.view.Tombstones() {
+		if err != nil {
+			return Due{}, err
+		}
+		if due.Jobs == m.jobsMax || !m.config.CleanupDue(tombstone.Since, m.now) {
+			break
+		}
+		if tombstones%m.config.TombstonesMax == 0 {
+			due.Add(1, tombstone.Since)
+		}
+		tombstones++
+	}
+	return due, nil
+}

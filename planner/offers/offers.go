@@ -1,0 +1,138 @@
+// Package offers decides which groups get the free slots of a worker's poll.
+//
+// Each group that gets slots pays a Raft entry for the assignment and another for the worker's reports. So the slots go
+// to as few groups as possible: all of them to the group with the most urgent due work, and to the next group only
+// those that the first cannot fill.
+package offers
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+const (
+	// ageTolerance is the difference in age up to which work of one level is equally urgent. Without it all workers of
+	// all routers would queue at the one group with the oldest block, and change groups at nearly every poll.
+	ageTolerance = 5 * time.Second
+	// A group whose work has waited for overdueAfter behind lower levels of other groups gets a slot. Such groups
+	// together get one in overdueShare slots.
+	overdueAfter = 30 * time.Second
+	overdueShare = 4
+)
+
+// Work is what is due at one level of a group.
+type Work struct {
+	Level uint32
+	Jobs  int
+	// When the oldest of this work was queued.
+	Oldest time.Time
+}
+
+// Group is what a router knows of a group.
+type Group struct {
+	ID uint64
+	// Due work, lowest level first.
+	Due []Work
+	// Slots that other polls are offering to the group at this moment.
+	Offered int
+	// Since when the group has had due work without getting an offer.
+	WaitingSince time.Time
+}
+
+// Poll is a worker's request for jobs.
+type Poll struct {
+	Slots int
+	// The group that gets the worker's reports, or 0. An offer to this group can share their Raft entry.
+	ReportsTo uint64
+	// A random number, which spreads polls over equally urgent groups.
+	Seed uint64
+}
+
+// Offer gives slots to a group.
+type Offer struct {
+	Group uint64
+	Slots int
+}
+
+// Choose divides the slots of a poll among groups, lowest level first and oldest work first within a level. That is
+// the order in which each group hands out its own jobs, so a tenant's share does not depend on the size of its group.
+//
+// Groups without due work get no offer. If any group gets one, the offers add up to the poll's slots.
+func Choose(groups []Group, poll Poll, now time.Time) []Offer {
+	queue := byUrgency(groups, poll)
+	if len(queue) == 0 || poll.Slots <= 0 {
+		return nil
+	}
+	var offers []Offer
+	left := poll.Slots
+	give := func(group uint64, slots int) {
+		left -= slots
+		i := slices.IndexFunc(offers, func(o Offer) bool { return o.Group == group })
+		if i < 0 {
+			offers = append(offers, Offer{Group: group, Slots: slots})
+		} else {
+			offers[i].Slots += slots
+		}
+	}
+	// The seed rounds the share up or down, so that workers with few slots serve overdue groups, too.
+	reserved := (poll.Slots + int(poll.Seed%overdueShare)) / overdueShare
+	late := overdue(groups, queue[0].Level, now)
+	for _, group := range late[:min(len(late), reserved)] {
+		give(group.ID, 1)
+	}
+	for _, next := range queue {
+		if left == 0 {
+			return offers
+		}
+		give(next.group, min(next.Jobs, left))
+	}
+	// More may have become due since the groups counted, and a larger offer costs nothing.
+	give(queue[0].group, left)
+	return offers
+}
+
+// candidate is work that no other poll is asking for. Its Oldest is shifted by up to ageTolerance.
+type candidate struct {
+	Work
+	group uint64
+}
+
+// byUrgency lists the due work of all groups, the most urgent first.
+func byUrgency(groups []Group, poll Poll) []candidate {
+	var queue []candidate
+	for _, group := range groups {
+		shift := -ageTolerance
+		if group.ID != poll.ReportsTo {
+			shift = time.Duration(rand.NewPCG(poll.Seed, group.ID).Uint64() % uint64(ageTolerance))
+		}
+		offered := group.Offered
+		for _, work := range group.Due {
+			taken := min(work.Jobs, offered)
+			offered -= taken
+			if work.Jobs > taken {
+				queue = append(queue, candidate{Work{work.Level, work.Jobs - taken, work.Oldest.Add(shift)}, group.ID})
+			}
+		}
+	}
+	slices.SortFunc(queue, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(a.Level, b.Level), a.Oldest.Compare(b.Oldest), cmp.Compare(a.group, b.group))
+	})
+	return queue
+}
+
+// overdue lists the groups that have waited too long behind work of a lower level, longest first. Groups with work of
+// that level need no help: the order by age reaches them.
+func overdue(groups []Group, level uint32, now time.Time) []Group {
+	var late []Group
+	for _, group := range groups {
+		if len(group.Due) > 0 && group.Due[0].Level > level && group.Offered == 0 && now.Sub(group.WaitingSince) > overdueAfter {
+			late = append(late, group)
+		}
+	}
+	slices.SortFunc(late, func(a, b Group) int {
+		return cmp.Or(a.WaitingSince.Compare(b.WaitingSince), cmp.Compare(a.ID, b.ID))
+	})
+	return late
+}

@@ -1,0 +1,86 @@
+package schedule
+
+import (
+	"fmt"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+)
+
+// CountDue counts the work that polls would get now, lowest level first, and leaves out levels without any. It stops at
+// limit jobs in total, which bounds the rows that it reads.
+//
+// The result is empty only if a poll with free slots would change nothing. Routers offer no slots to such a group.
+func CountDue(view View, config Config, now planner.Time, limit int) ([]compaction.Due, error) {
+	if config.Paused {
+		return nil, nil
+	}
+	p := poll{view: view, config: config, Decision: Decision{Now: now}}
+	room, err := p.roomToCreate(limit)
+	if err != nil {
+		return nil, fmt.Errorf("count room for jobs: %w", err)
+	}
+	var levels []compaction.Due
+	for level := uint32(0); int(level) <= len(config.Compaction.Levels) && limit > 0; level++ {
+		due, err := compaction.CountDue(view, config.Compaction, now, level, min(limit, room))
+		if err != nil {
+			return nil, fmt.Errorf("count new jobs of level %d: %w", level, err)
+		}
+		room -= due.Jobs
+		if err := p.countExisting(&due, limit); err != nil {
+			return nil, fmt.Errorf("count jobs of level %d: %w", level, err)
+		}
+		if due.Jobs > 0 {
+			levels = append(levels, due)
+			limit -= due.Jobs
+		}
+	}
+	return levels, nil
+}
+
+// roomToCreate returns how many jobs may be created, up to limit, if failed jobs are evicted for them.
+func (p *poll) roomToCreate(limit int) (int, error) {
+	jobs, err := p.view.JobsCount()
+	if err != nil {
+		return 0, err
+	}
+	free := min(limit, p.config.Compaction.Room(jobs))
+	evictable, err := p.evictable(limit - free)
+	return free + len(evictable), err
+}
+
+// countExisting adds the jobs of a level that a poll would assign or take apart, until due has limit jobs. It runs the
+// steps of a poll on a decision that is thrown away, so that the two cannot disagree.
+func (p poll) countExisting(due *compaction.Due, limit int) error {
+	if int(due.Level) >= len(p.config.Compaction.Levels) {
+		return nil
+	}
+	p.Slots, p.touched = limit-due.Jobs, map[string]bool{}
+	p.granted = func(job Job) {
+		if job.Status == InProgress {
+			due.Add(1, job.LeaseExpiresAt)
+		} else {
+			due.Add(1, job.CreatedAt)
+		}
+	}
+	if err := p.assignWaiting(due.Level); err != nil {
+		return err
+	}
+	if err := p.assignSilent(due.Level); err != nil {
+		return err
+	}
+	if due.Jobs > 0 || p.config.FailuresMax == 0 {
+		return nil
+	}
+	// Only a poll with free slots takes exhausted jobs apart, so the first of them asks for one slot.
+	for _, status := range []Status{Unassigned, InProgress} {
+		exhausted, err := p.silent(due.Level, status, 1-due.Jobs)
+		if err != nil {
+			return err
+		}
+		for _, job := range exhausted {
+			due.Add(1, job.CreatedAt)
+		}
+	}
+	return nil
+}

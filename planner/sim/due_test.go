@@ -1,0 +1,49 @@
+package sim
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/schedule"
+)
+
+// Routers offer slots only to groups that count due work. Work that the count misses would never be done, and work that
+// it invents would draw empty offers. So the count must agree with a poll in every state that a fleet reaches.
+func TestDueWorkIsWhatAPollWouldDo(t *testing.T) {
+	const limit = 4
+	check := func(view schedule.View, config schedule.Config, now planner.Time) error {
+		due, err := schedule.CountDue(view, config, now, limit)
+		if err != nil {
+			return err
+		}
+		d, err := schedule.Poll(view, config, now, schedule.Request{Capacity: limit})
+		if err != nil {
+			return err
+		}
+		jobs := 0
+		for _, level := range due {
+			jobs += level.Jobs
+		}
+		if d.Empty() != (jobs == 0) || jobs > limit || jobs < len(d.Assign) {
+			return fmt.Errorf("%+v is due, but a poll decides %+v", due, d)
+		}
+		return nil
+	}
+	for seed := range uint64(100) {
+		o := options(seed + 1)
+		o.Poll = func(view schedule.View, config schedule.Config, now planner.Time, request schedule.Request) (schedule.Decision, error) {
+			paused := config
+			paused.Paused = true
+			for _, c := range []schedule.Config{config, paused} {
+				if err := check(view, c, now); err != nil {
+					return schedule.Decision{}, err
+				}
+			}
+			return schedule.Poll(view, config, now, request)
+		}
+		if err := Run(o); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

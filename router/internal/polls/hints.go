@@ -1,0 +1,200 @@
+package polls
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/planner/offers"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
+)
+
+const (
+	// A hint is valid for hintLifePerGroup times the number of groups, within these bounds. So a router sends at most
+	// four probes a second to up to 20 groups, and a probe finds about as many new jobs in a large cluster as in a small one.
+	hintLifePerGroup         = 250 * time.Millisecond
+	hintLifeMin, hintLifeMax = time.Second, 5 * time.Second
+	// A group whose call failed is probed again after this time.
+	failureRest = 2 * time.Second
+	// After this many empty offers in a row, a group's hint is ignored until the group is probed or gets reports. A
+	// group that keeps counting work that it does not hand out cannot draw the slots of every poll.
+	emptyOffersMax = 2
+	// A group whose call with both reports and an offer failed gets them in separate calls for this time.
+	apartFor = 30 * time.Second
+)
+
+// hints is what a router knows of the due work of groups. Each response of a group replaces its hint, so losing hints
+// costs only probes.
+type hints struct {
+	mu     sync.Mutex
+	m      *clusterv1.Map // the map whose groups are listed
+	groups map[uint64]*hint
+}
+
+// hint is what a router knows of one group.
+type hint struct {
+	offers.Group
+	// When the group last responded; zero if it never did, or has failed since.
+	updated time.Time
+	probing bool
+	// Offers in a row that brought no job.
+	emptyOffers int
+	// When a call last failed, and when a call with both reports and an offer did.
+	failed, failedTogether time.Time
+}
+
+func newHints() *hints { return &hints{groups: map[uint64]*hint{}} }
+
+// follow adds groups that own ranges and forgets those that do not.
+func (h *hints) follow(m *clusterv1.Map) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.m == m {
+		return
+	}
+	h.m = m
+	ids := fanout.Owners(m)
+	for _, id := range ids {
+		if h.groups[id] == nil {
+			h.groups[id] = &hint{Group: offers.Group{ID: id}}
+		}
+	}
+	maps.DeleteFunc(h.groups, func(id uint64, _ *hint) bool {
+		_, owns := slices.BinarySearch(ids, id)
+		return !owns
+	})
+}
+
+// startProbes returns up to limit groups whose hints have expired, the oldest first. The caller must call learn or fail
+// for each.
+func (h *hints) startProbes(limit int) []uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now, life := time.Now(), min(max(hintLifePerGroup*time.Duration(len(h.groups)), hintLifeMin), hintLifeMax)
+	var expired []*hint
+	for _, g := range h.groups {
+		if !g.probing && now.Sub(g.updated) >= life && now.Sub(g.failed) >= failureRest {
+			expired = append(expired, g)
+		}
+	}
+	slices.SortFunc(expired, func(a, b *hint) int { return cmp.Or(a.lastCall().Compare(b.lastCall()), cmp.Compare(a.ID, b.ID)) })
+	var ids []uint64
+	for _, g := range expired[:min(len(expired), limit)] {
+		g.probing = true
+		ids = append(ids, g.ID)
+	}
+	return ids
+}
+
+func (g *hint) lastCall() time.Time {
+	if g.failed.After(g.updated) {
+		return g.failed
+	}
+	return g.updated
+}
+
+// startOffers divides slots among groups; reportsTo is the group that gets the poll's reports, or 0. Other polls count
+// the offered jobs as taken until the caller ends each offer with finishOffer, fail or withdraw.
+func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var groups []offers.Group
+	for _, g := range h.groups {
+		if len(g.Due) > 0 {
+			groups = append(groups, g.Group)
+		}
+	}
+	chosen := offers.Choose(groups, offers.Poll{Slots: slots, ReportsTo: reportsTo, Seed: rand.Uint64()}, time.Now())
+	for _, offer := range chosen {
+		h.groups[offer.Group].Offered += offer.Slots
+	}
+	return chosen
+}
+
+// change ends an offer, which may have no slots, and updates the hint of its group unless the group has left the map.
+func (h *hints) change(offer offers.Offer, update func(*hint)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if g := h.groups[offer.Group]; g != nil {
+		g.Offered = max(0, g.Offered-offer.Slots)
+		update(g)
+	}
+}
+
+// learn takes the response to a probe or to reports.
+func (h *hints) learn(group uint64, response *nodev1.PollCompactionResponse) {
+	h.change(offers.Offer{Group: group}, func(g *hint) {
+		g.emptyOffers = 0
+		g.update(response)
+	})
+}
+
+// finishOffer takes the response to an offer that brought the given number of jobs.
+func (h *hints) finishOffer(offer offers.Offer, jobs int, response *nodev1.PollCompactionResponse) {
+	h.change(offer, func(g *hint) {
+		g.emptyOffers++
+		if jobs > 0 {
+			g.emptyOffers = 0
+		}
+		g.WaitingSince = time.Now()
+		g.update(response)
+	})
+}
+
+// withdraw ends an offer that its group has not considered.
+func (h *hints) withdraw(offer offers.Offer) { h.change(offer, func(*hint) {}) }
+
+// fail ends an offer or a probe without a response. The group gets no offers until it responds again.
+func (h *hints) fail(offer offers.Offer) {
+	h.change(offer, func(g *hint) { g.Due, g.updated, g.failed, g.probing = nil, time.Time{}, time.Now(), false })
+}
+
+// keepApart makes a group get reports and offers in separate calls for a while.
+func (h *hints) keepApart(group uint64) {
+	h.change(offers.Offer{Group: group}, func(g *hint) { g.failedTogether = time.Now() })
+}
+
+// keptApart reports whether a group must get reports without an offer. That also holds until a group responds for the
+// first time or after a failure, so that its reports lose no time to probes.
+func (h *hints) keptApart(group uint64) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g := h.groups[group]
+	return g == nil || g.updated.IsZero() || time.Since(g.failedTogether) < apartFor
+}
+
+func (g *hint) update(response *nodev1.PollCompactionResponse) {
+	now := time.Now()
+	if len(g.Due) == 0 {
+		g.WaitingSince = now
+	}
+	g.Due, g.updated, g.failed, g.probing = nil, now, time.Time{}, false
+	switch {
+	case g.emptyOffers >= emptyOffersMax:
+	case response.GetDue() == nil:
+		g.Due = guessDue(response.GetBacklog(), g.emptyOffers > 0, now)
+	default:
+		g.Due = dueWork(response.GetDue(), now)
+	}
+}
+
+// manyJobs is more than polls ever ask for.
+const manyJobs = math.MaxInt32
+
+// dueWork translates a group's count to the router's clock.
+func dueWork(due *nodev1.DueWork, now time.Time) []offers.Work {
+	var work []offers.Work
+	for _, level := range due.GetLevels() {
+		work = append(work, offers.Work{Level: level.GetLevel(), Jobs: int(level.GetJobs()), Oldest: now.Add(-time.Duration(level.GetAgeNanos()))})
+	}
+	if due.GetMore() && len(work) > 0 {
+		work[len(work)-1].Jobs = manyJobs
+	}
+	return work
+}
