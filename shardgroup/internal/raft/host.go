@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -188,6 +189,11 @@ var CompactPace = compactions.Pace{Gather: 3 * time.Second, Rest: 20}
 // comes, and Raft asks again.
 const raftQueueBytes = 80 << 20
 
+// applyWorkers is the number of goroutines that apply entries: one for each CPU. Groups that share a worker wait for each
+// other, also while one of them reads from the disk, so even a small node has four. More workers than CPUs would only cost
+// an idle node, because each wakes five times a second. The number is not part of the data directory's format.
+func applyWorkers() uint64 { return uint64(max(4, runtime.GOMAXPROCS(0))) }
+
 func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	logDB := config.GetSmallMemLogDBConfig()
 	// One worker steps all groups and syncs what they wrote at once, so a group
@@ -210,9 +216,7 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 			NodeRegistryFactory: h.registry,
 			LogDB:               logDB,
 			LogDBFactory:        &h.raftLog,
-			// The groups of a worker that applies wait for each other, so each of the usual four has its
-			// own. More would cost an idle node: each looks at its groups five times a second.
-			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 4, SnapshotShards: 4, CloseShards: 4},
+			Engine:              config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: applyWorkers(), SnapshotShards: 4, CloseShards: 4},
 		},
 	}
 	if h.mailbox != nil {
