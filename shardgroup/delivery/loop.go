@@ -83,11 +83,15 @@ type Config struct {
 	// Pauses after failures, of a group and of a pair: doubled each time.
 	BackoffMin, BackoffMax         time.Duration
 	PairBackoffMin, PairBackoffMax time.Duration
+	// After a batch, a range waits until GatherTransfers more transfers are there for it, but at most GatherEach for
+	// each range that the loop sends to, and never longer than GatherMax. Zero values turn this off, as in Defaults.
+	GatherTransfers       int
+	GatherEach, GatherMax time.Duration
 	// Random returns a number in [0, 1), which spreads the pauses.
 	Random func() float64
 }
 
-// Defaults returns the configuration of a node, without Random.
+// Defaults returns the configuration of a node, without Random and without gathering.
 func Defaults() Config {
 	return Config{
 		BatchBytes: 1 << 20, BatchTransfers: 512, Concurrency: 8, Acks: 1024, ScanRows: 20_000,
@@ -111,6 +115,8 @@ type Loop struct {
 	queue []Pair
 	// How far pairs were found, by stream.
 	found map[uint32]found
+	// Ranges that have had a batch lately.
+	gathering map[rangeKey]*gathering
 }
 
 // found is where in a stream the search for more begins.
@@ -156,7 +162,10 @@ type trouble struct {
 
 // New returns a loop that remembers nothing.
 func New(config Config) *Loop {
-	return &Loop{config: config, pairs: map[Pair]*chain{}, groups: map[uint64]*destination{}, busy: map[rangeKey]bool{}, found: map[uint32]found{}}
+	return &Loop{
+		config: config, pairs: map[Pair]*chain{}, groups: map[uint64]*destination{}, busy: map[rangeKey]bool{},
+		found: map[uint32]found{}, gathering: map[rangeKey]*gathering{},
+	}
 }
 
 // Batch is transfers to one range. It must come back, by Delivered or Failed.
@@ -167,7 +176,9 @@ type Batch struct {
 	// When each of them was made: log time, Unix nanoseconds.
 	MadeAt []int64
 	Bytes  int
-	probe  bool
+	// How long its transfers may have been held back to fill it.
+	Gathered time.Duration
+	probe    bool
 	// Takes no other transfer.
 	single bool
 }
@@ -194,7 +205,7 @@ type Plan struct {
 	Batches []*Batch
 	// To be proposed to the group itself; AckEnded must be called if there are any.
 	Acks []*raftlogv1.TransferAck
-	// When another plan may do more although nothing happened; zero if no failure is
+	// When another plan may do more although nothing happened; zero if no pause is
 	// waited for.
 	Again time.Time
 	// The plan looked at as many rows as it may: another one goes on behind them.
@@ -203,6 +214,8 @@ type Plan struct {
 	Empty bool
 	// Transfers or acks were left for lack of room: the next plan should not wait for more to come.
 	Crowded bool
+	// Transfers were held back until more come for their ranges.
+	Gathering bool
 }
 
 var (

@@ -83,6 +83,9 @@ func Accepted(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.AcceptOut
 // Failed takes the failure of a batch, by which it may have been accepted, too.
 func (l *Loop) Failed(now time.Time, batch *Batch, err error) {
 	l.ended(batch)
+	if g := l.gathering[batch.key()]; g != nil {
+		g.behind = true
+	}
 	pairs := batch.pairs()
 	switch {
 	case errors.Is(err, ErrInvalid) && len(batch.Transfers) == 1:

@@ -52,6 +52,7 @@ func (l *Loop) Plan(now time.Time, outbox Outbox, route Route) (Plan, error) {
 	}
 	l.forget()
 	p.plan.More, p.plan.Empty = !found || !served, found && len(l.queue) == 0
+	p.startGathering()
 	l.acking = l.acking || len(p.plan.Acks) > 0
 	return p.plan, nil
 }
@@ -79,6 +80,7 @@ func (p *planner) discover() (bool, error) {
 					return false, nil
 				}
 				p.wait(next.pair()).last = Mark{s.Incarnation, next.Number}
+				p.gathered(next.pair())
 				at.Position = next
 			}
 		}
@@ -258,22 +260,27 @@ func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 }
 
 // pausing tells whether a failure is too recent.
-func (p *planner) pausing(t *trouble) bool {
-	if !t.notBefore.After(p.now) {
+func (p *planner) pausing(t *trouble) bool { return p.waitsUntil(t.notBefore) }
+
+// waitsUntil reports whether a time is in the future, and if so asks for another plan by then.
+func (p *planner) waitsUntil(end time.Time) bool {
+	if !end.After(p.now) {
 		return false
 	}
-	if p.plan.Again.IsZero() || t.notBefore.Before(p.plan.Again) {
-		p.plan.Again = t.notBefore
+	if p.plan.Again.IsZero() || end.Before(p.plan.Again) {
+		p.plan.Again = end
 	}
 	return true
 }
 
 // roomFor tells whether a batch to a range may be sent now, and what it lacks if
-// not: nothing but time if its group pauses, or is being tried.
+// not: nothing but time if the range gathers transfers, or its group pauses or is being tried.
 func (p *planner) roomFor(key rangeKey) (bool, lack) {
 	full := p.inFlight >= p.config.Concurrency || p.busy[key]
 	d := p.groups[key.group]
 	switch {
+	case p.open[key] == nil && p.gathers(key):
+		return false, nothing
 	case d == nil || d.failures == 0:
 		return !full, room
 	case p.pausing(&d.trouble) || d.inFlight > 0:

@@ -31,9 +31,13 @@ const (
 	// A plan is followed by a rest of so many times what it took: what comes meanwhile
 	// is planned for together.
 	outboxRest = 3
-	// The rest after a plan that has sent something, and lacked no room. Queries see what waits, so nobody misses it,
-	// and the results of several jobs share entries and rows.
+	// The rest after a plan that has sent or held back something, and lacked no room. Queries see what waits, so nobody
+	// misses it, and the results of several jobs share entries and rows.
 	outboxGather = 500 * time.Millisecond
+	// A range gets its next batch once three commands' worth of transfers wait for it, or after gatherEach for each
+	// range that the relay sends to. So thin batches come at a rate that does not grow with the number of groups.
+	gatherTransfers       = 3 * partPairs
+	gatherEach, gatherMax = outboxGather / 4, 4 * time.Second
 	// Between two lines of the log about failures of one group.
 	relayLog = 30 * time.Second
 )
@@ -86,6 +90,7 @@ func (r *relay) trouble(stream uint32, tenant string) string {
 func (r *relay) run(ctx context.Context) {
 	config := delivery.Defaults()
 	config.Random = rand.Float64
+	config.GatherTransfers, config.GatherEach, config.GatherMax = gatherTransfers, gatherEach, gatherMax
 	t := &tenure{
 		relay: r, ctx: ctx, loop: delivery.New(config), attempts: map[uint64]int{},
 		// There is a place for each that may be under way.
@@ -204,7 +209,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 			}
 		})
 	}
-	if len(plan.Batches) > 0 && !plan.More && !plan.Crowded {
+	if (len(plan.Batches) > 0 || plan.Gathering) && !plan.More && !plan.Crowded {
 		rest = outboxGather
 	}
 	return nextLook(plan, now), rest

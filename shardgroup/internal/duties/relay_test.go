@@ -125,5 +125,9 @@ func TestPatienceFollowsTheOldestTransfer(t *testing.T) {
 		if got := patienceWith(batch, now); got != want {
 			t.Errorf("with a transfer of age %s: %s, want %s", age, got, want)
 		}
+		batch.Gathered = gatherMax
+		if got := patienceWith(batch, now); got != want+gatherMax {
+			t.Errorf("with a gathered transfer of age %s: %s, want %s", age, got, want+gatherMax)
+		}
 	}
 }

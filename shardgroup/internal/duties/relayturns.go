@@ -59,7 +59,8 @@ func inParts[T any](ctx context.Context, turns turns, patience time.Duration, it
 	return nil
 }
 
-// patienceWith returns how long it is until a batch's oldest transfer is overdue.
+// patienceWith returns how long it is until a batch's oldest transfer is overdue. The time for which the relay held
+// the batch back does not count.
 func patienceWith(batch *delivery.Batch, now time.Time) time.Duration {
-	return overdueAfter - max(0, now.Sub(time.Unix(0, slices.Min(batch.MadeAt))))
+	return overdueAfter + batch.Gathered - max(0, now.Sub(time.Unix(0, slices.Min(batch.MadeAt))))
 }
