@@ -22,8 +22,12 @@ type Options struct {
 	Executable string
 	// Folder of everything that the processes write.
 	Dir string
-	// One is a server, more are a cluster of nodes: 3 or 5.
+	// One node is a server, more are a cluster: 3 or 5. Groups may be 0 for skerry's choice.
 	Nodes, Groups int
+	// Nodes go to this many zones in turn; 0 gives each node a zone of its own.
+	Zones int
+	// Environment variables of all, as NAME=VALUE.
+	Env []string
 	// Groups that share the streams, to which segments go; 0 for skerry's choice.
 	StreamGroups int
 	// Further arguments of all.
@@ -76,7 +80,7 @@ func (c *Cluster) addNode() (*node, error) {
 			return nil, err
 		}
 	}
-	n.process = &process{executable: c.options.Executable, http: n.web}
+	n.process = &process{executable: c.options.Executable, http: n.web, env: c.options.Env}
 	n.args = []string{
 		"serve", "-data-dir", n.dir, "-storage.filesystem.dir", filepath.Join(c.options.Dir, "objects"),
 		"-grpc.address", n.public, "-http.address", n.web, "-node.address", n.api, "-raft.address", n.raft,
@@ -85,7 +89,11 @@ func (c *Cluster) addNode() (*node, error) {
 		n.args = append(n.args, c.layout()...)
 	} else {
 		n.args[0] = "node"
-		n.args = append(n.args, "-zone", "zone-"+strconv.Itoa(number))
+		zone := number
+		if c.options.Zones > 0 {
+			zone = 1 + (number-1)%c.options.Zones
+		}
+		n.args = append(n.args, "-zone", "zone-"+strconv.Itoa(zone))
 	}
 	n.args = append(n.args, c.options.Args...)
 	c.nodes = append(c.nodes, n)
@@ -134,7 +142,11 @@ func (c *Cluster) Start(ctx context.Context) error {
 }
 
 func (c *Cluster) layout() []string {
-	return []string{"-groups", strconv.Itoa(c.options.Groups), "-streams.groups", strconv.Itoa(c.options.StreamGroups)}
+	args := []string{"-streams.groups", strconv.Itoa(c.options.StreamGroups)}
+	if c.options.Groups > 0 {
+		args = append([]string{"-groups", strconv.Itoa(c.options.Groups)}, args...)
+	}
+	return args
 }
 
 // Ready waits until all processes that run are ready.
@@ -207,6 +219,17 @@ func (c *Cluster) Addresses() []string {
 	for _, n := range c.nodes {
 		if n.running() {
 			list = append(list, n.public)
+		}
+	}
+	return list
+}
+
+// PIDs are the ids of the processes that run.
+func (c *Cluster) PIDs() []int {
+	var list []int
+	for _, n := range c.nodes {
+		if n.running() {
+			list = append(list, n.pid())
 		}
 	}
 	return list

@@ -50,6 +50,16 @@ func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, 
 	return even, nil
 }
 
+// ScaleOut grows the cluster as the manual says: it starts more nodes, and runs skerry rebalance start -wait.
+func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
+	for range nodes {
+		if err := c.joinNode(ctx); err != nil {
+			return err
+		}
+	}
+	return c.command(ctx, "rebalance", "start", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
+}
+
 // spread is a text that changes with the map, and with each leader.
 func spread(state *nodev1.ClusterStateResponse) string {
 	text := fmt.Sprint(state.GetMap().GetCluster().GetMapVersion())

@@ -29,6 +29,8 @@ const StopLimit = time.Minute
 type process struct {
 	executable string
 	args       []string
+	// Variables beside those of this process.
+	env []string
 	// Of its HTTP server, which says whether it is ready.
 	http string
 
@@ -41,6 +43,7 @@ type process struct {
 // start does not wait until the process is ready.
 func (p *process) start() error {
 	command := exec.Command(p.executable, p.args...)
+	command.Env = append(os.Environ(), p.env...)
 	p.stderr = &tailBuffer{}
 	command.Stderr = p.stderr
 	if err := command.Start(); err != nil {

@@ -37,6 +37,9 @@ type File struct {
 	Steps   []Step   `json:"steps,omitempty"`
 	// What steps with several rounds come to.
 	Rounds []Rounds `json:"rounds,omitempty"`
+	// What clusters of several sizes could do, run by run, and the medians of these runs.
+	Capacities []Capacity `json:"capacities,omitempty"`
+	Scaling    []Scaling  `json:"scaling,omitempty"`
 }
 
 // Target is a metastore that was measured.

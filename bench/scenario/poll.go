@@ -17,6 +17,8 @@ import (
 // Compacted is what workers did.
 type Compacted struct {
 	Jobs, Sources, Results uint64
+	// The sources that were segments.
+	Segments uint64
 	// Seconds from the start to the last job.
 	Seconds float64
 }
@@ -25,7 +27,7 @@ type Compacted struct {
 type CompactOptions struct {
 	// Jobs of a worker at a time.
 	Slots int
-	// It ends when nobody had a job for so long.
+	// It ends when nobody had a job for this long, or, in a session that tracks its blocks, when no full job is left.
 	Quiet time.Duration
 }
 
@@ -50,11 +52,13 @@ type heldJob struct {
 }
 
 // Compact lets workers poll until there is nothing more to compact; the measurement
-// is of polls. Blocks that a level collects for later stay.
+// is of polls. Blocks that a level collects for later stay. If the options have a Stop, that ends it instead.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
 	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
-	o.Stop = w.idle
+	if o.Stop == nil {
+		o.Stop = w.idle
+	}
 	jobs := make([]map[string]*heldJob, o.Callers)
 	m, err := pace.Run(ctx, o, func(ctx context.Context, caller int, _ uint64) (func() error, error) {
 		if jobs[caller] == nil {
@@ -72,7 +76,7 @@ func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options)
 }
 
 func (w *workers) idle() bool {
-	return w.held.Load() == 0 && time.Since(time.Unix(0, w.lastJob.Load())) > w.quiet
+	return w.held.Load() == 0 && (w.tally.drained() || time.Since(time.Unix(0, w.lastJob.Load())) > w.quiet)
 }
 
 const idlePause = 50 * time.Millisecond
@@ -104,7 +108,7 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, answer *metastorev1.PollCompactionJobsResponse, jobs map[string]*heldJob) {
 	for _, update := range request.GetStatusUpdates() {
 		if update.GetCompactedBlocks() != nil {
-			w.reported(update.GetCompactedBlocks())
+			w.reported(jobs[update.GetName()].job, update.GetCompactedBlocks())
 			w.drop(jobs, update.GetName())
 		}
 	}
@@ -139,13 +143,17 @@ func (w *workers) drop(jobs map[string]*heldJob, name string) {
 	delete(jobs, name)
 }
 
-func (w *workers) reported(result *metastorev1.CompactedBlocks) {
+func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.CompactedBlocks) {
 	if len(result.GetSourceBlocks().GetBlocks()) == 0 {
 		return
 	}
+	w.tally.compacted(job, result)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.done.Jobs++
+	if job.GetCompactionLevel() == 0 {
+		w.done.Segments += uint64(len(result.GetSourceBlocks().GetBlocks()))
+	}
 	w.done.Sources += uint64(len(result.GetSourceBlocks().GetBlocks()))
 	w.done.Results += uint64(len(result.GetNewBlocks()))
 	w.lastJob.Store(time.Now().UnixNano())

@@ -29,6 +29,8 @@ type Session struct {
 	// What was asked, by the kind's name.
 	pools   map[string]*pool
 	decoded decoded
+	// Nil unless Track was called.
+	tally *tally
 }
 
 // New begins with a target that has the blocks up to added-1. A call takes timeout at most.
@@ -143,7 +145,11 @@ func (s *Session) writer(callers int, acknowledged func(shard uint32)) pace.Call
 func (s *Session) add(ctx context.Context, caller int, request *metastorev1.AddBlockRequest) error {
 	limited, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
+	s.tally.sending(request.GetBlock())
 	_, err := s.index(caller).AddBlock(limited, request)
+	if err == nil {
+		s.tally.added(request.GetBlock())
+	}
 	return err
 }
 

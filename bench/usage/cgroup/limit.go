@@ -1,4 +1,5 @@
-// Package cgroup finds the control groups of this process, of either version, and the limit of memory that they set.
+// Package cgroup works with control groups of either version: it finds the memory limit of this process, and puts
+// other processes under CPU quotas.
 package cgroup
 
 import (
@@ -42,7 +43,7 @@ var (
 // there is none below the machine's own memory, or none can be read.
 func Find(files fs.FS) (Limit, bool) {
 	least := Limit{Bytes: machine(files), files: files}
-	for _, g := range groups(files) {
+	for _, g := range groups(files, "self", "memory") {
 		// Upwards: a group gets no more than those above it.
 		for folder := g.folder; ; folder = path.Dir(folder) {
 			for _, name := range g.names.limits {
@@ -74,7 +75,7 @@ func (l Limit) Used() int64 {
 // Groups are the folders of the process's own control groups that may limit memory.
 func Groups(files fs.FS) []string {
 	var folders []string
-	for _, g := range groups(files) {
+	for _, g := range groups(files, "self", "memory") {
 		folders = append(folders, g.folder)
 	}
 	return folders
@@ -86,11 +87,11 @@ type group struct {
 	names         names
 }
 
-// groups finds those that may limit memory: of either version, or of both.
-func groups(files fs.FS) []group {
+// groups finds the control groups of a process that may have a controller: of either version, or of both.
+func groups(files fs.FS, process, controller string) []group {
 	var found []group
 	mounts := lines(files, "proc/self/mountinfo")
-	for _, line := range lines(files, "proc/self/cgroup") {
+	for _, line := range lines(files, "proc/"+process+"/cgroup") {
 		// number:controllers:path; version 2 has no controllers.
 		parts := strings.SplitN(line, ":", 3)
 		if len(parts) != 3 {
@@ -99,12 +100,12 @@ func groups(files fs.FS) []group {
 		kind, names := "cgroup2", version2
 		if parts[1] != "" {
 			kind, names = "cgroup", version1
-			if !contains(parts[1], "memory") {
+			if !contains(parts[1], controller) {
 				continue
 			}
 		}
 		for _, mount := range mounts {
-			if root, at, ok := mounted(mount, kind); ok {
+			if root, at, ok := mounted(mount, kind, controller); ok {
 				found = append(found, group{at, path.Join(at, below(parts[2], root)), names})
 				break
 			}
@@ -114,10 +115,10 @@ func groups(files fs.FS) []group {
 }
 
 // mounted reads a line of mountinfo: which folder of the hierarchy is mounted, and where.
-func mounted(line, kind string) (root, at string, ok bool) {
+func mounted(line, kind, controller string) (root, at string, ok bool) {
 	before, after, _ := strings.Cut(line, " - ")
 	mount, source := strings.Fields(before), strings.Fields(after)
-	if len(mount) < 5 || len(source) < 3 || source[0] != kind || kind == "cgroup" && !contains(source[2], "memory") {
+	if len(mount) < 5 || len(source) < 3 || source[0] != kind || kind == "cgroup" && !contains(source[2], controller) {
 		return "", "", false
 	}
 	return mount[3], strings.TrimPrefix(path.Clean(mount[4]), "/"), true

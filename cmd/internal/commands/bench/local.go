@@ -35,8 +35,13 @@ type benchLocal struct {
 }
 
 func (f *benchLocal) declareLocal(set *flag.FlagSet, nodes int, groups string) {
-	f.declare(set)
 	set.IntVar(&f.nodes, "nodes", nodes, "`N` processes to start on this machine: 1 is a server, 3 or 5 a cluster of nodes")
+	f.declareProcesses(set, groups)
+}
+
+// declareProcesses declares all flags but -nodes.
+func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
+	f.declare(set)
 	set.StringVar(&f.groups, "groups", groups, "`N[,N...]` data groups; with several numbers all is measured with each, as a target of its own")
 	set.IntVar(&f.streams, "streams.groups", f.streams, "`N` of them share the streams, which segments are added to; 0 for what skerry chooses, -1 for all")
 	set.DurationVar(&f.rtt, "rtt", 0, "`DURATION` -raft.rtt of the processes; 0 for their default")

@@ -167,6 +167,9 @@ func benchDetail(name string, n uint64) string {
 }
 
 func writeBench(w io.Writer, f *result.File) error {
+	if len(f.Scaling) > 0 {
+		return errors.Join(writeScaling(w, f.Scaling), writeFailures(w, f.Runs))
+	}
 	runs := output.NewGrid("SCENARIO", "TARGET", "CALLERS", "BLOCKS", "ANSWERED", "FAILED", "WRONG", "RATE", "ITEMS", "SIZE", "P50", "P99", "P99.9", "MAX")
 	for i := range f.Runs {
 		r := &f.Runs[i]

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"slices"
@@ -22,11 +23,14 @@ type benchScale struct {
 	callers          int
 	growth           suite.Growth
 	addRate, askRate float64
+	nodeCounts       nodeCounts
+	cpuPerNode       float64
+	pids             benchPids
 }
 
 func benchScaleCommand() cli.Command {
 	return cli.Command{
-		Name: "bench scale", Summary: "measure the same at growing sizes, with more groups, or while a cluster grows",
+		Name: "bench scale", Summary: "measure the same at growing sizes, with more nodes or groups, or while a cluster grows",
 		Detail: benchHelp + `With each number of -blocks, and each of -groups, processes are started and loaded, asked each
 kind of question, and written to; then the ratios to the first are shown. Larger sizes
 have more days, so that questions find as much in all of them: what grows is only what they need
@@ -35,10 +39,14 @@ not find. With -dense all sizes have the same days, and answers grow.
 With -add-groups or -add-nodes each cluster grows instead, while callers add and ask. They are
 measured for -duration before, until ranges, replicas and leaders are spread, and for -duration
 after. -nodes may be 4 then, too. At the end all blocks that were acknowledged must be there.
-`,
+
+` + scaleOutHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			f := &benchScale{benchLocal: benchLocal{name: "scale"}}
-			f.declareLocal(set, 1, "4")
+			f := &benchScale{benchLocal: benchLocal{name: "scale"}, nodeCounts: nodeCounts{1}, pids: benchPids{}}
+			f.declareProcesses(set, "4")
+			set.Var(&f.nodeCounts, "nodes", "`N[,N...]` processes to start on this machine: 1 is a server, 3 or 5 a cluster; several numbers compare clusters")
+			set.Float64Var(&f.cpuPerNode, "cpu-per-node", 0, "`CPUS` that each node may use, such as 0.15; needs the right to create control groups")
+			set.Var(f.pids, "pid", "`PID[,PID...]` processes of the -target on this machine, one for each node")
 			set.StringVar(&f.blocks, "blocks", "10000,100000,1000000", "`N[,N...]` blocks")
 			set.BoolVar(&f.dense, "dense", false, "the same days for all sizes")
 			set.IntVar(&f.callers, "callers", 64, "`N` callers that write at once; an eighth of them ask")
@@ -48,7 +56,17 @@ after. -nodes may be 4 then, too. At the end all blocks that were acknowledged m
 			set.IntVar(&f.growth.Nodes, "add-nodes", 0, "`N` nodes that join under load")
 			set.Float64Var(&f.addRate, "write-rate", 0, "`N` adds a second while a cluster grows, at fixed times; 0 for as many as -callers get")
 			set.Float64Var(&f.askRate, "rate", 20, "`N` questions a second while a cluster grows, of "+benchSmallKind+", at fixed times")
-			return f.measure(set, f.parts)
+			return f.action(set, func(ctx context.Context, std cli.Streams) error {
+				f.nodes = f.nodeCounts[0]
+				if len(f.nodeCounts) > 1 || f.cpuPerNode != 0 || len(f.pids) > 0 {
+					return f.scaleOut(ctx, std, set)
+				}
+				parts, err := f.parts()
+				if err != nil {
+					return err
+				}
+				return f.runParts(ctx, std, parts)
+			})
 		},
 	}
 }

@@ -1,0 +1,102 @@
+package result
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Capacity is the highest rate that a cluster reached with one kind of load, in one run.
+type Capacity struct {
+	Load       string `json:"load"`
+	Target     string `json:"target"`
+	Nodes      int    `json:"nodes"`
+	Repetition int    `json:"repetition"`
+	Utilization
+	// Compaction jobs that were completed meanwhile, by level.
+	Jobs []uint64 `json:"jobs,omitempty"`
+}
+
+// Utilization is a rate, and the CPUs that it kept busy.
+type Utilization struct {
+	Rate float64 `json:"per_second"`
+	// CPUs used by all nodes together, by the busiest and the idlest of them, and by the benchmark itself.
+	AllCPUs     float64 `json:"all_nodes_cpus"`
+	BusiestCPUs float64 `json:"busiest_node_cpus"`
+	IdlestCPUs  float64 `json:"idlest_node_cpus"`
+	ClientCPUs  float64 `json:"client_cpus"`
+}
+
+// Scaling holds the medians of all runs of one target with one kind of load.
+type Scaling struct {
+	Load   string `json:"load"`
+	Target string `json:"target"`
+	Runs   int    `json:"runs"`
+	Utilization
+	// The lowest and the highest rate of a run.
+	Least float64 `json:"least_per_second"`
+	Most  float64 `json:"most_per_second"`
+	// The rate divided by that of the first target.
+	Ratio float64 `json:"ratio"`
+	// Of all runs together.
+	Jobs []uint64 `json:"jobs,omitempty"`
+}
+
+// Scalings sums up runs. Loads, and the targets of each load, keep the order of their first runs.
+func Scalings(runs []Capacity) []Scaling {
+	var loads, targets []string
+	for _, run := range runs {
+		if !slices.Contains(loads, run.Load) {
+			loads = append(loads, run.Load)
+		}
+		if !slices.Contains(targets, run.Target) {
+			targets = append(targets, run.Target)
+		}
+	}
+	var all []Scaling
+	for _, load := range loads {
+		base := 0.0
+		for _, target := range targets {
+			same := slices.DeleteFunc(slices.Clone(runs), func(run Capacity) bool { return run.Load != load || run.Target != target })
+			if len(same) == 0 {
+				continue
+			}
+			s := scalingOf(same)
+			base = cmp.Or(base, s.Rate)
+			if base > 0 {
+				s.Ratio = s.Rate / base
+			}
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+func scalingOf(runs []Capacity) Scaling {
+	sorted := func(of func(Capacity) float64) []float64 {
+		var values []float64
+		for _, run := range runs {
+			values = append(values, of(run))
+		}
+		slices.Sort(values)
+		return values
+	}
+	middle := func(values []float64) float64 { return (values[(len(values)-1)/2] + values[len(values)/2]) / 2 }
+	rates := sorted(func(c Capacity) float64 { return c.Rate })
+	s := Scaling{Load: runs[0].Load, Target: runs[0].Target, Runs: len(runs), Least: rates[0], Most: rates[len(rates)-1]}
+	s.Utilization = Utilization{
+		Rate:        middle(rates),
+		AllCPUs:     middle(sorted(func(c Capacity) float64 { return c.AllCPUs })),
+		BusiestCPUs: middle(sorted(func(c Capacity) float64 { return c.BusiestCPUs })),
+		IdlestCPUs:  middle(sorted(func(c Capacity) float64 { return c.IdlestCPUs })),
+		ClientCPUs:  middle(sorted(func(c Capacity) float64 { return c.ClientCPUs })),
+	}
+	for _, run := range runs {
+		for level, jobs := range run.Jobs {
+			if level == len(s.Jobs) {
+				s.Jobs = append(s.Jobs, 0)
+			}
+			s.Jobs[level] += jobs
+		}
+	}
+	return s
+}

@@ -1,0 +1,158 @@
+package scaleout
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/bench/usage"
+)
+
+// The kinds of load, as results name them.
+const (
+	adds      = "adds"
+	lives     = "segments added and compacted"
+	queries   = "small queries"
+	steadyMix = "steady mix, segments"
+)
+
+const (
+	// slots is the number of jobs that a worker holds at a time.
+	slots = 2
+	// quiet ends compaction if the server keeps back jobs that are full. It exceeds the lease of a job that got lost.
+	quiet = 20 * time.Second
+	// refusalPause is how long a caller waits after the server refused it.
+	refusalPause = 100 * time.Millisecond
+)
+
+func (r *run) paced(callers int) pace.Options {
+	return pace.Options{Callers: callers, Pause: refusalPause, Progress: r.Progress, ProgressEach: time.Second}
+}
+
+func (r *run) workers() int { return r.Nodes * max(1, r.Callers/16) }
+
+// measure runs the loads one after the other. Each finds what the one before has left.
+func (r *run) measure(ctx context.Context) error {
+	if err := r.measureLives(ctx); err != nil {
+		return err
+	}
+	if err := r.measureQueries(ctx); err != nil {
+		return err
+	}
+	return r.measureSteady(ctx)
+}
+
+// measureLives adds the rest of the blocks, and then compacts them.
+func (r *run) measureLives(ctx context.Context) error {
+	r.Step(adds)
+	blocks, start := r.blocks-r.session.Added(), r.cpuNow()
+	m, err := r.session.Load(ctx, r.blocks, r.paced(r.Nodes*r.Callers))
+	adding := r.cpuNow().since(start)
+	if err := r.noteCalls(adds, r.Nodes*r.Callers, m, err); err != nil {
+		return err
+	}
+	r.note(adds, float64(blocks), adding, nil)
+
+	r.Step("compaction")
+	start = r.cpuNow()
+	m, done, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: quiet}, r.paced(r.workers()))
+	compacting := r.cpuNow().since(start)
+	if err := r.noteCalls("polls", r.workers(), m, err); err != nil {
+		return err
+	}
+	if done.Segments == 0 {
+		return errors.New("no segment was compacted: a job takes 20 segments of one shard, so use more blocks or fewer shards")
+	}
+	// A wait for further jobs at the end does not count. Segments that fill no job are left, so the time of adds is
+	// that of as many segments as were compacted.
+	compacting.seconds = done.Seconds
+	r.note(lives, float64(done.Segments), compacting.plus(adding, float64(done.Segments)/float64(blocks)), nil)
+	return nil
+}
+
+func (r *run) measureQueries(ctx context.Context) error {
+	r.Step(queries)
+	o := r.paced(r.Nodes * max(1, r.Callers/4))
+	// The first queries fill the caches of all replicas.
+	o.Duration = r.Duration / 2
+	m, err := r.session.SmallQueries(ctx, o)
+	if err := r.noteCalls(queries+", warm-up", o.Callers, m, err); err != nil {
+		return err
+	}
+	o.Duration = r.Duration
+	start := r.cpuNow()
+	m, err = r.session.SmallQueries(ctx, o)
+	used := r.cpuNow().since(start)
+	if err := r.noteCalls(queries, o.Callers, m, err); err != nil {
+		return err
+	}
+	r.note(queries, float64(m.Answered()), used, nil)
+	return nil
+}
+
+func (r *run) measureSteady(ctx context.Context) error {
+	r.Step(steadyMix)
+	var start, used cpuTimes
+	callers := r.Nodes * max(1, r.Callers/4)
+	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
+		Callers: callers, Workers: r.workers(), Slots: slots, Warmup: r.Duration, Duration: 2 * r.Duration,
+		Started: func() { start = r.cpuNow() }, Ended: func() { used = r.cpuNow().since(start) },
+	})
+	if err := errors.Join(r.noteCalls(steadyMix, callers, done.Calls, err), r.noteCalls("steady mix, polls", r.workers(), done.Polls, nil)); err != nil {
+		return err
+	}
+	r.note(steadyMix, done.Rate()*used.seconds, used, done.Jobs[:])
+	return nil
+}
+
+// noteCalls keeps the latencies, failures and wrong responses of a load.
+func (r *run) noteCalls(load string, callers int, m *pace.Measurement, err error) error {
+	if m == nil {
+		return err
+	}
+	made, failed := result.NewRun(result.Run{Scenario: load, Target: r.Target, Repetition: r.Repetition, Callers: callers, Blocks: r.session.Added()}, m)
+	r.file.Runs = append(r.file.Runs, made)
+	return errors.Join(err, failed)
+}
+
+// note keeps the rate at which a number of things were done.
+func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
+	u := result.Utilization{
+		Rate: count / used.seconds, ClientCPUs: used.client / used.seconds,
+		BusiestCPUs: slices.Max(used.nodes) / used.seconds, IdlestCPUs: slices.Min(used.nodes) / used.seconds,
+	}
+	for _, seconds := range used.nodes {
+		u.AllCPUs += seconds / used.seconds
+	}
+	r.file.Capacities = append(r.file.Capacities, result.Capacity{Load: load, Target: r.Target, Nodes: r.Nodes, Repetition: r.Repetition, Utilization: u, Jobs: jobs})
+}
+
+// cpuTimes are seconds of the clock, and CPU seconds of this process and of each node.
+type cpuTimes struct {
+	seconds, client float64
+	nodes           []float64
+}
+
+func (r *run) cpuNow() cpuTimes {
+	t := cpuTimes{seconds: time.Since(r.file.Began).Seconds(), client: usage.CPUSeconds(os.Getpid())}
+	for _, pid := range r.PIDs {
+		t.nodes = append(t.nodes, usage.CPUSeconds(pid))
+	}
+	return t
+}
+
+func (t cpuTimes) since(start cpuTimes) cpuTimes { return t.plus(start, -1) }
+
+// plus adds a multiple of other times.
+func (t cpuTimes) plus(other cpuTimes, factor float64) cpuTimes {
+	sum := cpuTimes{seconds: t.seconds + factor*other.seconds, client: t.client + factor*other.client}
+	for i := range t.nodes {
+		sum.nodes = append(sum.nodes, t.nodes[i]+factor*other.nodes[i])
+	}
+	return sum
+}

@@ -1,0 +1,207 @@
+// Package scaleout measures what a cluster can do when each of its nodes has a fixed share of the CPUs. Clusters of
+// different sizes can then be compared on one machine.
+//
+//	three nodes ─► some blocks, compacted ─► more nodes, skerry rebalance start -wait ─► quotas ─► loads ─► check
+//
+// Each run has a new cluster. All sizes get the same blocks, so that they do the same work and queries find as much.
+package scaleout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/local"
+	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/bench/usage/cgroup"
+)
+
+// FirstNodes is the size at which each cluster is created, and its number of zones.
+const FirstNodes = 3
+
+// Options describe one run.
+type Options struct {
+	// The name of the cluster in results, and the number of the run.
+	Target     string
+	Repetition int
+	// The size to which the cluster grows.
+	Nodes int
+	// The quota of each node; 0 for none.
+	CPUPerNode float64
+	// The skerry command, further arguments of its nodes, and the folder below which they keep their data.
+	Executable string
+	Args       []string
+	WorkDir    string
+	// An empty metastore that runs already, to be measured instead: the address and the process of each node.
+	Addresses []string
+	PIDs      []int
+
+	// Callers that add, for each node. A quarter as many query, and there is a worker for each sixteen.
+	Callers int
+	// How long queries are measured. The steady load takes three times as long.
+	Duration time.Duration
+
+	Dial    func(address string) (*grpc.ClientConn, error)
+	Timeout time.Duration
+	// Step is called when a step starts, and Progress each second while it runs.
+	Step     func(name string)
+	Progress func(pace.Progress)
+}
+
+// Run measures one cluster, and appends to the file what it found, also after an error.
+func Run(ctx context.Context, g *generate.Generator, o Options, file *result.File) (err error) {
+	r := &run{Options: o, blocks: g.Settings().Blocks, file: file}
+	defer func() { err = errors.Join(err, r.close()) }()
+	if len(o.Addresses) == 0 {
+		if err := r.start(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.prepare(ctx, g); err != nil {
+		return err
+	}
+	if err := r.limit(); err != nil {
+		return err
+	}
+	if err := r.measure(ctx); err != nil {
+		return err
+	}
+	r.Step("check")
+	if err := r.release(); err != nil {
+		return err
+	}
+	return r.session.CheckBytes(ctx)
+}
+
+// run is one cluster while it is measured.
+type run struct {
+	Options
+	blocks  uint64
+	file    *result.File
+	dir     string
+	cluster *local.Cluster // nil if the metastore is not ours
+	conns   []*grpc.ClientConn
+	quotas  []*cgroup.Quota
+	session *scenario.Session
+}
+
+func (r *run) start(ctx context.Context) (err error) {
+	r.Step("start")
+	if r.dir, err = os.MkdirTemp(r.WorkDir, "skerry-bench-"); err != nil {
+		return err
+	}
+	options := local.Options{Executable: r.Executable, Dir: r.dir, Nodes: FirstNodes, Zones: FirstNodes, Args: r.Args}
+	if r.CPUPerNode > 0 {
+		// Go chooses this number in a container with the quota. Here the quota comes after the process has started.
+		options.Env = []string{fmt.Sprintf("GOMAXPROCS=%d", max(2, int(math.Ceil(r.CPUPerNode))))}
+	}
+	if r.cluster, err = local.New(options); err != nil {
+		return err
+	}
+	if err := r.cluster.Start(ctx); err != nil {
+		return err
+	}
+	r.Addresses, r.PIDs = r.cluster.Addresses(), r.cluster.PIDs()
+	return nil
+}
+
+// prepare gives the cluster a fifth of the blocks and compacts them, so that it has data and load when it grows. No
+// quota applies yet, which only saves time.
+func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
+	// Missing rights are found out before any work is done.
+	if err := errors.Join(r.limit(), r.release()); err != nil {
+		return err
+	}
+	conns, err := r.connect()
+	if err != nil {
+		return err
+	}
+	if r.session, err = scenario.New(g, conns, r.Timeout, 0); err != nil {
+		return err
+	}
+	r.session.Track()
+	r.Step("first blocks")
+	if _, err := r.session.Load(ctx, r.blocks/5, r.paced(r.Callers)); err != nil {
+		return err
+	}
+	if _, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: quiet}, r.paced(FirstNodes)); err != nil {
+		return err
+	}
+	if r.Nodes == len(r.Addresses) {
+		return nil
+	}
+	r.Step("scale out")
+	began := time.Now()
+	if err := r.cluster.ScaleOut(ctx, r.Nodes-FirstNodes); err != nil {
+		return err
+	}
+	r.file.Steps = append(r.file.Steps, result.Step{Name: "scale out", Target: r.Target, Blocks: r.session.Added(), Seconds: time.Since(began).Seconds()})
+	r.Addresses, r.PIDs = r.cluster.Addresses(), r.cluster.PIDs()
+	if conns, err = r.connect(); err != nil {
+		return err
+	}
+	r.session.Use(conns)
+	return nil
+}
+
+// connect returns a connection to each node.
+func (r *run) connect() ([]grpc.ClientConnInterface, error) {
+	var conns []grpc.ClientConnInterface
+	for i, address := range r.Addresses {
+		if i == len(r.conns) {
+			conn, err := r.Dial(address)
+			if err != nil {
+				return nil, err
+			}
+			r.conns = append(r.conns, conn)
+		}
+		conns = append(conns, r.conns[i])
+	}
+	if r.cluster == nil {
+		return followingLeader(conns), nil
+	}
+	return conns, nil
+}
+
+// limit puts each node under its quota.
+func (r *run) limit() error {
+	if r.CPUPerNode == 0 {
+		return nil
+	}
+	for _, pid := range r.PIDs {
+		quota, err := cgroup.NewQuota("/", pid, r.CPUPerNode)
+		if err != nil {
+			return err
+		}
+		r.quotas = append(r.quotas, quota)
+	}
+	return nil
+}
+
+// release ends the quotas.
+func (r *run) release() (err error) {
+	for _, quota := range r.quotas {
+		err = errors.Join(err, quota.Close())
+	}
+	r.quotas = nil
+	return err
+}
+
+func (r *run) close() error {
+	err := r.release()
+	for _, conn := range r.conns {
+		_ = conn.Close()
+	}
+	if r.cluster != nil {
+		err = errors.Join(err, r.cluster.Close())
+	}
+	return errors.Join(err, os.RemoveAll(r.dir))
+}

@@ -1,0 +1,140 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/check"
+	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/pace"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// AddsPerQuery is the mix of a steady load.
+const AddsPerQuery = 4
+
+var errUntracked = errors.New("the session does not track its blocks: call Track before the first add")
+
+// SmallQueries asks for one service of one tenant in the workload's last hour, of all tenants in turn. Unlike Ask it
+// can check results during and after compaction, because it compares the summed sizes of their datasets.
+func (s *Session) SmallQueries(ctx context.Context, o pace.Options) (*pace.Measurement, error) {
+	if s.tally == nil {
+		return nil, errUntracked
+	}
+	m, err := pace.Run(ctx, o, s.smallQuery)
+	return m, errors.Join(err, ctx.Err())
+}
+
+func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() error, error) {
+	tenants, services := s.g.Tenants(), s.g.Services()
+	key := serviceKey{tenants[n%uint64(len(tenants))], services[n/uint64(len(tenants))%uint64(len(services))]}
+	query := check.Query{Matchers: []check.Matcher{{Name: generate.LabelService, Value: key.service}}}
+	least := s.tally.bounds(key).least
+	limited, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	response, err := s.queries(caller).QueryMetadata(limited, &metastorev1.QueryMetadataRequest{
+		TenantId: []string{key.tenant}, StartTime: s.tally.from, EndTime: s.tally.to, Query: query.Selector(), Labels: []string{generate.LabelUnsymbolized},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return func() error {
+		sum := uint64(0)
+		for _, block := range response.GetBlocks() {
+			for _, d := range block.GetDatasets() {
+				sum += d.GetSize()
+			}
+		}
+		if most := s.tally.bounds(key).most; sum < least || sum > most {
+			return fmt.Errorf("%s of %s: datasets of %d bytes, want %d to %d", key.service, key.tenant, sum, least, most)
+		}
+		return nil
+	}, nil
+}
+
+// SteadyOptions describe a steady mixed load.
+type SteadyOptions struct {
+	// Callers that add and query, and compaction workers with their slots.
+	Callers, Workers, Slots int
+	// The load runs for Warmup before it is measured for Duration.
+	Warmup, Duration time.Duration
+	// Called when the measured time starts, and when it ends.
+	Started, Ended func()
+}
+
+// SteadyResult is what a steady load achieved.
+type SteadyResult struct {
+	// Adds with queries, and the workers' polls, over the whole time.
+	Calls, Polls *pace.Measurement
+	// What was done in the measured time.
+	Seconds float64
+	Added   uint64
+	Work
+}
+
+// Rate is the number of segments a second that were both added and compacted.
+func (r SteadyResult) Rate() float64 { return float64(min(r.Added, r.Segments)) / r.Seconds }
+
+// Steady runs adds, queries and compaction workers together, at the highest rate at which the backlog stays flat. It
+// needs no search for that rate: callers go as fast as they can, but wait while the full jobs of segments outnumber
+// the workers' slots, or jobs of higher levels are late.
+func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, error) {
+	if s.tally == nil {
+		return SteadyResult{}, errUntracked
+	}
+	var (
+		r                      SteadyResult
+		added                  atomic.Uint64
+		callersEnd, workersEnd atomic.Bool
+		callers, workers       sync.WaitGroup
+		callersErr, workersErr error
+		write                  = s.writer(o.Callers, func(uint32) { added.Add(1) })
+	)
+	workers.Go(func() {
+		r.Polls, _, workersErr = s.Compact(ctx, CompactOptions{Slots: o.Slots}, pace.Options{Callers: o.Workers, Stop: workersEnd.Load, Pause: retryPause})
+	})
+	callers.Go(func() {
+		options := pace.Options{Callers: o.Callers, Stop: callersEnd.Load, Pause: retryPause}
+		r.Calls, callersErr = pace.Run(ctx, options, func(ctx context.Context, caller int, n uint64) (func() error, error) {
+			if n%(AddsPerQuery+1) == AddsPerQuery {
+				return s.smallQuery(ctx, caller, n/(AddsPerQuery+1))
+			}
+			limited, cancel := context.WithTimeout(ctx, patience)
+			defer cancel()
+			if err := s.tally.awaitRoom(limited, o.Workers*o.Slots); err != nil {
+				return nil, fmt.Errorf("the compaction backlog does not shrink: %w", err)
+			}
+			return write(ctx, caller, n)
+		})
+	})
+	wait(ctx, o.Warmup)
+	o.Started()
+	start, addedBefore, before := time.Now(), added.Load(), s.tally.work()
+	wait(ctx, o.Duration)
+	r.Seconds, r.Added, r.Work = time.Since(start).Seconds(), added.Load()-addedBefore, s.tally.work()
+	o.Ended()
+	r.Segments -= before.Segments
+	for level := range r.Jobs {
+		r.Jobs[level] -= before.Jobs[level]
+	}
+	// The workers stop last, because callers may be waiting for them.
+	callersEnd.Store(true)
+	callers.Wait()
+	workersEnd.Store(true)
+	workers.Wait()
+	if err := errors.Join(callersErr, workersErr, ctx.Err()); err != nil {
+		return r, err
+	}
+	return r, s.settle(ctx)
+}
+
+func wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

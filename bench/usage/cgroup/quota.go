@@ -1,0 +1,97 @@
+package cgroup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+const (
+	// periodMicros is the period of a quota. It is the kernel's default, which Kubernetes uses too.
+	periodMicros = 100_000
+	// MinCPUs is the smallest quota that the kernel accepts: one millisecond in each period.
+	MinCPUs = 0.01
+)
+
+// Quota holds one process to a share of the CPUs, in a control group of its own.
+type Quota struct {
+	pid int
+	// The group that was made for the process, and the one that it came from.
+	folder, origin string
+}
+
+// NewQuota moves a process into a new control group that lets it use this many CPUs. The root is that of the file
+// system, "/" outside of tests. Close must be called.
+func NewQuota(root string, pid int, cpus float64) (*Quota, error) {
+	q, err := newQuota(root, pid, cpus)
+	if err != nil {
+		return nil, fmt.Errorf("cannot give process %d a CPU quota: %w; run as root, or in a control group that you may write to "+
+			"and that has the cpu controller (systemd-run --user --scope -p Delegate=cpu)", pid, err)
+	}
+	return q, nil
+}
+
+func newQuota(root string, pid int, cpus float64) (*Quota, error) {
+	files := os.DirFS(root)
+	found := groups(files, strconv.Itoa(pid), "cpu")
+	if len(found) == 0 {
+		return nil, errors.New("it is in no control group")
+	}
+	// A controller that is mounted as version 1 is missing from version 2.
+	g := found[max(0, slices.IndexFunc(found, group.isVersion1))]
+	parent, name, limit := g.folder, "cpu.cfs_quota_us", strconv.Itoa(int(cpus*periodMicros))
+	if !g.isVersion1() {
+		name, limit = "cpu.max", limit+" "+strconv.Itoa(periodMicros)
+		if parent = cpuParent(files, g); parent == "" {
+			return nil, fmt.Errorf("no control group above /%s has the cpu controller in its cgroup.subtree_control", g.folder)
+		}
+	}
+	q := &Quota{pid: pid, origin: filepath.Join(root, g.folder), folder: filepath.Join(root, parent, fmt.Sprintf("skerry-bench-%d", pid))}
+	if err := os.Mkdir(q.folder, 0o755); err != nil {
+		return nil, err
+	}
+	err := write(q.folder, name, limit)
+	if err == nil {
+		err = write(q.folder, "cgroup.procs", strconv.Itoa(pid))
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.Remove(q.folder))
+	}
+	return q, nil
+}
+
+func (g group) isVersion1() bool { return g.names.usage == version1.usage }
+
+// cpuParent finds the nearest group of version 2 whose children get the cpu controller, or "" if there is none. A group
+// that has processes cannot be such a parent, unless it is the root, so the process's own group rarely is.
+func cpuParent(files fs.FS, g group) string {
+	for folder := g.folder; ; folder = path.Dir(folder) {
+		enabled := strings.Join(lines(files, path.Join(folder, "cgroup.subtree_control")), " ")
+		if slices.Contains(strings.Fields(enabled), "cpu") {
+			return folder
+		}
+		if folder == g.mount || folder == "." {
+			return ""
+		}
+	}
+}
+
+// Close moves the process back, if it still runs, and removes the control group.
+func (q *Quota) Close() error {
+	err := write(q.origin, "cgroup.procs", strconv.Itoa(q.pid))
+	if errors.Is(err, syscall.ESRCH) {
+		err = nil
+	}
+	return errors.Join(err, os.Remove(q.folder))
+}
+
+func write(folder, name, content string) error {
+	return os.WriteFile(filepath.Join(folder, name), []byte(content), 0o644)
+}

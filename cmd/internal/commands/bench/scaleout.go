@@ -1,0 +1,195 @@
+package bench
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/scaleout"
+	"github.com/skerrydb/skerry/bench/usage/cgroup"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+)
+
+const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, it measures what more nodes gain:
+
+  skerry bench scale -nodes 3,6,9 -cpu-per-node 0.15
+
+Each run creates a cluster of three nodes, grows it with skerry rebalance start -wait, and gives
+each node its CPU quota. It measures adds, segments added and compacted, small queries, and the
+highest rate of a steady mix of all three at which the compaction backlog stays flat. The sizes
+take turns, and the table has the medians. -callers is for each node then, and the defaults are
+-blocks 16000 -days 0.04 -tenants 200 -shards 64 -repeat 3 -duration 10s. With -target and -pid it
+measures an empty metastore that runs on this machine instead, once, under the same quotas.
+`
+
+const (
+	// clientCPUs is the least that quotas must leave to the benchmark itself.
+	clientCPUs = 0.25
+	// scaleOutNodesMax bounds the processes on one machine.
+	scaleOutNodesMax = 99
+)
+
+// nodeCounts is the value of -nodes.
+type nodeCounts []int
+
+func (n *nodeCounts) String() string {
+	var words []string
+	for _, count := range *n {
+		words = append(words, strconv.Itoa(count))
+	}
+	return strings.Join(words, ",")
+}
+
+func (n *nodeCounts) Set(text string) error {
+	*n = nil
+	for word := range strings.SplitSeq(text, ",") {
+		count, err := strconv.Atoi(word)
+		if err != nil || slices.Contains(*n, count) {
+			return fmt.Errorf("%q: want different numbers, such as 3,6,9", text)
+		}
+		*n = append(*n, count)
+	}
+	return nil
+}
+
+// scaleOut measures clusters of each size in turn.
+func (f *benchScale) scaleOut(ctx context.Context, std cli.Streams, set *flag.FlagSet) error {
+	if err := f.scaleOutDefaults(set); err != nil {
+		return err
+	}
+	if err := f.checkScaleOut(); err != nil {
+		return err
+	}
+	sizes, err := f.sizes()
+	if err != nil {
+		return err
+	}
+	if len(sizes) > 1 || sizes[0] < 100 {
+		return flags.Usagef("-blocks is %q: want one number, 100 or more, to compare numbers of nodes", f.blocks)
+	}
+	settings, err := f.settings(sizes[0])
+	if err != nil {
+		return err
+	}
+	g, err := generate.New(settings)
+	if err != nil {
+		return flags.Usage(err)
+	}
+	file := f.file(f.name, settings)
+	err = f.runScaleOut(ctx, newBenchProgress(std, &f.benchFlags), g, file)
+	file.Scaling = result.Scalings(file.Capacities)
+	return f.finish(ctx, std, file, err)
+}
+
+// scaleOutDefaults sets the flags whose defaults differ here, and refuses those that have no meaning.
+func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
+	given := map[string]bool{}
+	set.Visit(func(one *flag.Flag) { given[one.Name] = true })
+	for _, name := range []string{"groups", "streams.groups", "dense", "add-groups", "add-nodes", "write-rate", "rate"} {
+		if given[name] {
+			return flags.Usagef("-%s does not go with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
+		}
+	}
+	defaults := map[string]string{"blocks": "16000", "days": "0.04", "tenants": "200", "shards": "64", "repeat": "3", "duration": "10s", "nodes": "3"}
+	if len(f.targets) > 0 {
+		if given["nodes"] || given["repeat"] {
+			return flags.Usagef("a -target is measured once, as it is: leave out -nodes and -repeat")
+		}
+		defaults["nodes"], defaults["repeat"] = strconv.Itoa(len(f.targets[0].addresses)), "1"
+	}
+	for name, value := range defaults {
+		if given[name] {
+			continue
+		}
+		if err := set.Set(name, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *benchScale) checkScaleOut() error {
+	most, cpus := slices.Max(f.nodeCounts), float64(runtime.GOMAXPROCS(0))
+	switch {
+	case len(f.targets) > 1:
+		return flags.Usagef("one -target is measured at a time, since all share this machine")
+	case len(f.targets) == 1 && len(f.targetPIDs()) != most:
+		return flags.Usagef("-target has %d addresses and -pid %d processes: want the process of each node", most, len(f.targetPIDs()))
+	case len(f.targets) == 0 && len(f.pids) > 0:
+		return flags.Usagef("-pid names the processes of a -target: give both, or neither")
+	case len(f.targets) == 0 && (slices.Min(f.nodeCounts) < scaleout.FirstNodes || most > scaleOutNodesMax):
+		return flags.Usagef("-nodes is %s: want numbers from %d to %d", &f.nodeCounts, scaleout.FirstNodes, scaleOutNodesMax)
+	case f.cpuPerNode != 0 && !(f.cpuPerNode >= cgroup.MinCPUs):
+		return flags.Usagef("-cpu-per-node is %g: want %g or more", f.cpuPerNode, cgroup.MinCPUs)
+	case float64(most)*f.cpuPerNode > cpus-clientCPUs:
+		return flags.Usagef("%d nodes with %g CPUs each leave the benchmark less than %g of this machine's %g CPUs: use fewer nodes, or -cpu-per-node %.2f at most",
+			most, f.cpuPerNode, clientCPUs, cpus, (cpus-clientCPUs)/float64(most)-0.005)
+	case f.repeat < 1 || f.duration <= 0 || f.callers < 1 || f.callers > 512:
+		return flags.Usagef("-repeat is %d, -duration %s, -callers %d: want more than 0, and 512 callers at most", f.repeat, f.duration, f.callers)
+	}
+	if err := f.pids.check(f.targets); err != nil {
+		return err
+	}
+	f.nodes = scaleout.FirstNodes
+	return f.checkLocal()
+}
+
+func (f *benchScale) targetPIDs() []int { return slices.Concat(f.pids[f.targets[0].name], f.pids[""]) }
+
+func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *generate.Generator, file *result.File) error {
+	processes, err := f.local(0)
+	if err != nil {
+		return err
+	}
+	for repetition := range f.repeat {
+		for _, nodes := range f.nodeCounts {
+			o := scaleout.Options{
+				Target: output.Plural(uint64(nodes), "node"), Repetition: repetition, Nodes: nodes, CPUPerNode: f.cpuPerNode,
+				Executable: processes.Executable, Args: processes.Args, WorkDir: f.workDir,
+				Callers: f.callers, Duration: f.duration, Dial: f.dial, Timeout: f.timeout,
+			}
+			if len(f.targets) > 0 {
+				o.Target, o.Addresses, o.PIDs = f.targets[0].name, f.targets[0].addresses, f.targetPIDs()
+			}
+			if repetition == 0 {
+				file.Targets = append(file.Targets, result.Target{Name: o.Target, Addresses: o.Addresses, Compacted: true})
+			}
+			steps, stop := show.steps(fmt.Sprintf("run %d of %d, %s: ", repetition+1, f.repeat, o.Target))
+			o.Step, o.Progress = steps.step, steps.progress
+			err := scaleout.Run(ctx, g, o, file)
+			stop()
+			show.clear()
+			if err != nil {
+				return fmt.Errorf("%s: %w", o.Target, err)
+			}
+		}
+	}
+	return nil
+}
+
+// writeScaling shows the medians. The columns of load are in CPUs.
+func writeScaling(w io.Writer, rows []result.Scaling) error {
+	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH", "JOBS BY LEVEL")
+	cpus := func(n float64) string { return fmt.Sprintf("%.3f CPU", n) }
+	for _, s := range rows {
+		each, jobs := "-", "-"
+		if s.Rate > 0 {
+			each = fmt.Sprintf("%.2f ms", 1000*s.AllCPUs/s.Rate)
+		}
+		if len(s.Jobs) > 0 {
+			jobs = strings.Trim(fmt.Sprint(s.Jobs), "[]")
+		}
+		table.Row(s.Load, s.Target, s.Runs, benchNumber(s.Rate)+"/s", benchNumber(s.Least), benchNumber(s.Most), fmt.Sprintf("%.2f", s.Ratio),
+			cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, jobs)
+	}
+	return table.Write(w)
+}
