@@ -11,10 +11,10 @@ import (
 // A worker that cannot keep up serves each tenant equally often, however many other tenants share the tenant's group.
 func TestTenantsOfSmallGroupsGetNoMoreThanTheirShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tenants := map[uint64]int{2: 16, 3: 8, 4: 4, 5: 4}
+		tenants := map[uint64]int{2: 64, 3: 2, 4: 2, 5: 2, 6: 2}
 		c := newFakeCluster(t, len(tenants), 1, 1)
 		r := c.start(t, Options{})
-		// Each tenant fills a job every 30 s, which is more than twice what the worker can do.
+		// Each tenant fills a job every 30 s, which is six times what the worker can do.
 		for poll := range 144 {
 			if poll%6 == 0 {
 				for group, n := range tenants {
@@ -27,8 +27,8 @@ func TestTenantsOfSmallGroupsGetNoMoreThanTheirShare(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		for group, n := range tenants {
-			if each := float64(c.assigned(group, 1)) / float64(n); each < 8 || each > 10 {
-				t.Errorf("each of the %d tenants of group %d got %.1f jobs, want 9", n, group, each)
+			if each := float64(c.assigned(group, 1)) / float64(n); each < 3.5 || each > 4.5 {
+				t.Errorf("each of the %d tenants of group %d got %.1f jobs, want 4", n, group, each)
 			}
 		}
 	})

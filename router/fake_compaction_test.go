@@ -32,6 +32,8 @@ type fakeWork struct {
 	legacy bool
 	// Counts due work, but hands out nothing.
 	stuck bool
+	// Decisions that changed something, each of which costs a group a Raft entry.
+	entries int
 }
 
 // fakeKey is what waits to become a job.
@@ -141,12 +143,20 @@ func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompaction
 		w.report(update, out)
 	}
 	out.Filled = in.GetAlsoFill() && !w.apart
+	slots := 0
 	if (!in.GetReportsOnly() || out.Filled) && !w.paused && !w.stuck {
-		slots := int(in.GetPoll().GetJobCapacity() + out.Freed)
-		w.fill(slots, out)
-		if left := slots - len(out.Poll.CompactionJobs); left > 0 && in.GetAssignCreated() && !w.legacy {
-			w.fill(left, out)
-		}
+		slots = int(in.GetPoll().GetJobCapacity() + out.Freed)
+	}
+	created := 0
+	if slots > 0 {
+		created = w.fill(slots, out)
+	}
+	if len(in.GetPoll().GetStatusUpdates())+len(out.Poll.CompactionJobs)+created > 0 {
+		w.entries++
+	}
+	if left := slots - len(out.Poll.CompactionJobs); left > 0 && created > 0 && in.GetAssignCreated() && !w.legacy {
+		w.fill(left, out)
+		w.entries++
 	}
 	if in.GetCountDue() && !w.legacy {
 		out.Due = w.due()
@@ -175,7 +185,7 @@ func (w *fakeWork) report(update *metastorev1.CompactionJobStatusUpdate, out *no
 }
 
 // fill assigns the jobs that wait, lowest level first, then creates others.
-func (w *fakeWork) fill(slots int, out *nodev1.PollCompactionResponse) {
+func (w *fakeWork) fill(slots int, out *nodev1.PollCompactionResponse) (created int) {
 	give := slots
 	if w.generous {
 		give++
@@ -194,10 +204,12 @@ func (w *fakeWork) fill(slots int, out *nodev1.PollCompactionResponse) {
 	for ; slots > 0 && len(w.keys) > 0; slots-- {
 		key := w.keys[0]
 		w.keys = w.keys[1:]
+		created++
 		w.jobs = append(w.jobs, &fakeJob{
 			name: metastorev1.JobName([]string{key.tenant}, key.tenant, key.shard, key.level), level: key.level, oldest: key.oldest,
 		})
 	}
+	return created
 }
 
 // due counts up to 16 jobs, as groups do.
