@@ -191,6 +191,33 @@ func TestHungLeader(t *testing.T) {
 	})
 }
 
+// A group that takes half a second for each write is busy, and does not hang. Once the router has seen that, it sends
+// each write once.
+func TestBusyGroupGetsWritesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1, 1, 3)
+		r := c.start(t, Options{})
+		c.setBefore(func(e entry) error {
+			if e.call != "AddBlock" {
+				return nil
+			}
+			return backoff.Wait(e.ctx, 500*time.Millisecond)
+		})
+		attempts := func(first int) int {
+			before := len(c.calls("AddBlock"))
+			for i := range 20 {
+				if err := addBlock(t.Context(), r, newBlock("acme", 1, first+i)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			return len(c.calls("AddBlock")) - before
+		}
+		if first, later := attempts(0), attempts(20); first == 20 || later != 20 {
+			t.Errorf("20 writes took %d attempts, and the next 20 took %d: want repeats only at first", first, later)
+		}
+	})
+}
+
 // What only leaders answer goes to the leader that a follower names, at once.
 func TestLeaderHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

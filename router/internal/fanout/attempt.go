@@ -2,7 +2,6 @@ package fanout
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -32,14 +31,16 @@ type attempt struct {
 // bound is how long one attempt may take: a replica that hangs costs a fraction
 // of the budget. The fraction doubles with every attempt that was given up: if
 // the next replica is as slow it is not the replica's fault, and asking ever more
-// of them would only add load. Nor is a write given up when many were lately: each
-// is proposed again, and a leader that is slow would get ever more. 0 means no bound.
-func (j *job) bound(ctx context.Context, replicas, timeouts int) time.Duration {
+// of them would only add load. Writes to a busy group get longer, see giveUps. 0 means no bound.
+func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) time.Duration {
 	deadline, ok := ctx.Deadline()
-	if !ok || j.first == 0 || replicas < 2 || timeouts >= 2 || led(j.name) && !j.giveUps.left() {
+	if !ok || j.first == 0 || replicas < 2 || timeouts >= 2 {
 		return 0
 	}
 	bound := j.first << timeouts
+	if led(j.name) {
+		bound = j.giveUps.after(groupCall{group, j.name}, bound)
+	}
 	if time.Until(deadline) < bound+tooLate {
 		return 0
 	}
@@ -70,7 +71,7 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 		j.leave()
 		return "", j.judged(status.Error(codes.Unavailable, "no replica is known"))
 	}
-	bound := j.bound(ctx, len(askable(m.Group(p.Group))), a.timeouts)
+	bound := j.bound(ctx, p.Group, len(askable(m.Group(p.Group))), a.timeouts)
 	var r result
 	if hedged(j.name) && len(askable(m.Group(p.Group))) > 1 {
 		r = j.hedge(ctx, m, p, node, a, bound)
@@ -135,6 +136,8 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 	r.took = time.Since(start)
 	if r.err != nil {
 		r.take = nil
+	} else if led(j.name) {
+		j.giveUps.took(groupCall{p.Group, j.name}, r.took)
 	}
 	if j.late(ctx, bound, r.err) {
 		r.err = &lateError{node, r.took}
@@ -237,97 +240,4 @@ func (j *job) hedgeEnded(m *clusterv1.Map, p Part, first, second string, won res
 	if open && won.took*2 < elapsed {
 		j.replicas.overtaken(m, p.Group, first)
 	}
-}
-
-const (
-	// A second replica is asked no sooner and no later than that.
-	hedgeSoonest = 50 * time.Millisecond
-	hedgeLatest  = 2 * time.Second
-	// Without experience.
-	hedgeFirst = 200 * time.Millisecond
-	// Second calls per first call, on average, and how many may come at once: all
-	// of them slow at the same time means load, which more calls would add to.
-	hedgeShare = 0.05
-	hedgeBurst = 20
-)
-
-// hedges knows how long calls usually take, and how many more may be made.
-type hedges struct {
-	mu     sync.Mutex
-	tokens float64
-	usual  map[string]time.Duration // by call: what 19 of 20 stay below
-}
-
-func newHedges() *hedges {
-	return &hedges{tokens: hedgeBurst, usual: map[string]time.Duration{}}
-}
-
-// delay counts a call and returns after which time it is slow.
-func (h *hedges) delay(call string) time.Duration {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.tokens = min(hedgeBurst, h.tokens+hedgeShare)
-	usual, known := h.usual[call]
-	if !known {
-		return hedgeFirst
-	}
-	return max(hedgeSoonest, min(usual*3/2, hedgeLatest))
-}
-
-// took learns from a call that was answered. The estimate rises nineteen times as
-// far for a slower call as it falls for a faster one, so it settles where one of
-// twenty is slower.
-func (h *hedges) took(call string, d time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	usual, known := h.usual[call]
-	if !known {
-		usual = hedgeFirst * 2 / 3
-	}
-	step := usual / 200
-	if d > usual {
-		usual += 19 * step
-	} else {
-		usual -= step
-	}
-	h.usual[call] = max(time.Millisecond, min(usual, hedgeLatest))
-}
-
-// allow spends a token.
-func (h *hedges) allow() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.tokens < 1 {
-		return false
-	}
-	h.tokens--
-	return true
-}
-
-const (
-	// Writes given up per write, on average, and how many may be at once: what is
-	// under way to a leader in the moment in which it hangs.
-	giveUpShare = 0.05
-	giveUpBurst = 256
-)
-
-// giveUps bounds the writes that are proposed again because the first attempt took
-// long.
-type giveUps struct {
-	mu    sync.Mutex
-	spent float64
-}
-
-// left counts a write and tells whether it may be given up.
-func (g *giveUps) left() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.spent = max(0, g.spent-giveUpShare)
-	return g.spent < giveUpBurst
-}
-
-func (g *giveUps) spend() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.spent++
 }
