@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
 )
@@ -23,8 +25,14 @@ type zoned struct {
 	lag time.Duration
 }
 
-func newZoned(t *testing.T, zone string) *zoned {
+func newZoned(t *testing.T, zone string) *zoned { return newZonedOf(t, zone, 3) }
+
+// newZonedOf has more nodes in its map, which have no replicas.
+func newZonedOf(t *testing.T, zone string, nodes int) *zoned {
 	c := &zoned{fakeCluster: newFakeCluster(t, 1, 1, 3)}
+	for i := 4; i <= nodes; i++ {
+		c.truth.Proto().Nodes = append(c.truth.Proto().Nodes, &clusterv1.Node{NodeId: fmt.Sprintf("n%d", i), ApiAddress: fmt.Sprintf("n%d:1", i)})
+	}
 	for _, node := range c.truth.Proto().GetNodes() {
 		node.Zone = strings.Replace(node.GetNodeId(), "n", "z", 1)
 	}
@@ -73,6 +81,24 @@ func TestReadsStayInTheirZone(t *testing.T) {
 				t.Errorf("a router in zone %q read %d times in z2, and counts %v: %v", zone, near, bytes, err)
 			}
 		})
+	}
+}
+
+// A router asks about as many nodes a second for their progress, however many there are.
+func TestProgressIsAskedLessOftenInLargeClusters(t *testing.T) {
+	calls := map[int]int{}
+	for _, nodes := range []int{3, 9} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newZonedOf(t, "z2", nodes)
+			for range 3 {
+				c.read(t)
+			}
+			calls[nodes] = len(c.calls("GroupStatus"))
+		})
+	}
+	// The three nodes with a replica of the group are asked.
+	if calls[3] < 24 || calls[9] == 0 || calls[9] > calls[3]/2 {
+		t.Errorf("calls in nine seconds, by the nodes of the cluster: %v", calls)
 	}
 }
 

@@ -10,8 +10,10 @@ import (
 )
 
 const (
-	// While a router with a zone reads, it asks nodes that often how far their replicas are.
-	progressAge = time.Second
+	// While a router with a zone reads, it asks progressNodes nodes in each progressAge how far their replicas are. In a
+	// larger cluster each node is asked less often, or these calls would grow with the square of the nodes.
+	progressAge   = time.Second
+	progressNodes = 3
 	// A replica is behind if it has not applied what another one had that long before.
 	behindAfter = progressAge / 2
 	// A node with so many more calls under way than one in another zone has enough to do.
@@ -47,19 +49,22 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 	if r.zone == "" || len(members) < 2 || !slices.ContainsFunc(members, own) {
 		return ""
 	}
+	age := min(progressAge*time.Duration(max(1, len(m.Proto().GetNodes())/progressNodes)), leaderAge)
 	best, least, first := "", int64(0), rand.IntN(len(members))
 	for i := range members {
 		replica := members[(first+i)%len(members)]
 		node := replica.GetNodeId()
 		h := r.host(node)
-		if now.Sub(h.askedAt) >= progressAge {
+		behind := r.behind[rested{group.GetGroupId(), node}]
+		// A replica in the router's own zone is to be used again as soon as it has caught up.
+		if since := now.Sub(h.askedAt); since >= age || behind && own(replica) && since >= progressAge {
 			r.learn(m, node)
 		}
 		calls := h.calls.Load()
 		if !own(replica) {
 			calls += spillCalls
 		}
-		if !slices.Contains(tried, node) && r.awake(group.GetGroupId(), node) && !r.behind[rested{group.GetGroupId(), node}] && (best == "" || calls < least) {
+		if !slices.Contains(tried, node) && r.awake(group.GetGroupId(), node) && !behind && (best == "" || calls < least) {
 			best, least = node, calls
 		}
 	}
