@@ -51,11 +51,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	table, err := known.ranges(tx, &h)
-	if err != nil {
-		return nil, err
-	}
-	under, _, err := loadMoves(tx, &h)
+	table, under, err := known.ranges(tx, &h)
 	if err != nil {
 		return nil, err
 	}

@@ -40,6 +40,8 @@ type memory struct {
 type leftRanges struct {
 	applied uint64
 	table   ranges.Table
+	// The group takes part in a move.
+	moving bool
 }
 
 // groupState is what every update begins with.
@@ -74,12 +76,17 @@ func (m *memory) forget() {
 	m.index.Clear()
 }
 
-// ranges returns those of a reader's state, which must not change them.
-func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, error) {
-	if left := m.left.Load(); left != nil && left.applied == h.applied {
-		return left.table, nil
+// ranges returns the ranges and the moves of a reader's state. The reader must not change them.
+func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, []*raftlogv1.Move, error) {
+	if left := m.left.Load(); left != nil && left.applied == h.applied && !left.moving {
+		return left.table, nil, nil
 	}
-	return ranges.Load(tx)
+	table, err := ranges.Load(tx)
+	if err != nil {
+		return table, nil, err
+	}
+	under, _, err := loadMoves(tx, h)
+	return table, under, err
 }
 
 // update runs fn in a transaction that changes the state that it is given, and the store with
@@ -103,7 +110,7 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 		m.blocks = &metastorev1.BlockDecoder{}
 	default:
 		m.group = known
-		m.left.Store(&leftRanges{known.header.applied, known.ranges})
+		m.left.Store(&leftRanges{known.header.applied, known.ranges, len(known.moves) > 0})
 	}
 	return err
 }
