@@ -23,7 +23,7 @@ const (
 
 const (
 	// slots is the number of jobs that a worker holds at a time.
-	slots = 2
+	slots = 1
 	// quiet ends compaction if the server keeps back jobs that are full. It exceeds the lease of a job that got lost.
 	quiet = 20 * time.Second
 	// refusalPause is how long a caller waits after the server refused it.
