@@ -32,8 +32,9 @@ const (
 	MaxPollBytes   = 64 << 20
 	// Decisions of one poll that may be refused before it fails.
 	maxDecisions = 4
-	// Jobs are not handed out with less time left than this.
-	assignWithin = 300 * time.Millisecond
+	// Jobs are handed out only if the caller waits for at least assignWithin. A busy group requires more, but no more
+	// than assignWithinMax, which a new offer always has.
+	assignWithin, assignWithinMax = 300 * time.Millisecond, time.Second
 )
 
 // polls decides what workers ask of a group: one after the other, since each
@@ -54,6 +55,8 @@ type polls struct {
 
 	turn    chan struct{} // full while a poll is decided
 	waiting atomic.Int64
+	// How long the last decision took to be applied. The poll that has the turn owns it.
+	lastProposal time.Duration
 
 	// Hears that results were taken over.
 	completed func()
@@ -181,14 +184,14 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	if err := ctx.Err(); err != nil {
 		return decision{}, err
 	}
+	// Reports are worth taking even if the response comes late.
+	asked.ReportsOnly = asked.ReportsOnly || len(asked.Updates) > 0 && p.tooLateToAssign(ctx)
 	d, err := p.decide(asked)
 	if err != nil {
 		return decision{}, err
 	}
 	p.decided()
-	// Jobs whose assignment nobody hears of wait for the end of a lease, and count it
-	// as a failure.
-	if deadline, limited := ctx.Deadline(); limited && len(d.Assign) > 0 && time.Until(deadline) < assignWithin {
+	if len(d.Assign) > 0 && p.tooLateToAssign(ctx) {
 		return decision{}, fmt.Errorf("%w: too little time is left to hand out jobs", context.DeadlineExceeded)
 	}
 	if d.Empty() {
@@ -203,7 +206,9 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 		p.metrics.reported(d.Decision)
 		return d, nil
 	}
+	proposed := time.Now()
 	err = p.propose(ctx, d)
+	p.lastProposal = time.Since(proposed)
 	if len(d.Complete) > 0 { // even if it is not known whether it was applied
 		p.completed()
 	}
@@ -215,6 +220,13 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	p.metrics.carriedOut(d.Decision)
 	p.ended(ctx, d.Complete)
 	return d, nil
+}
+
+// tooLateToAssign reports whether the caller is likely to be gone before a decision is applied. A job whose assignment
+// nobody receives waits for the end of its lease, and that counts as a failure of the job.
+func (p *polls) tooLateToAssign(ctx context.Context) bool {
+	deadline, limited := ctx.Deadline()
+	return limited && time.Until(deadline) < min(max(assignWithin, 2*p.lastProposal), assignWithinMax)
 }
 
 // decide reads the replica's state and decides on it.

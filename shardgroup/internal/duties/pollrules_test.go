@@ -1,7 +1,9 @@
 package duties
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skerrydb/skerry/planner/schedule"
@@ -21,4 +23,21 @@ func TestNoTombstonesByADoubtedClock(t *testing.T) {
 			t.Errorf("%v, rules %+v", err, rules)
 		}
 	}
+}
+
+// A busy group needs more time to hand out jobs, but one slow decision must not keep it from ever doing so again.
+func TestTimeToAssignFollowsTheGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ms = time.Millisecond
+		for _, test := range []struct {
+			lastProposal, left time.Duration
+			late               bool
+		}{{2 * ms, 200 * ms, true}, {2 * ms, 400 * ms, false}, {400 * ms, 700 * ms, true}, {400 * ms, 900 * ms, false}, {5000 * ms, 1200 * ms, false}} {
+			ctx, cancel := context.WithTimeout(t.Context(), test.left)
+			if late := (&polls{lastProposal: test.lastProposal}).tooLateToAssign(ctx); late != test.late {
+				t.Errorf("with %s left, after a decision of %s: too late is %t", test.left, test.lastProposal, late)
+			}
+			cancel()
+		}
+	})
 }
