@@ -329,7 +329,7 @@ func benchPollCommand() cli.Command {
 	r := &benchRun{name: "poll"}
 	r.validate = func() error { return checkSlots(r.slots) }
 	more := func(set *flag.FlagSet) {
-		set.DurationVar(&r.quiet, "quiet", 5*time.Second, "`DURATION` how long no worker must have had a job for it to be the end")
+		set.DurationVar(&r.quiet, "quiet", 10*time.Second, "`DURATION` how long no worker must have had a job for it to be the end")
 		slotsVar(set, &r.slots)
 	}
 	return r.command("compact everything, without objects, and measure polls", `Workers report results for which there are no objects: do that only to a metastore that

@@ -27,7 +27,7 @@ Each run creates a cluster of three nodes, grows it with skerry rebalance start 
 each node its CPU quota. It measures adds, segments added and compacted, small queries, and the
 highest rate of a steady mix of all three at which the compaction backlog stays flat. The sizes
 take turns, and the table has the medians. -callers is for each node then, and the defaults are
--blocks 16000 -days 0.04 -tenants 200 -shards 64 -repeat 3 -duration 10s. With -target and -pid it
+-blocks 10000 -days 0.04 -tenants 200 -shards 64 -repeat 3 -duration 10s. With -target and -pid it
 measures an empty metastore that runs on this machine instead, once, under the same quotas.
 `
 
@@ -99,7 +99,7 @@ func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 			return flags.Usagef("-%s does not go with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
 		}
 	}
-	defaults := map[string]string{"blocks": "16000", "days": "0.04", "tenants": "200", "shards": "64", "repeat": "3", "duration": "10s", "nodes": "3"}
+	defaults := map[string]string{"blocks": "10000", "days": "0.04", "tenants": "200", "shards": "64", "repeat": "3", "duration": "10s", "nodes": "3"}
 	if len(f.targets) > 0 {
 		if given["nodes"] || given["repeat"] {
 			return flags.Usagef("a -target is measured once, as it is: leave out -nodes and -repeat")

@@ -48,7 +48,7 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	f.declareLocal(set, 1, "4")
 	set.Var(f.size, "size", "`WORD` tiny (2,000 blocks, only to see that it works), small (100,000), 1M, 5M")
 	set.StringVar(&f.engine, "engine", "", "`NAMES` measure the state machine alone, over one storage engine after the other, each in a process of its own: pebble, bbolt, or with a sync of their own at each entry pebble-sync, bbolt-sync")
-	set.DurationVar(&f.quiet, "quiet", 5*time.Second, "`DURATION` how long no worker must have had a job for compaction to be at its end")
+	set.DurationVar(&f.quiet, "quiet", 10*time.Second, "`DURATION` how long no worker must have had a job for compaction to be at its end")
 	slotsVar(set, &f.slots)
 	set.IntVar(&f.repeat, "repeat", 0, "`N` repetitions of each measurement, and leaders that are killed; 0 for those of the size")
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` of each measurement; 0 for that of the size")
