@@ -16,7 +16,7 @@ import (
 var rewrite = flag.Bool("rewrite", false, "write what the scripts print into them")
 
 // TestScripts runs testdata/*.txt: paragraphs of a drawing, commands, "----", and
-// what they print. Commands: plan; check NODE STATE; choose. The drawing's lines
+// what they print. Commands: plan; check NODE STATE; choose; spreading. The drawing's lines
 // come first, and hold for the paragraph only.
 func TestScripts(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txt")
@@ -48,7 +48,7 @@ func runScript(content string) string {
 		var lines, commands []string
 		for line := range strings.SplitSeq(input, "\n") {
 			switch word, _, _ := strings.Cut(line, " "); word {
-			case "plan", "check", "choose":
+			case "plan", "check", "choose", "spreading":
 				commands = append(commands, line)
 			default:
 				lines = append(lines, line)
@@ -91,6 +91,9 @@ func runCommands(lines string, commands []string) string {
 			each("impossible: ", v.Impossible)
 			each("obstacle: ", v.Obstacles)
 			each("step: ", v.Steps)
+		case "spreading":
+			left, blocked := placement.Spreading(d.Picture, placement.Defaults())
+			fmt.Fprintf(&b, "left: %q, blocked: %q\n", left, blocked)
 		case "choose":
 			nodes, err := placement.ChooseNodes(d.Picture, placement.Defaults())
 			fmt.Fprintln(&b, nodes, err)

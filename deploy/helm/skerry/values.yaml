@@ -18,7 +18,7 @@ overrides: {}
 # How the cluster is founded, once. This cannot be changed later.
 init:
   enabled: true
-  groups: 4              # groups of data; at least as many as the nodes that you expect
+  groups: 4              # groups of data at first; skerry rebalance start adds more for more nodes
   streamsGroups: 0       # how many of them take new segments; 0: one stream replica for each node
 
 # Moves replicas off nodes before an upgrade removes them.

@@ -93,6 +93,8 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
 	})
 	m.listGroupChanges(created, slices.Concat(ofStreams, ofTenants))
+	// An operator's number is recorded even if no range moves, because the next plan would change it otherwise.
+	m.plan.Resizes = m.plan.Resizes || count.want != c.countStreamGroups(nil, count.have, sum(ofStreams).GetAdds()).want
 	m.explain(ofTenants)
 	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
 	uneven := max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance

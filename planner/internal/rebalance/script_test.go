@@ -52,6 +52,7 @@ type script struct {
 	// The last plan, and the map that it was made of.
 	plan rebalance.Plan
 	of   *clusterv1.RangeMap
+	goal *clusterv1.RebalanceGoal
 }
 
 func (s *script) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }
@@ -70,6 +71,25 @@ func (s *script) do(t *testing.T, words []string) {
 	case "cluster": // a new one, with its groups on the nodes a, b and c; there are d, e and f, too
 		s.world = newWorld(t, 1, int(n["groups"]), max(1, int(n["streams"])))
 		s.waves = n["waves"] > 0
+	case "nodes": // a new cluster whose groups follow its nodes; a zone may be empty
+		s.world = newWorldOf(t, 1, int(n["groups"]), max(1, int(n["streams"])), strings.Split(text["zones"], ","))
+		s.follows = true
+	case "join":
+		for zone := range strings.SplitSeq(text["zones"], ",") {
+			s.join(zone)
+		}
+	case "draining", "decommissioning":
+		for id := range strings.SplitSeq(words[1], ",") {
+			s.setState(id, clusterv1.NodeState(clusterv1.NodeState_value["NODE_STATE_"+strings.ToUpper(words[0])]))
+		}
+	case "away", "back":
+		for id := range strings.SplitSeq(words[1], ",") {
+			s.silent[id] = words[0] == "away"
+		}
+	case "groups":
+		s.sayGroups()
+	case "rebalance": // as skerry rebalance start does it after nodes have changed
+		s.begin(&clusterv1.Rebalance{Goal: s.recorded(goal)})
 	case "create":
 		for range max(1, int(n["count"])) {
 			s.create(strings.Split(cmp.Or(text["on"], "d,e,f"), ",")...)
@@ -93,14 +113,14 @@ func (s *script) do(t *testing.T, words []string) {
 		settings := &clusterv1.Settings{Rebalance: clusterv1.RebalanceMode(clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(text["rebalance"])])}
 		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings}}})
 	case "plan":
-		s.plan, s.of = s.cluster().Plan(s.survey(), goal), s.Map
-		s.sayPlan()
+		s.plan, s.of, s.goal = s.cluster().Plan(s.survey(), goal), s.Map, goal
+		s.sayPlan(n["brief"] > 0)
 	case "start":
 		if err := s.cluster().Outdated(s.plan.RebalancePlan, s.of, s.survey()); err != nil {
 			s.say("out of date: %v", err)
 			return
 		}
-		s.begin(&clusterv1.Rebalance{Moves: s.plan.Moves, BytesPerSecond: uint64(n["mib"] * mib), MovesAtOnce: uint32(n["moves"])})
+		s.begin(&clusterv1.Rebalance{Moves: s.plan.Moves, Goal: s.recorded(s.goal), BytesPerSecond: uint64(n["mib"] * mib), MovesAtOnce: uint32(n["moves"])})
 	case "fill":
 		s.begin(&clusterv1.Rebalance{Goal: goal})
 	case "pause", "resume", "stop":
@@ -129,11 +149,43 @@ func (s *script) do(t *testing.T, words []string) {
 	}
 }
 
-func (s *script) sayPlan() {
+// recorded is the goal that the controller records for the one that an operator gave.
+func (s *script) recorded(goal *clusterv1.RebalanceGoal) *clusterv1.RebalanceGoal {
+	return &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(goal.GetStreamGroups(), s.cluster().ChosenStreamGroups())}
+}
+
+// sayGroups lists the data groups, and for those with streams their nodes and how many of the shards 1 to 64 they have.
+func (s *script) sayGroups() {
+	shards := map[uint64]int{}
+	for shard := range uint32(64) {
+		for _, r := range s.Map.Ranges {
+			if r.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM && r.Contains(clusterv1.StreamPoint(shard+1)) {
+				shards[r.GroupId]++
+			}
+		}
+	}
+	var groups []string
+	for _, g := range s.Map.Groups[1:] {
+		text := fmt.Sprint(g.GroupId)
+		if shards[g.GroupId] > 0 {
+			text += fmt.Sprintf(" (%d shards on %s)", shards[g.GroupId], strings.Join(s.cluster().Groups[g.GroupId].Nodes, ""))
+		}
+		groups = append(groups, text)
+	}
+	s.say("groups: %s", strings.Join(groups, ", "))
+}
+
+func (s *script) sayPlan(brief bool) {
 	for _, m := range s.plan.Moves {
+		if brief {
+			break
+		}
 		s.say("%s %016x-%016x: group %d to %d, %d MiB, load %.2f: %s", strings.ToLower(m.Keyspace.String()[len("KEYSPACE_"):]), m.Lo, m.Hi, m.FromGroup, m.ToGroup, m.Bytes/mib, m.Processors, m.Why)
 	}
 	s.say("%d moves: skew of load %.2f to %.2f, of size %.2f to %.2f", len(s.plan.Moves), s.plan.Before.Load, s.plan.After.Load, s.plan.Before.Size, s.plan.After.Size)
+	if s.follows {
+		s.say("creates %v, removes %v; streams from %d to %d", s.plan.CreatedGroups, s.plan.RemovedGroups, s.plan.StreamGroupsBefore, s.plan.StreamGroupsAfter)
+	}
 	for _, note := range s.plan.Notes {
 		s.say("note: %s", note)
 	}

@@ -3,6 +3,7 @@ package rebalance_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -45,6 +46,8 @@ type world struct {
 	follows bool
 	disks   map[string]*nodev1.DiskReport
 	lost    map[uint64]bool
+	// Nodes that do not report.
+	silent map[string]bool
 
 	// Bytes that moves still have to copy, and what has moved.
 	left         map[uint64]float64
@@ -62,25 +65,58 @@ type source struct {
 }
 
 func newWorld(t testing.TB, seed uint64, groups, streamGroups int) *world {
+	return newWorldOf(t, seed, groups, streamGroups, make([]string, 6))
+}
+
+// newWorldOf has a node in each of the zones, named from a on. The first three hold all groups.
+func newWorldOf(t testing.TB, seed uint64, groups, streamGroups int, zones []string) *world {
 	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
 	check(t, err)
 	db, err := engine.DB(clusterv1.DirectoryGroup)
 	check(t, err)
 	w := &world{
 		t: t, random: rand.New(rand.NewPCG(seed, 0)), machine: statemachine.NewDirectory(db, statemachine.NewCache(mib)), now: midnight,
-		disks: map[string]*nodev1.DiskReport{}, lost: map[uint64]bool{}, left: map[uint64]float64{},
+		disks: map[string]*nodev1.DiskReport{}, lost: map[uint64]bool{}, silent: map[string]bool{}, left: map[uint64]float64{},
 	}
 	t.Cleanup(func() { check(t, errors.Join(w.machine.Close(), engine.Close())) })
 	var nodes []*clusterv1.Node
-	for _, id := range []string{"a", "b", "c", "d", "e", "f"} {
-		nodes = append(nodes, &clusterv1.Node{NodeId: id, RaftAddress: id + ":1", ApiAddress: id + ":2", Boots: 1, MaxFormat: clusterv1.MaxFormat})
-		w.disks[id] = &nodev1.DiskReport{FreeBytes: 1 << 40, TotalBytes: 1 << 41, Sync: int64(time.Millisecond)}
+	for _, zone := range zones {
+		nodes = append(nodes, w.newNode(zone))
 	}
 	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "c", Groups: groups, StreamGroups: streamGroups, Node: nodes[0], Peers: nodes[1:3]})
 	check(t, err)
 	m.Nodes = nodes
 	w.apply(raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY, nil, &raftlogv1.BootstrapDirectory{Map: m})
 	return w
+}
+
+func (w *world) newNode(zone string) *clusterv1.Node {
+	id := string(rune('a' + len(w.disks)))
+	w.disks[id] = &nodev1.DiskReport{FreeBytes: 1 << 40, TotalBytes: 1 << 41, Sync: int64(time.Millisecond)}
+	return &clusterv1.Node{NodeId: id, Zone: zone, RaftAddress: id + ":1", ApiAddress: id + ":2", Boots: 1, MaxFormat: clusterv1.MaxFormat}
+}
+
+func (w *world) join(zone string) {
+	w.now = w.now.Add(tick)
+	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_RegisterNode{RegisterNode: &raftlogv1.RegisterNode{Node: w.newNode(zone)}}})
+}
+
+// setState changes a node's state. Its replicas stay, since this world has no placement.
+func (w *world) setState(id string, state clusterv1.NodeState) {
+	w.now = w.now.Add(tick)
+	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}}})
+}
+
+// settleGroups does what the controller does for groups that were created, or that are to be removed.
+func (w *world) settleGroups() {
+	for _, g := range w.Map.Groups {
+		switch g.State {
+		case clusterv1.GroupState_GROUP_STATE_CREATING:
+			w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateGroup{ActivateGroup: &raftlogv1.ActivateGroup{GroupId: g.GroupId}}})
+		case clusterv1.GroupState_GROUP_STATE_LEAVING:
+			w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_RemoveGroup{RemoveGroup: &raftlogv1.RemoveGroup{GroupId: g.GroupId}}})
+		}
+	}
 }
 
 func check(t testing.TB, err error) {
@@ -203,14 +239,17 @@ func (w *world) cluster() rebalance.Cluster {
 		if w.lost[g.GroupId] {
 			state = nodev1.ReplicaState_REPLICA_STATE_FAILED
 		}
+		leader := g.Replicas[max(0, slices.IndexFunc(g.Replicas, func(r *clusterv1.Replica) bool { return !w.silent[r.NodeId] }))]
 		for _, r := range g.Replicas {
 			members.Voters[r.ReplicaId] = r.NodeId
 			report := p.Nodes[r.NodeId].Report
 			report.Replicas = append(report.Replicas, &nodev1.GroupReplica{
-				GroupId: g.GroupId, ReplicaId: r.ReplicaId, LeaderReplicaId: g.Replicas[0].ReplicaId, State: state, Membership: members,
+				GroupId: g.GroupId, ReplicaId: r.ReplicaId, LeaderReplicaId: leader.ReplicaId, State: state, Membership: members,
 			})
 		}
 	}
+	maps.DeleteFunc(p.Nodes, func(id string, _ placement.NodeView) bool { return w.silent[id] })
+	p.Since = w.now.Add(-time.Minute)
 	c := placement.JudgeRanges(p, placement.Defaults(), w.Operations)
 	if !w.follows {
 		c.Capacity = clusterv1.CapacityOf(w.Map.Nodes[:3], 3)
@@ -237,6 +276,7 @@ func (w *world) tick() {
 			w.operate(c, op)
 		}
 	}
+	w.settleGroups()
 }
 
 // operate does what groups do for an operation in a tick.

@@ -127,6 +127,8 @@ func (d *Drawing) node(id string, words []string) error {
 			row.State = clusterv1.NodeState(clusterv1.NodeState_value["NODE_STATE_"+upper])
 		case "for": // in this state
 			row.StateSince = int64(ago(value))
+		case "joined":
+			row.JoinedAt = int64(ago(value))
 		case "reason":
 			row.StateReason = value
 		case "silent":

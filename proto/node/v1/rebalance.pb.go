@@ -545,7 +545,7 @@ type RebalancePlan struct {
 	// The number of groups with streams.
 	StreamGroupsBefore uint32 `protobuf:"varint,10,opt,name=stream_groups_before,json=streamGroupsBefore,proto3" json:"stream_groups_before,omitempty"`
 	StreamGroupsAfter  uint32 `protobuf:"varint,11,opt,name=stream_groups_after,json=streamGroupsAfter,proto3" json:"stream_groups_after,omitempty"`
-	// The number of groups or of stream groups is due to change.
+	// The number of groups or of stream groups is due to change, or the goal overrules such a change.
 	Resizes       bool `protobuf:"varint,12,opt,name=resizes,proto3" json:"resizes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

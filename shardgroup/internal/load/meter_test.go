@@ -81,3 +81,21 @@ func TestManyPoints(t *testing.T) {
 		t.Errorf("%d points with %d bytes, beginning with %v", len(points), all, points[:3])
 	}
 }
+
+func TestResultsCountWhereTheirJobRan(t *testing.T) {
+	start := time.Now()
+	m := NewMeter(start)
+	m.Compacted("a", 7, 1)
+	m.Compacted("b", 7, 1)
+	m.Compacted("a", 7, 2)
+	got := map[uint64]float64{}
+	for _, sample := range m.Samples(start.Add(time.Second), 100) {
+		got[sample.GetFirst()] = sample.GetLoad().GetResults()
+		if sample.GetLoad().GetAdds() != 0 || sample.GetLoad().WriteProcessors() == 0 {
+			t.Errorf("results must be load, but no adds: %v", sample)
+		}
+	}
+	if len(got) != 2 || got[clusterv1.StreamPoint(7)] != 2 || got[clusterv1.TenantPoint("a", 7)] != 1 {
+		t.Errorf("got %v, want 2 results a second for the stream and 1 for the tenant's shard", got)
+	}
+}

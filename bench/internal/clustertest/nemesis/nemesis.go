@@ -43,6 +43,9 @@ type Options struct {
 	Ahead time.Duration
 	// The cluster rebalances by itself while it is struck.
 	Rebalance bool
+	// With Rebalance: nodes join until all places are taken and leave until three are left, again and again, so that
+	// the cluster creates and removes groups.
+	Scale bool
 	// With Rebalance: a folder in which it makes backups meanwhile. It also compares its replicas then.
 	Backups string
 }
@@ -57,6 +60,7 @@ type Nemesis struct {
 	deck    []kind
 	ids     map[*clustertest.Node]string   // of the members
 	owed    map[string]clusterv1.NodeState // what the directory must still be told
+	scaling scaling
 
 	mu     sync.Mutex
 	counts map[string]int
@@ -74,6 +78,7 @@ func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis,
 	n := &Nemesis{
 		cluster: cluster, options: options, random: rand.New(rand.NewPCG(options.Seed, 1)), begun: time.Now(),
 		ids: map[*clustertest.Node]string{}, owed: map[string]clusterv1.NodeState{}, counts: map[string]int{},
+		scaling: scaling{since: time.Now()},
 	}
 	for _, name := range options.Kinds {
 		if !slices.ContainsFunc(kinds(), func(k kind) bool { return k.name == name }) {
@@ -150,7 +155,7 @@ func (n *Nemesis) write(e event) {
 // operators did. An error is one of the tools, not of the cluster.
 func (n *Nemesis) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := errors.Join(n.tend(ctx), n.rebalancing(ctx, true)); err != nil {
+		if err := errors.Join(n.tend(ctx), n.rebalancing(ctx, true), n.scale(ctx)); err != nil {
 			return err
 		}
 		if err := n.strike(ctx, n.draw()); err != nil {
@@ -174,7 +179,10 @@ func (n *Nemesis) draw() kind {
 
 // kinds are those to draw from.
 func (n *Nemesis) kinds() []kind {
-	return slices.DeleteFunc(kinds(), func(k kind) bool { return len(n.options.Kinds) > 0 && !slices.Contains(n.options.Kinds, k.name) })
+	return slices.DeleteFunc(kinds(), func(k kind) bool {
+		scales := k.name == "join" || k.name == "decommission" || k.name == "create group"
+		return n.options.Scale && scales || len(n.options.Kinds) > 0 && !slices.Contains(n.options.Kinds, k.name)
+	})
 }
 
 // companions is how many strikes there are for each one that has another in its

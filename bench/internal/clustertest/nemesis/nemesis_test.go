@@ -34,6 +34,7 @@ var (
 	readers = flag.Int("nemesis.readers", 0, "clients that read; 0 is the default")
 	loaded  = flag.Int("nemesis.blocks", 0, "blocks that are there before, so that ranges take longer to move")
 	balance = flag.Bool("nemesis.rebalance", true, "the cluster rebalances by itself, within seconds")
+	scale   = flag.Int("nemesis.scale", 0, "the cluster grows to this many nodes and shrinks to 3, again and again; 0 for no scaling")
 	reading = flag.Duration("nemesis.read-pace", 0, "mean pause of each reader between two queries; 0 is -nemesis.pace")
 )
 
@@ -62,7 +63,14 @@ func TestNemesis(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := found(t, clustertest.ClusterOptions{Dir: dir, Binary: path, Founders: *nodes, Spares: 2, Args: []string{
+	spares := 2
+	if *scale != 0 {
+		if *scale <= *nodes || !*balance {
+			t.Fatalf("-nemesis.scale is %d: want more than the %d founding nodes, and -nemesis.rebalance", *scale, *nodes)
+		}
+		spares = *scale - *nodes
+	}
+	c := found(t, clustertest.ClusterOptions{Dir: dir, Binary: path, Founders: *nodes, Spares: spares, Args: []string{
 		"-disk.low-bytes", fmt.Sprint(nemesis.LowBytes), "-disk.full-bytes", fmt.Sprint(nemesis.FullBytes), "-disk.stall-timeout", "3s",
 	}})
 	if *loaded > 0 {
@@ -76,7 +84,7 @@ func TestNemesis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead, Rebalance: *balance}
+	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead, Rebalance: *balance, Scale: *scale != 0}
 	if *backups {
 		options.Backups = filepath.Join(dir, "backups")
 		defer judgeBackups(t, c, path, options.Backups)
@@ -121,6 +129,9 @@ func TestNemesis(t *testing.T) {
 		t.Error(fault)
 	}
 	t.Logf("seed %d: %v", *seed, n.Counts())
+	if *scale != 0 && (n.Counts()["scaled out"] == 0 || n.Counts()["scaled in"] == 0) {
+		t.Error("the cluster did not complete both a scale-out and a scale-in: run it for longer")
+	}
 }
 
 // awaitHistory returns after the time of the strikes, or later: a busy machine needs longer

@@ -26,6 +26,9 @@ func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 			Rebalance: clusterv1.RebalanceMode_REBALANCE_MODE_AUTO, RebalanceAfter: int64(time.Second), GroupAdds: []uint32{5, 1000}[time.Since(n.begun)/tide%2],
 		}
 	}
+	if n.options.Scale {
+		settings.DirectoryReplicas = membersMin // with five, the cluster refuses to shrink to three nodes
+	}
 	if on && n.options.Backups != "" {
 		settings.BackupTo, settings.BackupEvery, settings.CompareEvery = n.options.Backups, int64(3*time.Second), int64(2*time.Second)
 	}

@@ -1,0 +1,92 @@
+package clustertest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// A cluster that an earlier release created is upgraded, grows from three nodes to six, and shrinks again. Clients add
+// and query all the while, and lose nothing.
+func TestScaleOutAndIn(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds and runs processes")
+	}
+	today := binary(t)
+	c := startCluster(t, ClusterOptions{Binary: released(t, FixedGroups), Spares: 3, Groups: 4})
+	skerry, spares := operator(t, today, c.Nodes[0].Public()), c.Nodes[3:]
+	loaded := t.TempDir() + "/load.json"
+	skerry("bench load -blocks 2000 -days 1 -out "+loaded, 0, "")
+	skerry("settings set directory-replicas=3", 0, "")
+	// The separate router stays at the earlier release.
+	for _, n := range c.Nodes[:3] {
+		must(t, n.Stop())
+		n.Process.Path = today
+		must(t, n.Start(), n.Process.AwaitReady(t.Context()))
+	}
+	underLoad(t, c, func() {
+		for _, n := range spares {
+			n.Process.Path = today
+			must(t, n.Start())
+		}
+		for _, n := range spares {
+			must(t, n.Process.AwaitReady(t.Context()))
+		}
+		soon(t, "doctor to advise a rebalance", func() bool {
+			state, err := c.State(t.Context())
+			for _, finding := range state.GetFindings() {
+				if err == nil && finding.GetCode() == "groups-mismatch-nodes" {
+					return true
+				}
+			}
+			return false
+		})
+		// The clients load a few shards only. With this setting replicas are spread by their number, and not by that load.
+		skerry("settings set rebalance=off", 0, "")
+		skerry("rebalance start -wait -wait-timeout 3m", 0, `to be created: groups 6, 7, 8, 9\s+groups with streams: from 1 to 2(?s:.*)done`)
+		wantLayout(t, c, 6, 8, 2)
+
+		for _, n := range spares {
+			skerry("decommission "+n.Advertised(), 0, "accepted")
+		}
+		skerry("rebalance start -wait -wait-timeout 3m", 0, `to be removed: groups 6, 7, 8, 9\s+groups with streams: from 2 to 1(?s:.*)done`)
+		wantLayout(t, c, 3, 4, 1)
+	})
+	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // it checks the responses
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	must(t, c.AwaitConverged(ctx, time.Minute), c.CheckStores(ctx))
+}
+
+// wantLayout requires the given numbers of nodes, data groups and stream groups. Each node must have one stream replica
+// and about four data replicas.
+func wantLayout(t *testing.T, c *Cluster, nodes, groups, streamGroups int) {
+	t.Helper()
+	state, err := c.State(t.Context())
+	must(t, err)
+	m, streams := state.GetMap(), map[uint64]bool{}
+	for _, r := range m.GetRanges() {
+		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+			streams[r.GetGroupId()] = true
+		}
+	}
+	replicas, streamReplicas := map[string]int{}, map[string]int{}
+	for _, g := range m.GetGroups()[1:] {
+		for _, r := range g.GetReplicas() {
+			replicas[r.GetNodeId()]++
+			if streams[g.GetGroupId()] {
+				streamReplicas[r.GetNodeId()]++
+			}
+		}
+	}
+	if len(replicas) != nodes || len(m.GetGroups())-1 != groups || len(streams) != streamGroups {
+		t.Fatalf("got %d nodes, %d groups and %d with streams, want %d, %d and %d", len(replicas), len(m.GetGroups())-1, len(streams), nodes, groups, streamGroups)
+	}
+	for id, count := range replicas {
+		if count < 3 || count > 5 || streamReplicas[id] != 1 {
+			t.Errorf("node %s has %d data replicas and %d stream replicas, want 3 to 5 and 1", id, count, streamReplicas[id])
+		}
+	}
+}
