@@ -17,12 +17,12 @@ func Spreading(p Picture, c Config) (left, blocked string) {
 	blocked = w.balanceBlocker()
 	changing, electing := 0, 0
 	for _, g := range w.groups {
-		if g.unfit() == "no quorum" || slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role != voterRole && (r.node == nil || !r.node.alive) }) {
-			continue // waiting would not end
+		if g.waitsForNodes() {
+			continue
 		}
 		steady := g.state != clusterv1.GroupState_GROUP_STATE_CREATING && g.state != clusterv1.GroupState_GROUP_STATE_LEAVING
 		changing += yes(!steady || slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role != voterRole && !r.failed() }))
-		electing += yes(g.leading() == nil)
+		electing += yes(g.leading() == nil || g.members == nil)
 	}
 	// The plan is made without the waiting times, since steps that only wait for them are still to come.
 	unsteady := p.Unsteady
@@ -33,13 +33,27 @@ func Spreading(p Picture, c Config) (left, blocked string) {
 		left = fmt.Sprintf("the replicas of %s are changing", count(changing, "group"))
 	case len(actions) > 0:
 		left = "next: " + actions[0].String()
-	case blocked != "":
-	case electing > 0 || !(balancer{w}).calm():
+	case electing > 0 || blocked == "" && !(balancer{w}).calm():
 		left = "waiting for all groups to report a leader and their voters"
 	case unsteady && len(w.nodes) > 1:
 		left = "measuring the load of the groups"
 	}
 	return left, blocked
+}
+
+// waitsForNodes reports whether the group cannot go on without nodes that are down, or replicas that cannot be started.
+// It goes by the map, because only a leader reports the members.
+func (g *group) waitsForNodes() bool {
+	voters, usable := 0, 0
+	for _, r := range g.rows {
+		up := r.node != nil && r.node.alive
+		if r.role == learnerRole && !up {
+			return true
+		}
+		voters += yes(r.role == voterRole)
+		usable += yes(r.role == voterRole && up && !r.failed())
+	}
+	return usable < quorum(voters)
 }
 
 // balanceBlocker names a lasting reason why no replica moves for balance; empty if there is none.
