@@ -64,7 +64,7 @@ func TestInitFounds(t *testing.T) {
 			t.Errorf("%s was founded %d times, with %v", n.Address, n.Founds, n.Says.GetFounding().GetCluster())
 		}
 	}
-	if streams := len(m.GetRanges()) - 8; streams != 2 || m.GetCluster().GetSettings() != nil {
+	if streams := len(m.GetRanges()) - 8; streams != 1 || m.GetCluster().GetSettings() != nil {
 		t.Errorf("%d stream groups, settings %v", streams, m.GetCluster().GetSettings())
 	}
 	// A second time nothing happens; with another set it is refused.
@@ -88,6 +88,26 @@ func TestInitFounds(t *testing.T) {
 	}
 	if late.Founds != 0 || nodes[0].Founds != 1 {
 		t.Error("a refusal changed something")
+	}
+}
+
+func TestInitFitsGroupsToNodes(t *testing.T) {
+	for flags, want := range map[string]struct{ groups, streamGroups int }{
+		"":                                {4, 1},
+		"-streams.groups 9":               {9, 9},
+		"-replication-factor 1":           {12, 3},
+		"-replication-factor 1 -groups 2": {2, 2},
+	} {
+		nodes := startWaitingNodes(t, 3)
+		code, out, errs := runInit(t, append(strings.Fields(flags), "-nodes", addressesOf(nodes))...)
+		if code != exitOK {
+			t.Fatalf("%q: exit %d, %s%s", flags, code, out, errs)
+		}
+		m := nodes[0].Says.GetFounding()
+		groups := len(m.GetGroups()) - 1
+		if streamGroups := len(m.GetRanges()) - groups; groups != want.groups || streamGroups != want.streamGroups {
+			t.Errorf("%q: got %d groups and %d with streams, want %+v", flags, groups, streamGroups, want)
+		}
 	}
 }
 
@@ -172,16 +192,17 @@ func TestInitRefusals(t *testing.T) {
 
 func TestInitUsage(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                                 "-nodes is missing",
-		"-nodes a:1,b:2":                   "a cluster is founded with 1, 3 or 5 nodes",
-		"-nodes a:1,b:2,c:3,d,e,f":         "a cluster is founded with 1, 3 or 5 nodes",
-		"-nodes a:1,b:2,a:1":               "a:1 was given twice",
-		"-nodes a":                         `"a": want HOST:PORT`,
-		"-nodes a:1 -groups 0":             "-groups is 0",
-		"-nodes a:1 -streams.groups 9":     "-streams.groups is 9: want 0 to 4",
-		"-nodes a:1 -replication-factor 2": "-replication-factor is 2: want 1, 3 or 5",
-		"-nodes a:1 -timeout 0s":           "want more than 0",
-		"-nodes a:1 b:2":                   `unexpected argument "b:2"`,
+		"":                                       "-nodes is missing",
+		"-nodes a:1,b:2":                         "a cluster is founded with 1, 3 or 5 nodes",
+		"-nodes a:1,b:2,c:3,d,e,f":               "a cluster is founded with 1, 3 or 5 nodes",
+		"-nodes a:1,b:2,a:1":                     "a:1 was given twice",
+		"-nodes a":                               `"a": want HOST:PORT`,
+		"-nodes a:1 -groups 0":                   "-groups is 0",
+		"-nodes a:1 -streams.groups -1":          "-streams.groups is -1: want 0 to 1024",
+		"-nodes a:1 -groups 4 -streams.groups 9": "-streams.groups is 9: want 0 to 4",
+		"-nodes a:1 -replication-factor 2":       "-replication-factor is 2: want 1, 3 or 5",
+		"-nodes a:1 -timeout 0s":                 "want more than 0",
+		"-nodes a:1 b:2":                         `unexpected argument "b:2"`,
 	} {
 		if code, _, errs := runInit(t, strings.Fields(args)...); code != exitUsage || !strings.Contains(errs, want) {
 			t.Errorf("%s: exit %d, %q lacks %q", args, code, errs, want)
