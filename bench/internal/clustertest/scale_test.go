@@ -82,7 +82,8 @@ func wantLayout(t *testing.T, c *Cluster, nodes, groups, streamGroups int) {
 		}
 	}
 	if len(replicas) != nodes || len(m.GetGroups())-1 != groups || len(streams) != streamGroups {
-		t.Fatalf("got %d nodes, %d groups and %d with streams, want %d, %d and %d", len(replicas), len(m.GetGroups())-1, len(streams), nodes, groups, streamGroups)
+		t.Fatalf("got %d nodes, %d groups and %d with streams, want %d, %d and %d",
+			len(replicas), len(m.GetGroups())-1, len(streams), nodes, groups, streamGroups)
 	}
 	for id, count := range replicas {
 		if count < 3 || count > 5 || streamReplicas[id] != 1 {

@@ -142,7 +142,8 @@ func (f *Founding) founding() settings {
 	return settings{
 		{"groups", "N", "number of data groups, 1 to 1024; used only when the data folder is new",
 			(*number)(&f.Groups), between(&f.Groups, 1, 1024)},
-		{"streams.groups", "N", "number of data groups that take segments, up to all of them; used only when the data folder is new; 0 is automatic: 2, or 1 if there is one group",
+		{"streams.groups", "N", "number of data groups that take segments, up to all of them; used only when the data folder is new; " +
+			"0 is automatic: 2, or 1 if there is one group",
 			(*number)(&f.StreamGroups), between(&f.StreamGroups, 0, f.Groups)},
 	}
 }

@@ -244,8 +244,9 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
 			"too few groups leave nodes without their share of the work, and too many make each query cost more", command("skerry rebalance start -wait"))
 	case p.advises(c):
-		find(info, "groups-uneven", "cluster", p.plan.reason(), fmt.Sprintf("a rebalance would take the skew of load from %.2f to %.2f, and that of size from %.2f to %.2f",
-			p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
+		find(info, "groups-uneven", "cluster", p.plan.reason(),
+			fmt.Sprintf("a rebalance would take the skew of load from %.2f to %.2f, and that of size from %.2f to %.2f",
+				p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
 	}
 	return all
 }

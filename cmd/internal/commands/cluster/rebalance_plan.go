@@ -65,7 +65,7 @@ divided by the mean: 1 is even.
 
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
-	set.Func("streams.groups", "`N` groups that are to share the streams (default: as many as the nodes and the adds call for)", setNumber(&goal.StreamGroups, 4096))
+	set.Func("streams.groups", "`N` groups that are to share the streams (default: by nodes and adds)", setNumber(&goal.StreamGroups, 4096))
 	return goal
 }
 

@@ -52,7 +52,8 @@ func Command() cli.Command {
 			i.client.Timeout = 10 * time.Second
 			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all founding nodes (-node.address of each, as the others reach it)")
 			set.IntVar(&i.groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
-			set.IntVar(&i.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
+			set.IntVar(&i.streamGroups, "streams.groups", 0,
+				"`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
 			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are as many nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve")
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for that, and for each node to take its part")
