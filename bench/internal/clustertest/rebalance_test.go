@@ -42,11 +42,12 @@ func TestRebalance(t *testing.T) {
 	skerry("groups create -wait", 0, "new: group 3")
 	soon(t, "the new group to have a leader", func() bool { return skerry("rebalance plan", 0, `(?s)^(?:.*(-plan))?`) != "" })
 
-	old := skerry("rebalance plan", 0, `of size from 2.00 to 1\.0(?s:.*)start -plan (\w+)`)
+	// All data is segments, and one node does not call for more groups with streams.
+	old := skerry("rebalance plan -streams.groups 2", 0, `of size from 2.00 to 1\.0(?s:.*)start -plan (\w+)`)
 	skerry("ranges split 1 -wait", 0, "done")
 	skerry("rebalance start -plan "+old, 1, "out of date: ranges were split")
 	skerry("rebalance start -plan none", 1, "is not known")
-	plan := skerry("rebalance plan -o json", 0, `"plan_id": "(\w+)"`)
+	plan := skerry("rebalance plan -streams.groups 2 -o json", 0, `"plan_id": "(\w+)"`)
 	skerry("rebalance start -dry-run -plan "+plan, 0, "nothing was changed")
 	skerry("rebalance status", 0, "no rebalance yet")
 
@@ -66,7 +67,7 @@ func TestRebalance(t *testing.T) {
 	skerry("rebalance stop -wait -reason enough", 0, "done")
 	skerry("rebalance status", 0, `is stopped(?s:.*)enough`)
 
-	skerry("groups create -count 2 -fill -wait", 0, `done\s+new: group 4\s+new: group 5`)
+	skerry("groups create -count 2 -fill -streams.groups 4 -wait", 0, `done\s+new: group 4\s+new: group 5`)
 	skerry("rebalance plan", 0, `of size 1\.[01](?s:.*)no move would`)
 	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // it checks the answers
 }
