@@ -391,6 +391,9 @@ func (c *Controller) count(kind, subject, action string, err error) bool {
 		c.log.Info("a step was taken", zap.String("action", action))
 		return true
 	}
+	if errors.Is(err, context.Canceled) {
+		return false // the controller is stopping, which is no failure of the step
+	}
 	c.options.Steps.WithLabelValues(kind, "failed").Inc()
 	key := kind + subject
 	c.mu.Lock()
