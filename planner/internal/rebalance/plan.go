@@ -61,6 +61,9 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	m := &making{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
 	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
 	count := c.countStreamGroups(goal, len(held(ofStreams)), sum(ofStreams).GetAdds())
+	if goal.GetFill() && goal.GetStreamGroups() == 0 {
+		count = count.filling(sum(ofStreams).GetBytes(), sum(ofTenants).GetBytes(), len(c.Groups))
+	}
 	m.surplus = slices.DeleteFunc(c.surplusGroups(count.want), func(id uint64) bool {
 		return c.Groups[id].Unfit != "" || slices.Contains(survey.Missing, id)
 	})

@@ -49,6 +49,20 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	return streamCount{have: have, want: have}
 }
 
+// filling raises the count for an operator who wants new groups filled. If segments are much of the data, the groups
+// can get their share only with streams.
+func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) streamCount {
+	all := float64(segmentBytes + tenantBytes)
+	if all <= countsFrom[bySize] {
+		return s
+	}
+	shares := float64(groups) * float64(segmentBytes) / all
+	if want := int(math.Round(shares)); want > s.want {
+		s.want, s.why = want, fmt.Sprintf("segments are %.1f times a group's share of the data", shares)
+	}
+	return s
+}
+
 // ChosenStreamGroups returns the number of stream groups that an operator gave to an earlier rebalance, or 0 if the
 // nodes have changed too much since. Each manual rebalance records it again, because the directory keeps only the last one.
 func (c Cluster) ChosenStreamGroups() uint32 {
