@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// A new node gets leaders after half a minute.
-	seasoned = 33 * time.Second
 	// Replicas and leaders are spread once none has moved for so long.
 	calm = 5 * time.Second
 	// Looks at a cluster that grows: they must not be much of its load.
@@ -23,12 +21,10 @@ const (
 func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster is not even within %s", growthLimit))
 	defer cancel()
-	var soonest time.Time
 	for range nodes {
 		if err := c.joinNode(ctx); err != nil {
 			return even, err
 		}
-		soonest = time.Now().Add(seasoned)
 	}
 	if groups > 0 {
 		if err := c.command(ctx, "groups", "create", "-count", strconv.Itoa(groups), "-fill", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public); err != nil {
@@ -36,7 +32,7 @@ func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, 
 		}
 	}
 	even = time.Now()
-	for last := ""; len(c.nodes) > 1 && (time.Since(even) < calm || time.Now().Before(soonest)); {
+	for last := ""; len(c.nodes) > 1 && time.Since(even) < calm; {
 		state, err := c.state(ctx)
 		if now := spread(state); err != nil || now != last || len(state.GetPlan()) > 0 {
 			even, last = time.Now(), now
