@@ -108,6 +108,9 @@ func (p *Pilot) holdsBack(c Cluster) string {
 		return "replicas catch up, or a group is being removed: that comes first"
 	case p.plan.spreads: // adds cannot wait
 		return ""
+	case p.plan.GetResizes() && c.mixedReleases():
+		// A leader of an earlier release would create no groups, and would gather the streams again.
+		return "nodes run different releases: the number of groups changes once all run the same"
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
 		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
 	case len(p.plan.GetCreatedGroups())+len(p.plan.GetRemovedGroups()) > 0: // nodes came or left, which is no swing of the load

@@ -90,9 +90,10 @@ func (c Cluster) createGroup() (step *Step, waits string) {
 
 const noNodesForGroups = "no group can be created: too few nodes can take a replica; see skerry nodes"
 
-// removeGroup returns the step that removes a surplus group without ranges, or nil.
+// removeGroup returns the step that removes a surplus group without ranges, or nil. The oldest goes first: without the
+// newest ones, an operator's groups between them would count as extra, and the rest would no longer be surplus.
 func (c Cluster) removeGroup() *Step {
-	for _, id := range c.surplusGroups(0) {
+	for _, id := range slices.Backward(c.surplusGroups(0)) {
 		owns := slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
 		if !owns && c.Groups[id].Unfit == "" {
 			return c.groupStep(id, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_LeaveGroup{
@@ -153,4 +154,15 @@ func (m *making) listGroupChanges(created []uint64, atoms []*atom) {
 		m.plan.Resizes = true
 		m.plan.resizeReason = fmt.Sprintf("the cluster has %d data groups, and its nodes call for %d", groups, groups+change)
 	}
+}
+
+// mixedReleases reports whether the nodes that stay run different builds.
+func (c Cluster) mixedReleases() bool {
+	versions := map[string]bool{}
+	for _, node := range c.Map.GetNodes() {
+		if node.Stays() {
+			versions[node.GetVersion()] = true
+		}
+	}
+	return len(versions) > 1
 }

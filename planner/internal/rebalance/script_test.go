@@ -82,6 +82,8 @@ func (s *script) do(t *testing.T, words []string) {
 		for id := range strings.SplitSeq(words[1], ",") {
 			s.setState(id, clusterv1.NodeState(clusterv1.NodeState_value["NODE_STATE_"+strings.ToUpper(words[0])]))
 		}
+	case "release": // of the first node
+		s.Map.Nodes[0].Version = text["version"]
 	case "away", "back":
 		for id := range strings.SplitSeq(words[1], ",") {
 			s.silent[id] = words[0] == "away"

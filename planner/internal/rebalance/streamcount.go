@@ -67,6 +67,10 @@ func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) strea
 // nodes have changed too much since. Each manual rebalance records it again, because the directory keeps only the last one.
 func (c Cluster) ChosenStreamGroups() uint32 {
 	chosen, since := c.Rebalance.GetGoal().GetStreamGroups(), c.Rebalance.GetStartedAt()
+	if chosen == 0 && c.Rebalance.GetGoal().GetFill() && !c.Rebalance.Open() {
+		// Filling may have spread the streams by their size, which is the operator's choice too.
+		chosen = uint32(c.Capacity.StreamGroups)
+	}
 	joined := slices.ContainsFunc(c.Map.GetNodes(), func(n *clusterv1.Node) bool { return n.GetJoinedAt() > since })
 	if chosen == 0 || c.automatic() || c.nodeLeftSince(since) || joined && int(chosen) < c.Capacity.StreamGroups {
 		return 0
