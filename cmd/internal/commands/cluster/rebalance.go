@@ -103,6 +103,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			case plan.GetResizes():
 				// Replicas and leaders move right after nodes have changed, so the cluster makes the plan again at a calm moment.
 				action.Goal = goal
+				w.left = untilResized(w.left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
 			case !plan.Empty():
 				action.PlanId = plan.GetId()
 			case plan.GetHindered():
@@ -118,7 +119,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 // onlySpread completes a wish for which no range has to move. Replicas and leaders may still be on their way.
 func onlySpread(ask *Asker, w *Wish, wait bool) error {
 	state, err := ask.Cluster()
-	if wait && state.GetRebalance().GetSpreading() != "" {
+	if status := state.GetRebalance(); wait && (status.GetSpreading() != "" || status.GetSpreadingBlocked() != "") {
 		w.begun = &nodev1.OperateResponse{Steps: []string{noMoves}}
 	} else {
 		w.Nothing = noMoves
@@ -146,6 +147,37 @@ func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, 
 		}
 		return "", nil
 	}
+}
+
+// untilResized adds a check to a wait. The cluster makes its own plan after the preview, and that plan does less if a
+// group cannot take part at that moment, or if an earlier release has come to lead the directory.
+func untilResized(
+	wait func(State, *nodev1.OperateResponse) (string, error), preview *nodev1.RebalancePlan, resizes func() (bool, error),
+) func(State, *nodev1.OperateResponse) (string, error) {
+	return func(state State, response *nodev1.OperateResponse) (string, error) {
+		if left, err := wait(state, response); left != "" || err != nil {
+			return left, err
+		}
+		const advice = "see skerry rebalance plan and skerry doctor, then run skerry rebalance start again"
+		if created := preview.GetCreatedGroups(); len(created) > 0 && state.GetMap().GetCluster().GetNextGroupId() <= created[0] {
+			return "", fmt.Errorf("the rebalance has ended without creating groups: %s", advice)
+		}
+		unfinished, err := resizes()
+		if err == nil && unfinished {
+			err = fmt.Errorf("the rebalance has ended, but groups and streams do not match the nodes yet: %s", advice)
+		}
+		return "", err
+	}
+}
+
+// stillResizes reports whether a new plan for the same goal would change the number of groups or of stream groups.
+func stillResizes(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
+	plan, err := askPlan(ask, std, goal)
+	if goal.GetStreamGroups() > 0 {
+		// Resizes is set for any number that differs from the cluster's own choice.
+		return plan.GetStreamGroupsAfter() != plan.GetStreamGroupsBefore() || len(plan.GetCreatedGroups()) > 0, err
+	}
+	return plan.GetResizes(), err
 }
 
 func planFill(ask *Asker, count uint32, goal *clusterv1.RebalanceGoal) (*Wish, error) {
