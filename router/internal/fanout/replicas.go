@@ -268,7 +268,9 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	}
 	known, age := r.leaders[id], leaderAge
 	node := known.node
-	if node != "" && !r.awake(id, node) {
+	// A node whose replica has left answers NOT_OWNER, which is no failure that would make the router forget it.
+	member := slices.ContainsFunc(group.GetReplicas(), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == node })
+	if !member || !r.awake(id, node) {
 		node = ""
 	}
 	if node == "" {

@@ -25,6 +25,23 @@ func TestOnlyVotersAreAsked(t *testing.T) {
 	}
 }
 
+// Writes do not go to the last known leader once the map has taken its replica away.
+func TestLeaderThatLeftIsNotAsked(t *testing.T) {
+	group := &clusterv1.Group{GroupId: 2}
+	for _, node := range []string{"a", "b", "c"} {
+		group.Replicas = append(group.Replicas, &clusterv1.Replica{NodeId: node, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER})
+	}
+	r := newReplicas(nil, nil, nil, "", nil)
+	// With these marks the router starts no look-up of the leader.
+	r.host("a").asked, r.host("b").asked, r.host("c").asked = true, true, true
+	for leader, stays := range map[string]bool{"b": true, "gone": false} {
+		r.leads(2, leader)
+		if node, ok := r.choose(nil, group, AddBlockCall, attempt{}); !ok || (node == leader) != stays {
+			t.Errorf("the leader was %s, and a write goes to %q", leader, node)
+		}
+	}
+}
+
 // Nodes are asked at times of their own.
 func TestFrozenReplicasAreBehind(t *testing.T) {
 	for later := time.Duration(0); later < progressAge; later += progressAge / 10 {
