@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -112,6 +113,13 @@ func (c *Cluster) NewRouter(name string, ip netip.Addr) (*Process, string) {
 		Name: name, Path: c.options.Binary, LogPath: filepath.Join(c.options.Dir, name+".log"), ReadyURL: "http://" + http + "/readyz",
 		Args: []string{"router", "-grpc.address", public, "-http.address", http, "-dial.local-ip", ip.String(), "-join", joinList(c.Nodes, nil)},
 	}, public
+}
+
+// StartRouter starts the router with the addresses that the nodes have now, as a name in DNS would give them. After
+// enough moves no node is left at the addresses that the router was first given.
+func (c *Cluster) StartRouter() error {
+	c.Router.Args[slices.Index(c.Router.Args, "-join")+1] = joinList(c.Nodes, nil)
+	return c.Router.Start()
 }
 
 // joinList is the addresses of nodes but one, for -join. All are named there, not only the

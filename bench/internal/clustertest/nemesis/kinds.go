@@ -119,7 +119,7 @@ func killing(count func(members int) int) func(context.Context, *Nemesis) (strin
 }
 
 func killRouter(_ context.Context, n *Nemesis) (string, func() error, error) {
-	return clustertest.RouterHost, n.cluster.Router.Start, n.cluster.Router.Kill()
+	return clustertest.RouterHost, n.cluster.StartRouter, n.cluster.Router.Kill()
 }
 
 // pause stops a process, or two.

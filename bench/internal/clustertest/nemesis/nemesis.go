@@ -267,7 +267,7 @@ func (n *Nemesis) Heal(ctx context.Context) error {
 		}
 	}
 	if !n.cluster.Router.Running() {
-		if err := n.cluster.Router.Start(); err != nil {
+		if err := n.cluster.StartRouter(); err != nil {
 			return err
 		}
 	}
