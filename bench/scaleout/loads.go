@@ -41,6 +41,9 @@ func (r *run) measure(ctx context.Context) error {
 	if err := r.measureLives(ctx); err != nil {
 		return err
 	}
+	if err := r.compactRest(ctx); err != nil {
+		return err
+	}
 	if err := r.measureQueries(ctx); err != nil {
 		return err
 	}
@@ -73,6 +76,17 @@ func (r *run) measureLives(ctx context.Context) error {
 	compacting.seconds = done.Seconds
 	r.note(lives, float64(done.Segments), compacting.plus(adding, float64(done.Segments)/float64(blocks)), nil)
 	return nil
+}
+
+// compactRest compacts the segments that fill no job, unmeasured. They become due after 36 s, so a slow cluster has
+// compacted them by now and a fast one has not. Queries would then have twice the index shards to read in the fast one.
+func (r *run) compactRest(ctx context.Context) error {
+	r.Step("remaining segments")
+	if err := r.release(); err != nil {
+		return err
+	}
+	_, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: time.Minute, AllSegments: true}, r.paced(r.Nodes))
+	return errors.Join(err, r.limit())
 }
 
 func (r *run) measureQueries(ctx context.Context) error {

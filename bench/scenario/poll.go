@@ -29,6 +29,8 @@ type CompactOptions struct {
 	Slots int
 	// It ends when nobody had a job for this long, or, in a session that tracks its blocks, when no full job is left.
 	Quiet time.Duration
+	// A session that tracks its blocks also waits for the segments that fill no job, until their age makes them due.
+	AllSegments bool
 }
 
 // workers compact metadata at once, and touch no objects: what remains is what jobs
@@ -37,6 +39,7 @@ type workers struct {
 	*Session
 	slots   int
 	quiet   time.Duration
+	all     bool
 	began   time.Time
 	held    atomic.Int64
 	lastJob atomic.Int64 // Unix nanoseconds
@@ -54,7 +57,7 @@ type heldJob struct {
 // Compact lets workers poll until there is nothing more to compact; the measurement
 // is of polls. Blocks that a level collects for later stay. If the options have a Stop, that ends it instead.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
-	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, began: time.Now()}
+	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
 	if o.Stop == nil {
 		o.Stop = w.idle
@@ -76,7 +79,7 @@ func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options)
 }
 
 func (w *workers) idle() bool {
-	return w.held.Load() == 0 && (w.tally.drained() || time.Since(time.Unix(0, w.lastJob.Load())) > w.quiet)
+	return w.held.Load() == 0 && (w.tally.drained(w.all) || time.Since(time.Unix(0, w.lastJob.Load())) > w.quiet)
 }
 
 const idlePause = 50 * time.Millisecond

@@ -26,6 +26,8 @@ type tally struct {
 	// The backlog: how many full jobs of segments wait or run, and since when each full job of a higher level does.
 	segmentJobs int
 	higherJobs  []time.Time
+	// Segments that are not compacted yet.
+	segments int
 	// Closed and replaced when a job completes.
 	progress chan struct{}
 	done     Work
@@ -115,6 +117,7 @@ func (t *tally) queue(key queueKey, blocks int) {
 	switch {
 	case key.level == 0:
 		t.segmentJobs += change
+		t.segments += blocks
 	case change > 0:
 		t.higherJobs = append(t.higherJobs, time.Now())
 	default:
@@ -123,14 +126,14 @@ func (t *tally) queue(key queueKey, blocks int) {
 	}
 }
 
-// drained reports whether no full job is left.
-func (t *tally) drained() bool {
+// drained reports whether no full job is left, and, if asked, no segment either.
+func (t *tally) drained(allSegments bool) bool {
 	if t == nil {
 		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.segmentJobs == 0 && len(t.higherJobs) == 0
+	return t.segmentJobs == 0 && len(t.higherJobs) == 0 && (!allSegments || t.segments <= 0)
 }
 
 // awaitRoom waits until there are fewer jobs of segments than given, and no job of a higher level is late.
