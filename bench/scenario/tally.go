@@ -16,7 +16,7 @@ var jobBlocks = [...]int{20, 10, 10}
 const higherJobsLag = 5 * time.Second
 
 // tally follows what a session adds and compacts. From that it knows the compaction backlog and the right size of query
-// results, without asking the server. A nil tally ignores what it is told.
+// results, without asking the server. A nil tally records nothing.
 type tally struct {
 	// The time range of small queries, in Unix milliseconds.
 	from, to int64
