@@ -143,7 +143,9 @@ func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
 	for _, seconds := range used.nodes {
 		u.AllCPUs += seconds / used.seconds
 	}
-	r.file.Capacities = append(r.file.Capacities, result.Capacity{Load: load, Target: r.Target, Nodes: r.Nodes, Repetition: r.Repetition, Utilization: u, Jobs: jobs})
+	r.file.Capacities = append(r.file.Capacities, result.Capacity{
+		Load: load, Target: r.Target, Nodes: r.Nodes, Repetition: r.Repetition, Utilization: u, Jobs: jobs,
+	})
 }
 
 // cpuTimes are seconds of the clock, and CPU seconds of this process and of each node.
