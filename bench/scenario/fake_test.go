@@ -39,6 +39,7 @@ const (
 	keep      bug = "keep"     // compaction keeps the sources, too
 	restless  bug = "restless" // answers as before the last 20 adds
 	cleanup   bug = "cleanup"  // has jobs without blocks for ever; no bug
+	stalled   bug = "stalled"  // hands out no jobs
 )
 
 // fake is a metastore in memory that selects as package check does.
@@ -151,7 +152,7 @@ func (f *fake) PollCompactionJobs(_ context.Context, r *metastorev1.PollCompacti
 	for _, update := range r.GetStatusUpdates() {
 		f.complete(update.GetCompactedBlocks())
 	}
-	if f.token == 0 {
+	if f.token == 0 && f.bug != stalled {
 		byShard := map[uint32][]string{}
 		for _, block := range f.blocks {
 			ids := append(byShard[block.GetShard()], block.GetId())

@@ -31,12 +31,8 @@ func TestSmallQueriesCheckCompactedData(t *testing.T) {
 
 // A server that takes adds but hands out no jobs has no steady rate: its backlog holds the callers back.
 func TestSteadyLoadWaitsForCompaction(t *testing.T) {
-	session, _ := newSession(t, cleanup, generate.Settings{Seed: 3, Blocks: 400, Days: 0.04, Shards: 1})
+	session, _ := newSession(t, stalled, generate.Settings{Seed: 3, Blocks: 400, Days: 0.04, Shards: 1})
 	session.Track()
-	// The fake makes jobs of blocks only at its first poll.
-	if _, _, err := session.Compact(t.Context(), scenario.CompactOptions{Slots: 1}, calls(1, 1)); err != nil {
-		t.Fatal(err)
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	const callers, slots, jobSegments = 2, 3, 20
