@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"regexp"
 	"testing"
 	"time"
 
@@ -17,6 +18,12 @@ func TestScaleOutAndIn(t *testing.T) {
 	today := binary(t)
 	c := startCluster(t, ClusterOptions{Binary: released(t, FixedGroups), Spares: 3, Groups: 4})
 	skerry, spares := operator(t, today, c.Nodes[0].Public()), c.Nodes[3:]
+	// A preview leaves out a group that elects a leader at that moment, so it is repeated until it is complete.
+	rebalance := func(preview string) {
+		t.Helper()
+		soon(t, "a plan with "+preview, func() bool { return regexp.MustCompile(preview).MatchString(skerry("rebalance plan", 0, `(?s).*`)) })
+		skerry("rebalance start -wait -wait-timeout 3m", 0, `fits the groups to the nodes(?s:.*)done`)
+	}
 	loaded := t.TempDir() + "/load.json"
 	skerry("bench load -blocks 2000 -days 1 -out "+loaded, 0, "")
 	skerry("settings set directory-replicas=3", 0, "")
@@ -45,13 +52,13 @@ func TestScaleOutAndIn(t *testing.T) {
 		})
 		// The clients load a few shards only. With this setting replicas are spread by their number, and not by that load.
 		skerry("settings set rebalance=off", 0, "")
-		skerry("rebalance start -wait -wait-timeout 3m", 0, `to be created: groups 6, 7, 8, 9\s+groups with streams: from 1 to 2(?s:.*)done`)
+		rebalance(`to be created: groups 6, 7, 8, 9\s+groups with streams: from 1 to 2`)
 		wantLayout(t, c, 6, 8, 2)
 
 		for _, n := range spares {
 			skerry("decommission "+n.Advertised(), 0, "accepted")
 		}
-		skerry("rebalance start -wait -wait-timeout 3m", 0, `to be removed: groups 6, 7, 8, 9\s+groups with streams: from 2 to 1(?s:.*)done`)
+		rebalance(`to be removed: groups 6, 7, 8, 9\s+groups with streams: from 2 to 1`)
 		wantLayout(t, c, 3, 4, 1)
 	})
 	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // it checks the responses
