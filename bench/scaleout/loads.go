@@ -28,6 +28,11 @@ const (
 	quiet = 20 * time.Second
 	// refusalPause is how long a caller waits after the server refused it.
 	refusalPause = 100 * time.Millisecond
+
+	// Nodes are idle if none uses idleCPUs during idleWindow. The benchmark goes on after idleTimeout in any case.
+	idleCPUs    = 0.04
+	idleWindow  = 2 * time.Second
+	idleTimeout = 20 * time.Second
 )
 
 func (r *run) paced(callers int) pace.Options {
@@ -41,7 +46,7 @@ func (r *run) measure(ctx context.Context) error {
 	if err := r.measureLives(ctx); err != nil {
 		return err
 	}
-	if err := r.compactRest(ctx); err != nil {
+	if err := r.prepareQueries(ctx); err != nil {
 		return err
 	}
 	if err := r.measureQueries(ctx); err != nil {
@@ -78,29 +83,55 @@ func (r *run) measureLives(ctx context.Context) error {
 	return nil
 }
 
-// compactRest compacts the segments that fill no job, unmeasured. They become due after 36 s, so a slow cluster has
-// compacted them by now and a fast one has not. Queries would then have twice the index shards to read in the fast one.
-func (r *run) compactRest(ctx context.Context) error {
-	r.Step("remaining segments")
+// prepareQueries brings clusters of all sizes into the same state, without quotas and unmeasured.
+func (r *run) prepareQueries(ctx context.Context) error {
 	if err := r.release(); err != nil {
 		return err
 	}
+	// Segments that fill no job become due after 36 s, so a slow cluster has compacted them by now and a fast one has
+	// not. Queries would then have twice the index shards to read in the fast one.
+	r.Step("remaining segments")
 	_, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: time.Minute, AllSegments: true}, r.paced(r.Nodes))
-	return errors.Join(err, r.limit())
+	if err != nil {
+		return err
+	}
+	r.Step("wait for idle nodes")
+	if err := r.awaitIdle(ctx); err != nil {
+		return err
+	}
+	// The first queries fill the caches of all replicas.
+	r.Step("warm-up")
+	o := r.paced(r.queryCallers())
+	o.Duration = r.Duration / 2
+	m, err := r.session.SmallQueries(ctx, o)
+	return errors.Join(r.noteCalls(queries+", warm-up", o.Callers, m, err), r.limit())
 }
+
+// awaitIdle waits until the nodes have delivered and flushed the results of compaction, which would otherwise count
+// as the cost of queries. It goes by CPU time, so that it works for any server.
+func (r *run) awaitIdle(ctx context.Context) error {
+	for deadline := time.Now().Add(idleTimeout); len(r.PIDs) > 0 && time.Now().Before(deadline); {
+		start := r.cpuNow()
+		select {
+		case <-time.After(idleWindow):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if used := r.cpuNow().since(start); slices.Max(used.nodes) < idleCPUs*used.seconds {
+			break
+		}
+	}
+	return nil
+}
+
+func (r *run) queryCallers() int { return r.Nodes * max(1, r.Callers/4) }
 
 func (r *run) measureQueries(ctx context.Context) error {
 	r.Step(queries)
-	o := r.paced(r.Nodes * max(1, r.Callers/4))
-	// The first queries fill the caches of all replicas.
-	o.Duration = r.Duration / 2
-	m, err := r.session.SmallQueries(ctx, o)
-	if err := r.noteCalls(queries+", warm-up", o.Callers, m, err); err != nil {
-		return err
-	}
+	o := r.paced(r.queryCallers())
 	o.Duration = r.Duration
 	start := r.cpuNow()
-	m, err = r.session.SmallQueries(ctx, o)
+	m, err := r.session.SmallQueries(ctx, o)
 	used := r.cpuNow().since(start)
 	if err := r.noteCalls(queries, o.Callers, m, err); err != nil {
 		return err
@@ -112,7 +143,7 @@ func (r *run) measureQueries(ctx context.Context) error {
 func (r *run) measureSteady(ctx context.Context) error {
 	r.Step(steadyMix)
 	var start, used cpuTimes
-	callers := r.Nodes * max(1, r.Callers/4)
+	callers := r.queryCallers()
 	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
 		Callers: callers, Workers: r.workers(), Slots: slots, Warmup: r.Duration, Duration: 2 * r.Duration,
 		Started: func() { start = r.cpuNow() }, Ended: func() { used = r.cpuNow().since(start) },
