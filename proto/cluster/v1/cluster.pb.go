@@ -554,7 +554,9 @@ type Cluster struct {
 	Backup      *BackupRecord `protobuf:"bytes,13,opt,name=backup,proto3" json:"backup,omitempty"`
 	Restoration *Restoration  `protobuf:"bytes,14,opt,name=restoration,proto3" json:"restoration,omitempty"`
 	// Grows when all replicas are to be compared at once.
-	Comparisons   uint64 `protobuf:"varint,15,opt,name=comparisons,proto3" json:"comparisons,omitempty"`
+	Comparisons uint64 `protobuf:"varint,15,opt,name=comparisons,proto3" json:"comparisons,omitempty"`
+	// Ids of the clusters that this one has superseded, the latest last. Set only when the cluster is created.
+	Predecessors  []string `protobuf:"bytes,16,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -692,6 +694,13 @@ func (x *Cluster) GetComparisons() uint64 {
 		return x.Comparisons
 	}
 	return 0
+}
+
+func (x *Cluster) GetPredecessors() []string {
+	if x != nil {
+		return x.Predecessors
+	}
+	return nil
 }
 
 // Settings hold for the whole cluster and change while it runs. A field that is
@@ -1923,7 +1932,7 @@ var File_cluster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x18cluster/v1/cluster.proto\x12\x11skerry.cluster.v1\x1a\x17cluster/v1/safety.proto\"\x88\x05\n" +
+	"\x18cluster/v1/cluster.proto\x12\x11skerry.cluster.v1\x1a\x17cluster/v1/safety.proto\"\xac\x05\n" +
 	"\aCluster\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12D\n" +
@@ -1943,7 +1952,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\rtaken_over_at\x18\f \x01(\x03R\vtakenOverAt\x127\n" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
-	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\"\x97\x04\n" +
+	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\x97\x04\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +

@@ -22,6 +22,9 @@ const SixthFormat = 6
 // SeventhFormat is what new clusters of this release start with: Raft logs have a journal.
 const SeventhFormat = 7
 
+// EighthFormat is the eighth version: clusters name those that they supersede.
+const EighthFormat = 8
+
 // MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
 // build works with. A release that stores or proposes something new raises MaxFormat
 // and does it only once the format is active; a later one, which does without the old

@@ -189,7 +189,7 @@ func (x DiskReport_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Level.Descriptor instead.
 func (DiskReport_Level) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{41, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42, 0}
 }
 
 type DiskReport_Health int32
@@ -243,7 +243,7 @@ func (x DiskReport_Health) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Health.Descriptor instead.
 func (DiskReport_Health) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{41, 1}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42, 1}
 }
 
 type Finding_Severity int32
@@ -298,7 +298,7 @@ func (x Finding_Severity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Finding_Severity.Descriptor instead.
 func (Finding_Severity) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{46, 0}
 }
 
 type ControlOperationAction_Action int32
@@ -351,7 +351,7 @@ func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlOperationAction_Action.Descriptor instead.
 func (ControlOperationAction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type ChangeMembershipRequest_Change int32
@@ -404,7 +404,7 @@ func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembershipRequest_Change.Descriptor instead.
 func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{61, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{62, 0}
 }
 
 type ControlCompactionRequest_Action int32
@@ -462,7 +462,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89, 0}
 }
 
 type AddBlockRequest struct {
@@ -2169,7 +2169,9 @@ type HelloResponse struct {
 	// Tells apart processes on copies of one data directory.
 	ProcessId string `protobuf:"bytes,7,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
 	// Missing from the first release.
-	Clock         *WallClock `protobuf:"bytes,8,opt,name=clock,proto3" json:"clock,omitempty"`
+	Clock *WallClock `protobuf:"bytes,8,opt,name=clock,proto3" json:"clock,omitempty"`
+	// The clusters that the node's cluster has superseded. Their nodes and routers stop when they see this.
+	Predecessors  []string `protobuf:"bytes,9,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2256,6 +2258,13 @@ func (x *HelloResponse) GetProcessId() string {
 func (x *HelloResponse) GetClock() *WallClock {
 	if x != nil {
 		return x.Clock
+	}
+	return nil
+}
+
+func (x *HelloResponse) GetPredecessors() []string {
+	if x != nil {
+		return x.Predecessors
 	}
 	return nil
 }
@@ -2851,7 +2860,9 @@ type NodeReport struct {
 	Reads        *ReadReport          `protobuf:"bytes,12,opt,name=reads,proto3" json:"reads,omitempty"`
 	// How many times as long as they work moves of ranges are to rest, for the sake of the node's
 	// clients; 0 if it has none.
-	MoveRest      float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest,proto3" json:"move_rest,omitempty"`
+	MoveRest float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest,proto3" json:"move_rest,omitempty"`
+	// Unset while the cluster may use the node's bucket, and without a bucket.
+	Bucket        *BucketReport `protobuf:"bytes,14,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2977,6 +2988,85 @@ func (x *NodeReport) GetMoveRest() float64 {
 	return 0
 }
 
+func (x *NodeReport) GetBucket() *BucketReport {
+	if x != nil {
+		return x.Bucket
+	}
+	return nil
+}
+
+// BucketReport says why a node hands out no deletions, takes no dead letters and writes no placement rules.
+type BucketReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of another cluster that owns the bucket, and since when, in Unix nanoseconds.
+	Owner      string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	OwnerSince int64  `protobuf:"varint,2,opt,name=owner_since,json=ownerSince,proto3" json:"owner_since,omitempty"`
+	// That cluster has superseded this one.
+	Superseded bool `protobuf:"varint,3,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	// Why the owner record cannot be read.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketReport) Reset() {
+	*x = BucketReport{}
+	mi := &file_node_v1_node_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketReport) ProtoMessage() {}
+
+func (x *BucketReport) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketReport.ProtoReflect.Descriptor instead.
+func (*BucketReport) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *BucketReport) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *BucketReport) GetOwnerSince() int64 {
+	if x != nil {
+		return x.OwnerSince
+	}
+	return 0
+}
+
+func (x *BucketReport) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
+}
+
+func (x *BucketReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // ReadReport says who had most of the node's reads in the last minute.
 type ReadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2996,7 +3086,7 @@ type ReadReport struct {
 
 func (x *ReadReport) Reset() {
 	*x = ReadReport{}
-	mi := &file_node_v1_node_proto_msgTypes[37]
+	mi := &file_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3008,7 +3098,7 @@ func (x *ReadReport) String() string {
 func (*ReadReport) ProtoMessage() {}
 
 func (x *ReadReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[37]
+	mi := &file_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3111,7 @@ func (x *ReadReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadReport.ProtoReflect.Descriptor instead.
 func (*ReadReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReadReport) GetTenant() string {
@@ -3080,7 +3170,7 @@ type CertificateReport struct {
 
 func (x *CertificateReport) Reset() {
 	*x = CertificateReport{}
-	mi := &file_node_v1_node_proto_msgTypes[38]
+	mi := &file_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3092,7 +3182,7 @@ func (x *CertificateReport) String() string {
 func (*CertificateReport) ProtoMessage() {}
 
 func (x *CertificateReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[38]
+	mi := &file_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3105,7 +3195,7 @@ func (x *CertificateReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateReport.ProtoReflect.Descriptor instead.
 func (*CertificateReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CertificateReport) GetFile() string {
@@ -3155,7 +3245,7 @@ type RetentionReport struct {
 
 func (x *RetentionReport) Reset() {
 	*x = RetentionReport{}
-	mi := &file_node_v1_node_proto_msgTypes[39]
+	mi := &file_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3257,7 @@ func (x *RetentionReport) String() string {
 func (*RetentionReport) ProtoMessage() {}
 
 func (x *RetentionReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[39]
+	mi := &file_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3270,7 @@ func (x *RetentionReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionReport.ProtoReflect.Descriptor instead.
 func (*RetentionReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RetentionReport) GetDefaultPeriod() int64 {
@@ -3271,7 +3361,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_node_v1_node_proto_msgTypes[40]
+	mi := &file_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3283,7 +3373,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[40]
+	mi := &file_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3296,7 +3386,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RetentionQuestion) GetGroupId() uint64 {
@@ -3379,7 +3469,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_node_v1_node_proto_msgTypes[41]
+	mi := &file_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3391,7 +3481,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[41]
+	mi := &file_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3404,7 +3494,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DiskReport) GetFreeBytes() uint64 {
@@ -3457,7 +3547,7 @@ type ClusterStateRequest struct {
 
 func (x *ClusterStateRequest) Reset() {
 	*x = ClusterStateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3559,7 @@ func (x *ClusterStateRequest) String() string {
 func (*ClusterStateRequest) ProtoMessage() {}
 
 func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[42]
+	mi := &file_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3572,7 @@ func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 type ClusterStateResponse struct {
@@ -3504,7 +3594,7 @@ type ClusterStateResponse struct {
 
 func (x *ClusterStateResponse) Reset() {
 	*x = ClusterStateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3516,7 +3606,7 @@ func (x *ClusterStateResponse) String() string {
 func (*ClusterStateResponse) ProtoMessage() {}
 
 func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[43]
+	mi := &file_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3529,7 +3619,7 @@ func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ClusterStateResponse) GetMap() *v1.RangeMap {
@@ -3599,7 +3689,7 @@ type NodeLiveness struct {
 
 func (x *NodeLiveness) Reset() {
 	*x = NodeLiveness{}
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3611,7 +3701,7 @@ func (x *NodeLiveness) String() string {
 func (*NodeLiveness) ProtoMessage() {}
 
 func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[44]
+	mi := &file_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3624,7 +3714,7 @@ func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLiveness.ProtoReflect.Descriptor instead.
 func (*NodeLiveness) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NodeLiveness) GetNodeId() string {
@@ -3680,7 +3770,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3782,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[45]
+	mi := &file_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3795,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Finding) GetSeverity() Finding_Severity {
@@ -3786,7 +3876,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3798,7 +3888,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[46]
+	mi := &file_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3811,7 +3901,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OperateRequest) GetDryRun() bool {
@@ -4114,7 +4204,7 @@ type CreateGroupsAction struct {
 
 func (x *CreateGroupsAction) Reset() {
 	*x = CreateGroupsAction{}
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4126,7 +4216,7 @@ func (x *CreateGroupsAction) String() string {
 func (*CreateGroupsAction) ProtoMessage() {}
 
 func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[47]
+	mi := &file_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4139,7 +4229,7 @@ func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroupsAction.ProtoReflect.Descriptor instead.
 func (*CreateGroupsAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CreateGroupsAction) GetCount() uint32 {
@@ -4168,7 +4258,7 @@ type SplitAction struct {
 
 func (x *SplitAction) Reset() {
 	*x = SplitAction{}
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4180,7 +4270,7 @@ func (x *SplitAction) String() string {
 func (*SplitAction) ProtoMessage() {}
 
 func (x *SplitAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[48]
+	mi := &file_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4193,7 +4283,7 @@ func (x *SplitAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitAction.ProtoReflect.Descriptor instead.
 func (*SplitAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SplitAction) GetRangeId() uint64 {
@@ -4220,7 +4310,7 @@ type MergeAction struct {
 
 func (x *MergeAction) Reset() {
 	*x = MergeAction{}
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4322,7 @@ func (x *MergeAction) String() string {
 func (*MergeAction) ProtoMessage() {}
 
 func (x *MergeAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[49]
+	mi := &file_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4335,7 @@ func (x *MergeAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeAction.ProtoReflect.Descriptor instead.
 func (*MergeAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *MergeAction) GetRangeId() uint64 {
@@ -4266,7 +4356,7 @@ type MoveAction struct {
 
 func (x *MoveAction) Reset() {
 	*x = MoveAction{}
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4278,7 +4368,7 @@ func (x *MoveAction) String() string {
 func (*MoveAction) ProtoMessage() {}
 
 func (x *MoveAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[50]
+	mi := &file_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4381,7 @@ func (x *MoveAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveAction.ProtoReflect.Descriptor instead.
 func (*MoveAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MoveAction) GetRangeId() uint64 {
@@ -4320,7 +4410,7 @@ type RemoveGroupAction struct {
 
 func (x *RemoveGroupAction) Reset() {
 	*x = RemoveGroupAction{}
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4422,7 @@ func (x *RemoveGroupAction) String() string {
 func (*RemoveGroupAction) ProtoMessage() {}
 
 func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[51]
+	mi := &file_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4435,7 @@ func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroupAction.ProtoReflect.Descriptor instead.
 func (*RemoveGroupAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RemoveGroupAction) GetGroupId() uint64 {
@@ -4373,7 +4463,7 @@ type ControlOperationAction struct {
 
 func (x *ControlOperationAction) Reset() {
 	*x = ControlOperationAction{}
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4385,7 +4475,7 @@ func (x *ControlOperationAction) String() string {
 func (*ControlOperationAction) ProtoMessage() {}
 
 func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4398,7 +4488,7 @@ func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlOperationAction.ProtoReflect.Descriptor instead.
 func (*ControlOperationAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ControlOperationAction) GetOperationId() uint64 {
@@ -4425,7 +4515,7 @@ type StepMoveRequest struct {
 
 func (x *StepMoveRequest) Reset() {
 	*x = StepMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4437,7 +4527,7 @@ func (x *StepMoveRequest) String() string {
 func (*StepMoveRequest) ProtoMessage() {}
 
 func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4450,7 +4540,7 @@ func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveRequest.ProtoReflect.Descriptor instead.
 func (*StepMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StepMoveRequest) GetGroupId() uint64 {
@@ -4480,7 +4570,7 @@ type StepMoveResponse struct {
 
 func (x *StepMoveResponse) Reset() {
 	*x = StepMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4492,7 +4582,7 @@ func (x *StepMoveResponse) String() string {
 func (*StepMoveResponse) ProtoMessage() {}
 
 func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4505,7 +4595,7 @@ func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveResponse.ProtoReflect.Descriptor instead.
 func (*StepMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StepMoveResponse) GetOutcome() *v13.MoveOutcome {
@@ -4544,7 +4634,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4556,7 +4646,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4569,7 +4659,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CopyRangeRequest) GetOperation() *v1.Operation {
@@ -4616,7 +4706,7 @@ type CopyRangeResponse struct {
 
 func (x *CopyRangeResponse) Reset() {
 	*x = CopyRangeResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4628,7 +4718,7 @@ func (x *CopyRangeResponse) String() string {
 func (*CopyRangeResponse) ProtoMessage() {}
 
 func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4641,7 +4731,7 @@ func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeResponse.ProtoReflect.Descriptor instead.
 func (*CopyRangeResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CopyRangeResponse) GetProgress() *v1.MoveProgress {
@@ -4683,7 +4773,7 @@ type DigestMoveRequest struct {
 
 func (x *DigestMoveRequest) Reset() {
 	*x = DigestMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4695,7 +4785,7 @@ func (x *DigestMoveRequest) String() string {
 func (*DigestMoveRequest) ProtoMessage() {}
 
 func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4708,7 +4798,7 @@ func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveRequest.ProtoReflect.Descriptor instead.
 func (*DigestMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DigestMoveRequest) GetGroupId() uint64 {
@@ -4743,7 +4833,7 @@ type DigestMoveResponse struct {
 
 func (x *DigestMoveResponse) Reset() {
 	*x = DigestMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4755,7 +4845,7 @@ func (x *DigestMoveResponse) String() string {
 func (*DigestMoveResponse) ProtoMessage() {}
 
 func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4768,7 +4858,7 @@ func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveResponse.ProtoReflect.Descriptor instead.
 func (*DigestMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DigestMoveResponse) GetDigest() []byte {
@@ -4797,7 +4887,7 @@ type TransferLeaderAction struct {
 
 func (x *TransferLeaderAction) Reset() {
 	*x = TransferLeaderAction{}
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4809,7 +4899,7 @@ func (x *TransferLeaderAction) String() string {
 func (*TransferLeaderAction) ProtoMessage() {}
 
 func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4822,7 +4912,7 @@ func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderAction.ProtoReflect.Descriptor instead.
 func (*TransferLeaderAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TransferLeaderAction) GetGroupId() uint64 {
@@ -4855,7 +4945,7 @@ type OperateResponse struct {
 
 func (x *OperateResponse) Reset() {
 	*x = OperateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +4957,7 @@ func (x *OperateResponse) String() string {
 func (*OperateResponse) ProtoMessage() {}
 
 func (x *OperateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +4970,7 @@ func (x *OperateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateResponse.ProtoReflect.Descriptor instead.
 func (*OperateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *OperateResponse) GetChanged() bool {
@@ -4941,7 +5031,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4953,7 +5043,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4966,7 +5056,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ChangeMembershipRequest) GetGroupId() uint64 {
@@ -5012,7 +5102,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5114,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5127,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 type GroupMembershipRequest struct {
@@ -5049,7 +5139,7 @@ type GroupMembershipRequest struct {
 
 func (x *GroupMembershipRequest) Reset() {
 	*x = GroupMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5061,7 +5151,7 @@ func (x *GroupMembershipRequest) String() string {
 func (*GroupMembershipRequest) ProtoMessage() {}
 
 func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5074,7 +5164,7 @@ func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipRequest.ProtoReflect.Descriptor instead.
 func (*GroupMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GroupMembershipRequest) GetGroupId() uint64 {
@@ -5093,7 +5183,7 @@ type GroupMembershipResponse struct {
 
 func (x *GroupMembershipResponse) Reset() {
 	*x = GroupMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5195,7 @@ func (x *GroupMembershipResponse) String() string {
 func (*GroupMembershipResponse) ProtoMessage() {}
 
 func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5208,7 @@ func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipResponse.ProtoReflect.Descriptor instead.
 func (*GroupMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GroupMembershipResponse) GetMembership() *Membership {
@@ -5138,7 +5228,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5150,7 +5240,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5163,7 +5253,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TransferLeaderRequest) GetGroupId() uint64 {
@@ -5188,7 +5278,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5200,7 +5290,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5213,7 +5303,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 type ReplaceRangesRequest struct {
@@ -5226,7 +5316,7 @@ type ReplaceRangesRequest struct {
 
 func (x *ReplaceRangesRequest) Reset() {
 	*x = ReplaceRangesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5238,7 +5328,7 @@ func (x *ReplaceRangesRequest) String() string {
 func (*ReplaceRangesRequest) ProtoMessage() {}
 
 func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5251,7 +5341,7 @@ func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReplaceRangesRequest) GetGroupId() uint64 {
@@ -5280,7 +5370,7 @@ type ReplaceRangesResponse struct {
 
 func (x *ReplaceRangesResponse) Reset() {
 	*x = ReplaceRangesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5292,7 +5382,7 @@ func (x *ReplaceRangesResponse) String() string {
 func (*ReplaceRangesResponse) ProtoMessage() {}
 
 func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5305,7 +5395,7 @@ func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReplaceRangesResponse) GetRefusal() string {
@@ -5343,7 +5433,7 @@ type PollCompactionRequest struct {
 
 func (x *PollCompactionRequest) Reset() {
 	*x = PollCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5355,7 +5445,7 @@ func (x *PollCompactionRequest) String() string {
 func (*PollCompactionRequest) ProtoMessage() {}
 
 func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5368,7 +5458,7 @@ func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionRequest.ProtoReflect.Descriptor instead.
 func (*PollCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PollCompactionRequest) GetGroupId() uint64 {
@@ -5430,7 +5520,7 @@ type PollCompactionResponse struct {
 
 func (x *PollCompactionResponse) Reset() {
 	*x = PollCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5442,7 +5532,7 @@ func (x *PollCompactionResponse) String() string {
 func (*PollCompactionResponse) ProtoMessage() {}
 
 func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5455,7 +5545,7 @@ func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionResponse.ProtoReflect.Descriptor instead.
 func (*PollCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PollCompactionResponse) GetPoll() *v12.PollCompactionJobsResponse {
@@ -5508,7 +5598,7 @@ type DueWork struct {
 
 func (x *DueWork) Reset() {
 	*x = DueWork{}
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +5610,7 @@ func (x *DueWork) String() string {
 func (*DueWork) ProtoMessage() {}
 
 func (x *DueWork) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +5623,7 @@ func (x *DueWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
 func (*DueWork) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DueWork) GetLevels() []*DueLevel {
@@ -5564,7 +5654,7 @@ type DueLevel struct {
 
 func (x *DueLevel) Reset() {
 	*x = DueLevel{}
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5576,7 +5666,7 @@ func (x *DueLevel) String() string {
 func (*DueLevel) ProtoMessage() {}
 
 func (x *DueLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5589,7 +5679,7 @@ func (x *DueLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueLevel.ProtoReflect.Descriptor instead.
 func (*DueLevel) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DueLevel) GetLevel() uint32 {
@@ -5637,7 +5727,7 @@ type LevelBacklog struct {
 
 func (x *LevelBacklog) Reset() {
 	*x = LevelBacklog{}
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5649,7 +5739,7 @@ func (x *LevelBacklog) String() string {
 func (*LevelBacklog) ProtoMessage() {}
 
 func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5662,7 +5752,7 @@ func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelBacklog.ProtoReflect.Descriptor instead.
 func (*LevelBacklog) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *LevelBacklog) GetLevel() uint32 {
@@ -5725,7 +5815,7 @@ type CompactionStatusRequest struct {
 
 func (x *CompactionStatusRequest) Reset() {
 	*x = CompactionStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5737,7 +5827,7 @@ func (x *CompactionStatusRequest) String() string {
 func (*CompactionStatusRequest) ProtoMessage() {}
 
 func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5750,7 +5840,7 @@ func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusRequest.ProtoReflect.Descriptor instead.
 func (*CompactionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CompactionStatusRequest) GetGroupId() uint64 {
@@ -5787,7 +5877,7 @@ type CompactionStatusResponse struct {
 
 func (x *CompactionStatusResponse) Reset() {
 	*x = CompactionStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +5889,7 @@ func (x *CompactionStatusResponse) String() string {
 func (*CompactionStatusResponse) ProtoMessage() {}
 
 func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +5902,7 @@ func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusResponse.ProtoReflect.Descriptor instead.
 func (*CompactionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CompactionStatusResponse) GetLevels() []*LevelBacklog {
@@ -5888,7 +5978,7 @@ type QueueKey struct {
 
 func (x *QueueKey) Reset() {
 	*x = QueueKey{}
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +5990,7 @@ func (x *QueueKey) String() string {
 func (*QueueKey) ProtoMessage() {}
 
 func (x *QueueKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +6003,7 @@ func (x *QueueKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueKey.ProtoReflect.Descriptor instead.
 func (*QueueKey) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *QueueKey) GetTenant() string {
@@ -5982,7 +6072,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5994,7 +6084,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6007,7 +6097,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *JobInfo) GetName() string {
@@ -6105,7 +6195,7 @@ type ListTombstonesRequest struct {
 
 func (x *ListTombstonesRequest) Reset() {
 	*x = ListTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6117,7 +6207,7 @@ func (x *ListTombstonesRequest) String() string {
 func (*ListTombstonesRequest) ProtoMessage() {}
 
 func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6130,7 +6220,7 @@ func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ListTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListTombstonesRequest) GetGroupId() uint64 {
@@ -6157,7 +6247,7 @@ type ListTombstonesResponse struct {
 
 func (x *ListTombstonesResponse) Reset() {
 	*x = ListTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6169,7 +6259,7 @@ func (x *ListTombstonesResponse) String() string {
 func (*ListTombstonesResponse) ProtoMessage() {}
 
 func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6182,7 +6272,7 @@ func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ListTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListTombstonesResponse) GetTombstones() []*TombstoneInfo {
@@ -6212,7 +6302,7 @@ type TombstoneInfo struct {
 
 func (x *TombstoneInfo) Reset() {
 	*x = TombstoneInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6224,7 +6314,7 @@ func (x *TombstoneInfo) String() string {
 func (*TombstoneInfo) ProtoMessage() {}
 
 func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6237,7 +6327,7 @@ func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TombstoneInfo.ProtoReflect.Descriptor instead.
 func (*TombstoneInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TombstoneInfo) GetTombstone() *v12.Tombstones {
@@ -6272,7 +6362,7 @@ type PlanRetentionRequest struct {
 
 func (x *PlanRetentionRequest) Reset() {
 	*x = PlanRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6284,7 +6374,7 @@ func (x *PlanRetentionRequest) String() string {
 func (*PlanRetentionRequest) ProtoMessage() {}
 
 func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6297,7 +6387,7 @@ func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionRequest.ProtoReflect.Descriptor instead.
 func (*PlanRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PlanRetentionRequest) GetGroupId() uint64 {
@@ -6332,7 +6422,7 @@ type PlanRetentionResponse struct {
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6344,7 +6434,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +6447,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -6414,7 +6504,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6426,7 +6516,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6439,7 +6529,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -6476,7 +6566,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6488,7 +6578,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6501,7 +6591,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -6535,7 +6625,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6547,7 +6637,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6650,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -6580,7 +6670,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6592,7 +6682,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6605,7 +6695,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -6631,7 +6721,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6643,7 +6733,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6656,7 +6746,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -6713,7 +6803,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6725,7 +6815,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6738,7 +6828,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -6772,7 +6862,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6784,7 +6874,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6797,7 +6887,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -6818,7 +6908,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6920,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6933,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -6876,7 +6966,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6888,7 +6978,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6901,7 +6991,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -6924,7 +7014,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6936,7 +7026,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6949,7 +7039,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -6989,7 +7079,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7001,7 +7091,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7014,7 +7104,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -7068,7 +7158,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7080,7 +7170,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7093,7 +7183,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -7150,7 +7240,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7162,7 +7252,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7175,7 +7265,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -7209,7 +7299,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7311,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7324,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -7256,7 +7346,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7358,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7371,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -7314,7 +7404,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7416,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7429,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -7362,7 +7452,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7374,7 +7464,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7387,7 +7477,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -7429,7 +7519,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7441,7 +7531,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7454,7 +7544,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -7479,7 +7569,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7491,7 +7581,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7504,7 +7594,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 type GetDLQStatusResponse struct {
@@ -7539,7 +7629,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7551,7 +7641,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7564,7 +7654,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -7679,7 +7769,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7691,7 +7781,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7704,7 +7794,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -7798,7 +7888,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7810,7 +7900,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7823,7 +7913,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -7866,7 +7956,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7878,7 +7968,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7891,7 +7981,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -7929,7 +8019,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7941,7 +8031,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7954,7 +8044,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -7992,7 +8082,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8004,7 +8094,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8017,7 +8107,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -8050,7 +8140,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8062,7 +8152,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8075,7 +8165,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -8103,7 +8193,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8115,7 +8205,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8128,7 +8218,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -8186,7 +8276,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8198,7 +8288,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8211,7 +8301,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -8255,7 +8345,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8267,7 +8357,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8280,7 +8370,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -8317,7 +8407,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8419,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8432,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -8387,7 +8477,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8399,7 +8489,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8412,7 +8502,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -8454,7 +8544,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8466,7 +8556,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8479,7 +8569,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -8504,7 +8594,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8516,7 +8606,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8529,7 +8619,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 type SweepDLQResponse struct {
@@ -8542,7 +8632,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8554,7 +8644,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8567,7 +8657,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -8589,7 +8679,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8601,7 +8691,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8614,7 +8704,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -8646,7 +8736,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8748,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8761,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -8721,7 +8811,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8733,7 +8823,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8746,7 +8836,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -8807,7 +8897,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8819,7 +8909,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8832,7 +8922,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -8890,7 +8980,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8902,7 +8992,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8915,7 +9005,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -9012,7 +9102,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9024,7 +9114,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9037,7 +9127,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -9094,7 +9184,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9196,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9209,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -9288,7 +9378,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\fHelloRequest\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\tR\tclusterId\"\xca\x02\n" +
+	"cluster_id\x18\x02 \x01(\tR\tclusterId\"\xee\x02\n" +
 	"\rHelloResponse\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
 	"\n" +
@@ -9300,7 +9390,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05phase\x18\x06 \x01(\tR\x05phase\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\a \x01(\tR\tprocessId\x12/\n" +
-	"\x05clock\x18\b \x01(\v2\x19.skerry.node.v1.WallClockR\x05clock\"3\n" +
+	"\x05clock\x18\b \x01(\v2\x19.skerry.node.v1.WallClockR\x05clock\x12\"\n" +
+	"\fpredecessors\x18\t \x03(\tR\fpredecessors\"3\n" +
 	"\tWallClock\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\x03R\x03now\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\"V\n" +
@@ -9341,7 +9432,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\xd9\x04\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\x8f\x05\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9359,7 +9450,16 @@ const file_node_v1_node_proto_rawDesc = "" +
 	" \x01(\v2\x1b.skerry.node.v1.ClockReportR\x05clock\x12E\n" +
 	"\fcertificates\x18\v \x03(\v2!.skerry.node.v1.CertificateReportR\fcertificates\x120\n" +
 	"\x05reads\x18\f \x01(\v2\x1a.skerry.node.v1.ReadReportR\x05reads\x12\x1b\n" +
-	"\tmove_rest\x18\r \x01(\x01R\bmoveRest\"\xc2\x01\n" +
+	"\tmove_rest\x18\r \x01(\x01R\bmoveRest\x124\n" +
+	"\x06bucket\x18\x0e \x01(\v2\x1c.skerry.node.v1.BucketReportR\x06bucket\"{\n" +
+	"\fBucketReport\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
+	"\vowner_since\x18\x02 \x01(\x03R\n" +
+	"ownerSince\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\x03 \x01(\bR\n" +
+	"superseded\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xc2\x01\n" +
 	"\n" +
 	"ReadReport\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
@@ -9932,7 +10032,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
@@ -9979,372 +10079,374 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*ClockReference)(nil),                     // 42: skerry.node.v1.ClockReference
 	(*ClockReport)(nil),                        // 43: skerry.node.v1.ClockReport
 	(*NodeReport)(nil),                         // 44: skerry.node.v1.NodeReport
-	(*ReadReport)(nil),                         // 45: skerry.node.v1.ReadReport
-	(*CertificateReport)(nil),                  // 46: skerry.node.v1.CertificateReport
-	(*RetentionReport)(nil),                    // 47: skerry.node.v1.RetentionReport
-	(*RetentionQuestion)(nil),                  // 48: skerry.node.v1.RetentionQuestion
-	(*DiskReport)(nil),                         // 49: skerry.node.v1.DiskReport
-	(*ClusterStateRequest)(nil),                // 50: skerry.node.v1.ClusterStateRequest
-	(*ClusterStateResponse)(nil),               // 51: skerry.node.v1.ClusterStateResponse
-	(*NodeLiveness)(nil),                       // 52: skerry.node.v1.NodeLiveness
-	(*Finding)(nil),                            // 53: skerry.node.v1.Finding
-	(*OperateRequest)(nil),                     // 54: skerry.node.v1.OperateRequest
-	(*CreateGroupsAction)(nil),                 // 55: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 56: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 57: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 58: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 59: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 60: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 61: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 62: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 63: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 64: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 65: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 66: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 67: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 68: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 69: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 70: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 71: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 72: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 73: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 74: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 75: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 76: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 77: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 78: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 79: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 80: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 81: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 82: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 83: skerry.node.v1.CompactionStatusResponse
-	(*QueueKey)(nil),                           // 84: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 85: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 86: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 87: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 88: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 89: skerry.node.v1.PlanRetentionRequest
-	(*PlanRetentionResponse)(nil),              // 90: skerry.node.v1.PlanRetentionResponse
-	(*ApproveRetentionRequest)(nil),            // 91: skerry.node.v1.ApproveRetentionRequest
-	(*UndoRetentionRequest)(nil),               // 92: skerry.node.v1.UndoRetentionRequest
-	(*UndoRetentionResponse)(nil),              // 93: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 94: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 95: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 96: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 97: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 98: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 99: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 100: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 101: skerry.node.v1.TransferStatusResponse
-	(*OutboxInfo)(nil),                         // 102: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 103: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 104: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 105: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 106: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 107: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 108: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 109: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 110: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 111: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 112: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 113: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 114: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 115: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 116: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 117: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 118: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 119: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 120: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 121: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 122: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 123: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 124: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 125: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 126: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 127: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 128: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 129: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 130: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 131: skerry.node.v1.PlacedShard
-	nil,                                        // 132: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 133: skerry.node.v1.Membership.LearnersEntry
-	(*v1.RangeRef)(nil),                        // 134: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 135: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 136: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 137: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 138: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 139: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 140: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 141: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 142: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 143: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 144: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 145: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 146: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 147: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 148: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 149: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 150: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 151: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 152: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 153: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 154: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 155: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 156: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 157: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 158: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 159: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 160: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 161: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 162: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 163: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 164: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 165: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 166: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 167: skerry.node.v1.MeasureLoadRequest
-	(*PlanRebalanceRequest)(nil),               // 168: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 169: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 170: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 171: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 172: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 173: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 174: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 175: skerry.node.v1.MeasureLoadResponse
-	(*PlanRebalanceResponse)(nil),              // 176: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 177: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 178: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 179: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 180: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 181: skerry.node.v1.DigestReplicaResponse
+	(*BucketReport)(nil),                       // 45: skerry.node.v1.BucketReport
+	(*ReadReport)(nil),                         // 46: skerry.node.v1.ReadReport
+	(*CertificateReport)(nil),                  // 47: skerry.node.v1.CertificateReport
+	(*RetentionReport)(nil),                    // 48: skerry.node.v1.RetentionReport
+	(*RetentionQuestion)(nil),                  // 49: skerry.node.v1.RetentionQuestion
+	(*DiskReport)(nil),                         // 50: skerry.node.v1.DiskReport
+	(*ClusterStateRequest)(nil),                // 51: skerry.node.v1.ClusterStateRequest
+	(*ClusterStateResponse)(nil),               // 52: skerry.node.v1.ClusterStateResponse
+	(*NodeLiveness)(nil),                       // 53: skerry.node.v1.NodeLiveness
+	(*Finding)(nil),                            // 54: skerry.node.v1.Finding
+	(*OperateRequest)(nil),                     // 55: skerry.node.v1.OperateRequest
+	(*CreateGroupsAction)(nil),                 // 56: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 57: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 58: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 59: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 60: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 61: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 62: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 63: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 64: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 65: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 66: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 67: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 68: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 69: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 70: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 71: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 72: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 73: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 74: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 75: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 76: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 77: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 78: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 79: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 80: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 81: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 82: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 83: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 84: skerry.node.v1.CompactionStatusResponse
+	(*QueueKey)(nil),                           // 85: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 86: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 87: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 88: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 89: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 90: skerry.node.v1.PlanRetentionRequest
+	(*PlanRetentionResponse)(nil),              // 91: skerry.node.v1.PlanRetentionResponse
+	(*ApproveRetentionRequest)(nil),            // 92: skerry.node.v1.ApproveRetentionRequest
+	(*UndoRetentionRequest)(nil),               // 93: skerry.node.v1.UndoRetentionRequest
+	(*UndoRetentionResponse)(nil),              // 94: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 95: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 96: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 97: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 98: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 99: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 100: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 101: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 102: skerry.node.v1.TransferStatusResponse
+	(*OutboxInfo)(nil),                         // 103: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 104: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 105: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 106: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 107: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 108: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 109: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 110: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 111: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 112: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 113: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 114: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 115: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 116: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 117: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 118: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 119: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 120: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 121: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 122: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 123: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 124: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 125: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 126: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 127: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 128: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 129: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 130: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 131: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 132: skerry.node.v1.PlacedShard
+	nil,                                        // 133: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 134: skerry.node.v1.Membership.LearnersEntry
+	(*v1.RangeRef)(nil),                        // 135: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 136: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 137: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 138: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 139: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 140: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 141: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 142: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 143: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 144: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 145: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 146: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 147: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 148: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 149: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 150: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 151: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 152: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 153: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 154: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 155: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 156: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 157: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 158: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 159: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 160: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 161: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 162: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 163: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 164: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 165: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 166: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 167: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 168: skerry.node.v1.MeasureLoadRequest
+	(*PlanRebalanceRequest)(nil),               // 169: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 170: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 171: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 172: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 173: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 174: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 175: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 176: skerry.node.v1.MeasureLoadResponse
+	(*PlanRebalanceResponse)(nil),              // 177: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 178: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 179: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 180: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 181: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 182: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	134, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	134, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	134, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	135, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	135, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	135, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	19,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	135, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	136, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	19,  // 7: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 8: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	17,  // 9: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	18,  // 10: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	134, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	134, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	136, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	135, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	135, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	137, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 14: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	134, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	136, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	135, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	137, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 17: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	137, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	138, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	30,  // 19: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
-	49,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	138, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	50,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
+	139, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	31,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	139, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
-	132, // 25: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	133, // 26: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	140, // 27: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	140, // 28: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	140, // 29: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	137, // 30: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	140, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	133, // 25: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	134, // 26: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	141, // 27: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	141, // 28: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	141, // 29: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	138, // 30: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	34,  // 31: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	137, // 32: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	140, // 33: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	137, // 34: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	138, // 32: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	141, // 33: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	138, // 34: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	44,  // 35: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	42,  // 36: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
 	1,   // 37: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	140, // 38: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	141, // 38: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	30,  // 39: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	49,  // 40: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	47,  // 41: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	50,  // 40: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	48,  // 41: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
 	43,  // 42: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	46,  // 43: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	45,  // 44: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	48,  // 45: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	2,   // 46: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 47: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	137, // 48: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	141, // 49: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	52,  // 50: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	53,  // 51: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	142, // 52: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	44,  // 53: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 54: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	143, // 55: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	55,  // 56: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	56,  // 57: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	57,  // 58: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	67,  // 59: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	144, // 60: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	145, // 61: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	146, // 62: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	58,  // 63: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	60,  // 64: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	59,  // 65: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	147, // 66: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	148, // 67: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	149, // 68: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	149, // 69: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	150, // 70: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 71: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	151, // 72: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	152, // 73: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	141, // 74: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	153, // 75: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	139, // 76: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	154, // 77: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 78: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	31,  // 79: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	155, // 80: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	138, // 81: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	156, // 82: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	157, // 83: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	81,  // 84: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	79,  // 85: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	80,  // 86: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	81,  // 87: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	84,  // 88: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	85,  // 89: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	88,  // 90: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	158, // 91: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	95,  // 92: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	95,  // 93: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	48,  // 94: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	159, // 95: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	160, // 96: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	48,  // 97: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 98: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	134, // 99: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	161, // 100: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	162, // 101: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	102, // 102: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	134, // 103: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	158, // 104: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	163, // 105: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	134, // 106: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	164, // 107: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	165, // 108: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	134, // 109: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	111, // 110: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	112, // 111: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	113, // 112: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	113, // 113: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	122, // 114: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	122, // 115: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	127, // 116: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	130, // 117: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	166, // 118: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	131, // 119: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 120: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 121: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 122: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 123: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 124: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 125: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 126: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 127: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 128: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	77,  // 129: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	82,  // 130: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	86,  // 131: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	89,  // 132: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	91,  // 133: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	92,  // 134: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	107, // 135: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	96,  // 136: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	98,  // 137: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	103, // 138: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	105, // 139: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	100, // 140: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	109, // 141: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	114, // 142: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	116, // 143: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	118, // 144: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	120, // 145: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	123, // 146: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	32,  // 147: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	35,  // 148: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	37,  // 149: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	39,  // 150: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	40,  // 151: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	50,  // 152: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	54,  // 153: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	69,  // 154: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	71,  // 155: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	73,  // 156: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	75,  // 157: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	61,  // 158: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	63,  // 159: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	65,  // 160: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	167, // 161: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	168, // 162: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	169, // 163: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	170, // 164: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	171, // 165: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	105, // 166: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	172, // 167: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	173, // 168: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	125, // 169: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	128, // 170: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 171: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 172: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 173: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 174: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 175: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 176: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 177: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 178: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 179: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	78,  // 180: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	83,  // 181: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	87,  // 182: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	90,  // 183: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	94,  // 184: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	93,  // 185: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	108, // 186: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	97,  // 187: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	99,  // 188: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	104, // 189: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	106, // 190: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	101, // 191: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	110, // 192: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	115, // 193: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	117, // 194: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	119, // 195: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	121, // 196: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	124, // 197: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	33,  // 198: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	36,  // 199: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	38,  // 200: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	174, // 201: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	41,  // 202: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	51,  // 203: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	68,  // 204: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	70,  // 205: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	72,  // 206: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	74,  // 207: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	76,  // 208: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	62,  // 209: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	64,  // 210: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	66,  // 211: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	175, // 212: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	176, // 213: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	177, // 214: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	178, // 215: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	179, // 216: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	106, // 217: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	180, // 218: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	181, // 219: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	126, // 220: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	129, // 221: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	171, // [171:222] is the sub-list for method output_type
-	120, // [120:171] is the sub-list for method input_type
-	120, // [120:120] is the sub-list for extension type_name
-	120, // [120:120] is the sub-list for extension extendee
-	0,   // [0:120] is the sub-list for field type_name
+	47,  // 43: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	46,  // 44: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	45,  // 45: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	49,  // 46: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	2,   // 47: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	3,   // 48: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	138, // 49: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	142, // 50: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	53,  // 51: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	54,  // 52: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	143, // 53: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	44,  // 54: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 55: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	144, // 56: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	56,  // 57: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	57,  // 58: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	58,  // 59: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	68,  // 60: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	145, // 61: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	146, // 62: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	147, // 63: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	59,  // 64: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	61,  // 65: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	60,  // 66: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	148, // 67: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	149, // 68: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	150, // 69: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	150, // 70: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	151, // 71: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 72: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	152, // 73: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	153, // 74: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	142, // 75: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	154, // 76: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	140, // 77: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	155, // 78: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 79: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	31,  // 80: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	156, // 81: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	139, // 82: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	157, // 83: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	158, // 84: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	82,  // 85: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	80,  // 86: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	81,  // 87: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	82,  // 88: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	85,  // 89: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	86,  // 90: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	89,  // 91: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	159, // 92: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	96,  // 93: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	96,  // 94: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	49,  // 95: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	160, // 96: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	161, // 97: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	49,  // 98: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 99: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	135, // 100: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	162, // 101: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	163, // 102: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	103, // 103: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	135, // 104: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	159, // 105: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	164, // 106: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	135, // 107: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	165, // 108: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	166, // 109: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	135, // 110: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	112, // 111: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	113, // 112: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	114, // 113: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	114, // 114: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	123, // 115: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	123, // 116: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	128, // 117: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	131, // 118: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	167, // 119: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	132, // 120: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 121: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 122: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 123: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 124: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 125: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 126: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 127: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 128: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 129: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	78,  // 130: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	83,  // 131: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	87,  // 132: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	90,  // 133: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	92,  // 134: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	93,  // 135: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	108, // 136: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	97,  // 137: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	99,  // 138: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	104, // 139: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	106, // 140: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	101, // 141: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	110, // 142: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	115, // 143: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	117, // 144: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	119, // 145: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	121, // 146: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	124, // 147: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	32,  // 148: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	35,  // 149: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	37,  // 150: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	39,  // 151: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	40,  // 152: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	51,  // 153: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	55,  // 154: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	70,  // 155: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	72,  // 156: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	74,  // 157: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	76,  // 158: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	62,  // 159: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	64,  // 160: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	66,  // 161: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	168, // 162: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	169, // 163: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	170, // 164: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	171, // 165: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	172, // 166: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	106, // 167: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	173, // 168: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	174, // 169: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	126, // 170: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	129, // 171: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 172: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 173: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 174: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 175: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 176: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 177: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 178: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 179: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 180: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	79,  // 181: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	84,  // 182: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	88,  // 183: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	91,  // 184: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	95,  // 185: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	94,  // 186: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	109, // 187: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	98,  // 188: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	100, // 189: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	105, // 190: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	107, // 191: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	102, // 192: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	111, // 193: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	116, // 194: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	118, // 195: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	120, // 196: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	122, // 197: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	125, // 198: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	33,  // 199: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	36,  // 200: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	38,  // 201: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	175, // 202: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	41,  // 203: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	52,  // 204: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	69,  // 205: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	71,  // 206: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	73,  // 207: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	75,  // 208: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	77,  // 209: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	63,  // 210: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	65,  // 211: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	67,  // 212: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	176, // 213: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	177, // 214: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	178, // 215: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	179, // 216: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	180, // 217: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	107, // 218: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	181, // 219: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	182, // 220: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	127, // 221: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	130, // 222: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	172, // [172:223] is the sub-list for method output_type
+	121, // [121:172] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -10354,7 +10456,7 @@ func file_node_v1_node_proto_init() {
 	}
 	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_node_proto_msgTypes[46].OneofWrappers = []any{
+	file_node_v1_node_proto_msgTypes[47].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
 		(*OperateRequest_Split)(nil),
@@ -10378,7 +10480,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   126,
+			NumMessages:   127,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
