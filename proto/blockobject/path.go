@@ -19,6 +19,9 @@ const (
 	DeadLetterPrefix = "dlq/"
 )
 
+// QuarantinePrefix is Skerry's own. It has a folder, named by the block's id, for each block whose add has stopped a replica.
+const QuarantinePrefix = "dlq-rejected/quarantine/"
+
 // AnonymousDirectory is where objects are that belong to no tenant. A tenant may
 // be called so as well: blocks/3/anonymous/ is that tenant's.
 const AnonymousDirectory = "anonymous"
