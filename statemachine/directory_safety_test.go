@@ -71,3 +71,17 @@ func TestGroupsAreRecovered(t *testing.T) {
 		{0, &raftlogv1.RecoverGroups{}, "CONFLICT", "needs data format 6"},
 	})
 }
+
+// The predecessors of a first map survive changes of the directory, and reach routers in a delta.
+func TestPredecessorsAreKept(t *testing.T) {
+	first := newDirectoryWith(t, clusterv1.EighthFormat).directory().Map
+	if !first.GetCluster().Supersede(&clusterv1.Cluster{ClusterId: "old", Predecessors: []string{"older"}}) {
+		t.Fatal("a cluster of format 8 cannot supersede another one")
+	}
+	d := newDirectoryOf(t, first)
+	d.run([]changeStep{{0, &clusterv1.BackupRecord{Id: "x", TakenAt: 5}, "OK", "v"}})
+	m, err := clusterv1.Apply(first, clusterv1.Diff(first, d.directory().Map))
+	if err != nil || !m.GetCluster().Supersedes("old") || !m.GetCluster().Supersedes("older") {
+		t.Errorf("the cluster record is %v: %v", m.GetCluster(), err)
+	}
+}

@@ -167,9 +167,10 @@ func TestUpgradeOfOtherFormats(t *testing.T) {
 	t.Run("third", func(t *testing.T) { upgraded(t, ThirdFormat, clusterv1.ThirdFormat) })
 	t.Run("fourth", func(t *testing.T) { upgraded(t, FourthFormat, clusterv1.FourthFormat) })
 	t.Run("fifth", func(t *testing.T) { upgraded(t, FifthFormat, clusterv1.FifthFormat) })
+	t.Run("sixth", func(t *testing.T) { upgraded(t, SixthFormat, clusterv1.SixthFormat) })
 }
 
-func TestUpgradeOfSixthFormat(t *testing.T) { upgraded(t, SixthFormat, clusterv1.SixthFormat) }
+func TestUpgradeOfSeventhFormat(t *testing.T) { upgraded(t, FixedGroups, clusterv1.SeventhFormat) }
 
 // journals counts the nodes whose Raft logs have one.
 func journals(t *testing.T, c *Cluster) (count int) {
@@ -204,7 +205,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 			moveRanges(t, today, c.RouterAddress, 1)
 		}
 	}
-	if got := formatOf(t, c); got != format || journals(t, c) > 0 {
+	if got := formatOf(t, c); got != format || format < clusterv1.SeventhFormat && journals(t, c) > 0 {
 		t.Fatalf("before the upgrade was finalized, format %d is active, want %d; %d logs have a journal", got, format, journals(t, c))
 	}
 	if format < clusterv1.FourthFormat {

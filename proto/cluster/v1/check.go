@@ -1,6 +1,10 @@
 package clusterv1
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
 
 // CheckDirectory demands what a directory stores: a valid map (see NewMap) in
 // which each range has an id of its own (see CheckRangeIDs), each replica too,
@@ -9,6 +13,9 @@ import "fmt"
 func CheckDirectory(source *RangeMap) error {
 	if err := CheckRangeIDs(source); err != nil {
 		return err
+	}
+	if err := checkPredecessors(source.GetCluster()); err != nil {
+		return fmt.Errorf("range map: %w", err)
 	}
 	cluster, replicas := source.GetCluster(), map[uint64]bool{}
 	for _, group := range source.GetGroups() {
@@ -44,6 +51,21 @@ func CheckRangeIDs(source *RangeMap) error {
 			return fmt.Errorf("range map: range id %d is 0 or not unique", id)
 		}
 		seen[r.GetRangeId()] = true
+	}
+	return nil
+}
+
+func checkPredecessors(c *Cluster) error {
+	ids := c.GetPredecessors()
+	switch {
+	case len(ids) == 0:
+		return nil
+	case c.FormatOrFirst() < EighthFormat:
+		return fmt.Errorf("a list of predecessors needs data format %d, the cluster has format %d", EighthFormat, c.FormatOrFirst())
+	case len(ids) > MaxPredecessors:
+		return fmt.Errorf("the cluster has %d predecessors, at most %d are allowed", len(ids), MaxPredecessors)
+	case slices.Contains(ids, "") || slices.Contains(ids, c.GetClusterId()):
+		return errors.New("a predecessor has no id, or the id of the cluster itself")
 	}
 	return nil
 }

@@ -19,10 +19,11 @@ const FifthFormat = 5
 // SixthFormat is the sixth version: groups are restored, and replicas compared.
 const SixthFormat = 6
 
-// SeventhFormat is what new clusters of this release start with: Raft logs have a journal.
+// SeventhFormat is the seventh version: Raft logs have a journal.
 const SeventhFormat = 7
 
-// EighthFormat is the eighth version: clusters name those that they supersede.
+// EighthFormat is what new clusters of this release start with: clusters name those that they supersede, and
+// groups remember the ids of compacted blocks for a day.
 const EighthFormat = 8
 
 // MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
@@ -31,7 +32,7 @@ const EighthFormat = 8
 // ways, raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = SeventhFormat
+	MaxFormat = EighthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -118,17 +118,20 @@ func TestBadMapsAreRefused(t *testing.T) {
 
 func TestBadReplicasAreRefused(t *testing.T) {
 	for want, damage := range map[string]func(*clusterv1.RangeMap){
-		"does not say which replicas":   func(m *clusterv1.RangeMap) { m.Groups[2].Founders = nil },
-		"replica id 1, which is":        func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[0].ReplicaId = 1 },
-		"replica id 0, which is":        func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[0].ReplicaId = 0 },
-		"has two replicas on node":      func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].NodeId = "m" },
-		"without a known role":          func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].Role = 0 },
-		"replica 6 without a known":     func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].Role = 9 },
-		"group 3 has no voter":          func(m *clusterv1.RangeMap) { m.Groups[2].Replicas = nil },
-		"group id 3 is in use":          func(m *clusterv1.RangeMap) { m.Cluster.NextGroupId = 3 },
-		"replica id 6 is in use":        func(m *clusterv1.RangeMap) { m.Cluster.NextReplicaId = 6 },
-		"range id 3 is in use":          func(m *clusterv1.RangeMap) { m.Cluster.NextRangeId = 3 },
-		"a replica on unknown node \"x": func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].NodeId = "x" },
+		"does not say which replicas":      func(m *clusterv1.RangeMap) { m.Groups[2].Founders = nil },
+		"replica id 1, which is":           func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[0].ReplicaId = 1 },
+		"replica id 0, which is":           func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[0].ReplicaId = 0 },
+		"has two replicas on node":         func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].NodeId = "m" },
+		"without a known role":             func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].Role = 0 },
+		"replica 6 without a known":        func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].Role = 9 },
+		"group 3 has no voter":             func(m *clusterv1.RangeMap) { m.Groups[2].Replicas = nil },
+		"group id 3 is in use":             func(m *clusterv1.RangeMap) { m.Cluster.NextGroupId = 3 },
+		"replica id 6 is in use":           func(m *clusterv1.RangeMap) { m.Cluster.NextReplicaId = 6 },
+		"range id 3 is in use":             func(m *clusterv1.RangeMap) { m.Cluster.NextRangeId = 3 },
+		"a replica on unknown node \"x":    func(m *clusterv1.RangeMap) { m.Groups[2].Replicas[1].NodeId = "x" },
+		"predecessors needs data format 8": func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 7, []string{"old"} },
+		"has 33 predecessors":              func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 8, make([]string, 33) },
+		"the id of the cluster itself":     func(m *clusterv1.RangeMap) { m.Cluster.ActiveVersion, m.Cluster.Predecessors = 8, []string{"old", "c"} },
 	} {
 		m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{
 			ClusterID: "c", Node: &clusterv1.Node{NodeId: "n"}, Peers: []*clusterv1.Node{{NodeId: "m"}}, Groups: 2, StreamGroups: 1,

@@ -2765,7 +2765,9 @@ type ClockReference struct {
 	Split bool `protobuf:"varint,4,opt,name=split,proto3" json:"split,omitempty"`
 	// The leader's steady time, Unix nanoseconds; 0 for none yet. A node without any
 	// takes it over.
-	Steady        int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
+	Steady int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
+	// The latest running time that the leader knows of, Unix nanoseconds; 0 for none.
+	Running       int64 `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2835,6 +2837,13 @@ func (x *ClockReference) GetSteady() int64 {
 	return 0
 }
 
+func (x *ClockReference) GetRunning() int64 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
 // ClockReport is what a node's wall clock says, and what the node thinks of it.
 type ClockReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2847,7 +2856,9 @@ type ClockReport struct {
 	Ahead int64 `protobuf:"varint,4,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	// The node's steady time at that same beginning, Unix nanoseconds; 0 for none yet. A
 	// leader that started takes it over.
-	Steady        int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
+	Steady int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
+	// The node's running time when it made the report, Unix nanoseconds; 0 for none.
+	Running       int64 `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2913,6 +2924,13 @@ func (x *ClockReport) GetAhead() int64 {
 func (x *ClockReport) GetSteady() int64 {
 	if x != nil {
 		return x.Steady
+	}
+	return 0
+}
+
+func (x *ClockReport) GetRunning() int64 {
+	if x != nil {
+		return x.Running
 	}
 	return 0
 }
@@ -9512,19 +9530,21 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x11HeartbeatResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x124\n" +
-	"\x05clock\x18\x02 \x01(\v2\x1e.skerry.node.v1.ClockReferenceR\x05clock\"\x84\x01\n" +
+	"\x05clock\x18\x02 \x01(\v2\x1e.skerry.node.v1.ClockReferenceR\x05clock\"\x9e\x01\n" +
 	"\x0eClockReference\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
 	"\aelapsed\x18\x02 \x01(\x03R\aelapsed\x12\x1a\n" +
 	"\bmajority\x18\x03 \x01(\x03R\bmajority\x12\x14\n" +
 	"\x05split\x18\x04 \x01(\bR\x05split\x12\x16\n" +
-	"\x06steady\x18\x05 \x01(\x03R\x06steady\"\x8a\x02\n" +
+	"\x06steady\x18\x05 \x01(\x03R\x06steady\x12\x18\n" +
+	"\arunning\x18\x06 \x01(\x03R\arunning\"\xa4\x02\n" +
 	"\vClockReport\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\x06R\treference\x12\x12\n" +
 	"\x04zero\x18\x02 \x01(\x03R\x04zero\x12=\n" +
 	"\averdict\x18\x03 \x01(\x0e2#.skerry.node.v1.ClockReport.VerdictR\averdict\x12\x14\n" +
 	"\x05ahead\x18\x04 \x01(\x03R\x05ahead\x12\x16\n" +
-	"\x06steady\x18\x05 \x01(\x03R\x06steady\"\\\n" +
+	"\x06steady\x18\x05 \x01(\x03R\x06steady\x12\x18\n" +
+	"\arunning\x18\x06 \x01(\x03R\arunning\"\\\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +

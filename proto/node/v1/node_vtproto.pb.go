@@ -2151,6 +2151,11 @@ func (m *ClockReference) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Running != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Running))
+		i--
+		dAtA[i] = 0x30
+	}
 	if m.Steady != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Steady))
 		i--
@@ -2214,6 +2219,11 @@ func (m *ClockReport) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Running != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Running))
+		i--
+		dAtA[i] = 0x30
 	}
 	if m.Steady != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Steady))
@@ -8884,6 +8894,9 @@ func (m *ClockReference) SizeVT() (n int) {
 	if m.Steady != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Steady))
 	}
+	if m.Running != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Running))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8908,6 +8921,9 @@ func (m *ClockReport) SizeVT() (n int) {
 	}
 	if m.Steady != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Steady))
+	}
+	if m.Running != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Running))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -16603,6 +16619,25 @@ func (m *ClockReference) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Running", wireType)
+			}
+			m.Running = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Running |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -16736,6 +16771,25 @@ func (m *ClockReport) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Steady |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Running", wireType)
+			}
+			m.Running = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Running |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -84,6 +84,12 @@ const (
 	Kind_KIND_MARK Kind = 24
 	// ForgetStrays. Format 6.
 	Kind_KIND_FORGET_STRAYS Kind = 25
+	// CompactionDecision: as KIND_DECIDE_PACKED_COMPACTION, and the ids of replaced blocks are
+	// remembered for a day. Format 8.
+	Kind_KIND_DECIDE_REMEMBERING_COMPACTION Kind = 26
+	// A metastore.v1.BlockMeta of a tenant: as KIND_ADD_BLOCK, and for a day compaction remembers
+	// the ids that it replaces in the block's tenant and shard. Format 8.
+	Kind_KIND_ADD_TENANT_BLOCK Kind = 27
 )
 
 // Enum value maps for Kind.
@@ -115,34 +121,38 @@ var (
 		23: "KIND_FORGET_BLOCKS",
 		24: "KIND_MARK",
 		25: "KIND_FORGET_STRAYS",
+		26: "KIND_DECIDE_REMEMBERING_COMPACTION",
+		27: "KIND_ADD_TENANT_BLOCK",
 	}
 	Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED":                0,
-		"KIND_INIT_GROUP":                 1,
-		"KIND_CLAIM_LEADERSHIP":           2,
-		"KIND_ADD_BLOCK":                  3,
-		"KIND_DECIDE_COMPACTION":          4,
-		"KIND_DECIDE_RETENTION":           5,
-		"KIND_CONTROL_COMPACTION":         6,
-		"KIND_DELETE_TENANT":              7,
-		"KIND_REPLACE_RANGES":             8,
-		"KIND_ACCEPT_TRANSFERS":           9,
-		"KIND_ACK_TRANSFERS":              10,
-		"KIND_IMPORT_TOMBSTONES":          11,
-		"KIND_REMOVE_BLOCKS":              12,
-		"KIND_IMPORT_YIELDING_TOMBSTONES": 13,
-		"KIND_SWEEP_RETENTION":            14,
-		"KIND_APPROVE_RETENTION":          15,
-		"KIND_BOOTSTRAP_DIRECTORY":        16,
-		"KIND_CHANGE_DIRECTORY":           17,
-		"KIND_ACTIVATE_FORMAT":            18,
-		"KIND_UNDO_RETENTION":             19,
-		"KIND_DECIDE_PACKED_COMPACTION":   20,
-		"KIND_MOVE_RANGE":                 21,
-		"KIND_RESTORE":                    22,
-		"KIND_FORGET_BLOCKS":              23,
-		"KIND_MARK":                       24,
-		"KIND_FORGET_STRAYS":              25,
+		"KIND_UNSPECIFIED":                   0,
+		"KIND_INIT_GROUP":                    1,
+		"KIND_CLAIM_LEADERSHIP":              2,
+		"KIND_ADD_BLOCK":                     3,
+		"KIND_DECIDE_COMPACTION":             4,
+		"KIND_DECIDE_RETENTION":              5,
+		"KIND_CONTROL_COMPACTION":            6,
+		"KIND_DELETE_TENANT":                 7,
+		"KIND_REPLACE_RANGES":                8,
+		"KIND_ACCEPT_TRANSFERS":              9,
+		"KIND_ACK_TRANSFERS":                 10,
+		"KIND_IMPORT_TOMBSTONES":             11,
+		"KIND_REMOVE_BLOCKS":                 12,
+		"KIND_IMPORT_YIELDING_TOMBSTONES":    13,
+		"KIND_SWEEP_RETENTION":               14,
+		"KIND_APPROVE_RETENTION":             15,
+		"KIND_BOOTSTRAP_DIRECTORY":           16,
+		"KIND_CHANGE_DIRECTORY":              17,
+		"KIND_ACTIVATE_FORMAT":               18,
+		"KIND_UNDO_RETENTION":                19,
+		"KIND_DECIDE_PACKED_COMPACTION":      20,
+		"KIND_MOVE_RANGE":                    21,
+		"KIND_RESTORE":                       22,
+		"KIND_FORGET_BLOCKS":                 23,
+		"KIND_MARK":                          24,
+		"KIND_FORGET_STRAYS":                 25,
+		"KIND_DECIDE_REMEMBERING_COMPACTION": 26,
+		"KIND_ADD_TENANT_BLOCK":              27,
 	}
 )
 
@@ -6223,7 +6233,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\x03\x12\x10\n" +
 	"\fSTATUS_ROUTE\x10\x04\x12\x17\n" +
 	"\x13STATUS_STALE_LEADER\x10\x05\x12\x13\n" +
-	"\x0fSTATUS_CONFLICT\x10\x06*\x9c\x05\n" +
+	"\x0fSTATUS_CONFLICT\x10\x06*\xdf\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6251,7 +6261,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\fKIND_RESTORE\x10\x16\x12\x16\n" +
 	"\x12KIND_FORGET_BLOCKS\x10\x17\x12\r\n" +
 	"\tKIND_MARK\x10\x18\x12\x16\n" +
-	"\x12KIND_FORGET_STRAYS\x10\x19*{\n" +
+	"\x12KIND_FORGET_STRAYS\x10\x19\x12&\n" +
+	"\"KIND_DECIDE_REMEMBERING_COMPACTION\x10\x1a\x12\x19\n" +
+	"\x15KIND_ADD_TENANT_BLOCK\x10\x1b*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

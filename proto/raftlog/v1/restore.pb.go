@@ -86,6 +86,7 @@ type Saved struct {
 	//	*Saved_DeletedUntil
 	//	*Saved_Transfer
 	//	*Saved_Mark
+	//	*Saved_Replaced
 	Item          isSaved_Item `protobuf_oneof:"item"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -212,6 +213,15 @@ func (x *Saved) GetMark() *SavedMark {
 	return nil
 }
 
+func (x *Saved) GetReplaced() *SavedReplaced {
+	if x != nil {
+		if x, ok := x.Item.(*Saved_Replaced); ok {
+			return x.Replaced
+		}
+	}
+	return nil
+}
+
 type isSaved_Item interface {
 	isSaved_Item()
 }
@@ -247,6 +257,11 @@ type Saved_Mark struct {
 	Mark *SavedMark `protobuf:"bytes,10,opt,name=mark,proto3,oneof"`
 }
 
+type Saved_Replaced struct {
+	// Format 8.
+	Replaced *SavedReplaced `protobuf:"bytes,11,opt,name=replaced,proto3,oneof"`
+}
+
 func (*Saved_Rows) isSaved_Item() {}
 
 func (*Saved_Timeline) isSaved_Item() {}
@@ -260,6 +275,64 @@ func (*Saved_DeletedUntil) isSaved_Item() {}
 func (*Saved_Transfer) isSaved_Item() {}
 
 func (*Saved_Mark) isSaved_Item() {}
+
+func (*Saved_Replaced) isSaved_Item() {}
+
+// SavedReplaced lists blocks that compaction has replaced, and that must not be added again.
+type SavedReplaced struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ULIDs of 16 bytes each, ascending. An item without any says that a client has added blocks
+	// of the tenant and shard.
+	Ids []byte `protobuf:"bytes,1,opt,name=ids,proto3" json:"ids,omitempty"`
+	// Log time of the last change, Unix nanoseconds.
+	ChangedAt     int64 `protobuf:"varint,2,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SavedReplaced) Reset() {
+	*x = SavedReplaced{}
+	mi := &file_raftlog_v1_restore_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SavedReplaced) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SavedReplaced) ProtoMessage() {}
+
+func (x *SavedReplaced) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_restore_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SavedReplaced.ProtoReflect.Descriptor instead.
+func (*SavedReplaced) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SavedReplaced) GetIds() []byte {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *SavedReplaced) GetChangedAt() int64 {
+	if x != nil {
+		return x.ChangedAt
+	}
+	return 0
+}
 
 // SavedRows are some rows of an index shard.
 type SavedRows struct {
@@ -276,7 +349,7 @@ type SavedRows struct {
 
 func (x *SavedRows) Reset() {
 	*x = SavedRows{}
-	mi := &file_raftlog_v1_restore_proto_msgTypes[2]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -288,7 +361,7 @@ func (x *SavedRows) String() string {
 func (*SavedRows) ProtoMessage() {}
 
 func (x *SavedRows) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_restore_proto_msgTypes[2]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -301,7 +374,7 @@ func (x *SavedRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedRows.ProtoReflect.Descriptor instead.
 func (*SavedRows) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SavedRows) GetPartition() uint64 {
@@ -345,7 +418,7 @@ type SavedQueue struct {
 
 func (x *SavedQueue) Reset() {
 	*x = SavedQueue{}
-	mi := &file_raftlog_v1_restore_proto_msgTypes[3]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -357,7 +430,7 @@ func (x *SavedQueue) String() string {
 func (*SavedQueue) ProtoMessage() {}
 
 func (x *SavedQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_restore_proto_msgTypes[3]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -370,7 +443,7 @@ func (x *SavedQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedQueue.ProtoReflect.Descriptor instead.
 func (*SavedQueue) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SavedQueue) GetLevel() uint32 {
@@ -409,7 +482,7 @@ type SavedMark struct {
 
 func (x *SavedMark) Reset() {
 	*x = SavedMark{}
-	mi := &file_raftlog_v1_restore_proto_msgTypes[4]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +494,7 @@ func (x *SavedMark) String() string {
 func (*SavedMark) ProtoMessage() {}
 
 func (x *SavedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_restore_proto_msgTypes[4]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +507,7 @@ func (x *SavedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedMark.ProtoReflect.Descriptor instead.
 func (*SavedMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SavedMark) GetIncarnation() uint64 {
@@ -482,7 +555,7 @@ type RestoreStep struct {
 
 func (x *RestoreStep) Reset() {
 	*x = RestoreStep{}
-	mi := &file_raftlog_v1_restore_proto_msgTypes[5]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -494,7 +567,7 @@ func (x *RestoreStep) String() string {
 func (*RestoreStep) ProtoMessage() {}
 
 func (x *RestoreStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_restore_proto_msgTypes[5]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -507,7 +580,7 @@ func (x *RestoreStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStep.ProtoReflect.Descriptor instead.
 func (*RestoreStep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RestoreStep) GetBackupId() string {
@@ -551,7 +624,7 @@ type RestoreEnd struct {
 
 func (x *RestoreEnd) Reset() {
 	*x = RestoreEnd{}
-	mi := &file_raftlog_v1_restore_proto_msgTypes[6]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -563,7 +636,7 @@ func (x *RestoreEnd) String() string {
 func (*RestoreEnd) ProtoMessage() {}
 
 func (x *RestoreEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_restore_proto_msgTypes[6]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -576,7 +649,7 @@ func (x *RestoreEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreEnd.ProtoReflect.Descriptor instead.
 func (*RestoreEnd) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RestoreEnd) GetRanges() []*v1.Range {
@@ -612,7 +685,7 @@ type RestoreProgress struct {
 
 func (x *RestoreProgress) Reset() {
 	*x = RestoreProgress{}
-	mi := &file_raftlog_v1_restore_proto_msgTypes[7]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +697,7 @@ func (x *RestoreProgress) String() string {
 func (*RestoreProgress) ProtoMessage() {}
 
 func (x *RestoreProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_restore_proto_msgTypes[7]
+	mi := &file_raftlog_v1_restore_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +710,7 @@ func (x *RestoreProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreProgress.ProtoReflect.Descriptor instead.
 func (*RestoreProgress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_restore_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RestoreProgress) GetBackupId() string {
@@ -668,7 +741,7 @@ const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\x18raftlog/v1/restore.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x18raftlog/v1/command.proto\"<\n" +
 	"\n" +
 	"SavedTable\x12.\n" +
-	"\x05items\x18\x01 \x03(\v2\x18.skerry.raftlog.v1.SavedR\x05items\"\xdb\x03\n" +
+	"\x05items\x18\x01 \x03(\v2\x18.skerry.raftlog.v1.SavedR\x05items\"\x9b\x04\n" +
 	"\x05Saved\x127\n" +
 	"\bkeyspace\x18\x01 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x14\n" +
@@ -680,8 +753,13 @@ const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\rdeleted_until\x18\b \x01(\x04H\x00R\fdeletedUntil\x12A\n" +
 	"\btransfer\x18\t \x01(\v2#.skerry.raftlog.v1.OutgoingTransferH\x00R\btransfer\x122\n" +
 	"\x04mark\x18\n" +
-	" \x01(\v2\x1c.skerry.raftlog.v1.SavedMarkH\x00R\x04markB\x06\n" +
-	"\x04item\"m\n" +
+	" \x01(\v2\x1c.skerry.raftlog.v1.SavedMarkH\x00R\x04mark\x12>\n" +
+	"\breplaced\x18\v \x01(\v2 .skerry.raftlog.v1.SavedReplacedH\x00R\breplacedB\x06\n" +
+	"\x04item\"@\n" +
+	"\rSavedReplaced\x12\x10\n" +
+	"\x03ids\x18\x01 \x01(\fR\x03ids\x12\x1d\n" +
+	"\n" +
+	"changed_at\x18\x02 \x01(\x03R\tchangedAt\"m\n" +
 	"\tSavedRows\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\fR\x04keys\x12\x16\n" +
@@ -724,39 +802,41 @@ func file_raftlog_v1_restore_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_restore_proto_rawDescData
 }
 
-var file_raftlog_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_raftlog_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_raftlog_v1_restore_proto_goTypes = []any{
 	(*SavedTable)(nil),       // 0: skerry.raftlog.v1.SavedTable
 	(*Saved)(nil),            // 1: skerry.raftlog.v1.Saved
-	(*SavedRows)(nil),        // 2: skerry.raftlog.v1.SavedRows
-	(*SavedQueue)(nil),       // 3: skerry.raftlog.v1.SavedQueue
-	(*SavedMark)(nil),        // 4: skerry.raftlog.v1.SavedMark
-	(*RestoreStep)(nil),      // 5: skerry.raftlog.v1.RestoreStep
-	(*RestoreEnd)(nil),       // 6: skerry.raftlog.v1.RestoreEnd
-	(*RestoreProgress)(nil),  // 7: skerry.raftlog.v1.RestoreProgress
-	(v1.Keyspace)(0),         // 8: skerry.cluster.v1.Keyspace
-	(*Tombstone)(nil),        // 9: skerry.raftlog.v1.Tombstone
-	(*OutgoingTransfer)(nil), // 10: skerry.raftlog.v1.OutgoingTransfer
-	(*v1.Range)(nil),         // 11: skerry.cluster.v1.Range
-	(*MoveMarks)(nil),        // 12: skerry.raftlog.v1.MoveMarks
+	(*SavedReplaced)(nil),    // 2: skerry.raftlog.v1.SavedReplaced
+	(*SavedRows)(nil),        // 3: skerry.raftlog.v1.SavedRows
+	(*SavedQueue)(nil),       // 4: skerry.raftlog.v1.SavedQueue
+	(*SavedMark)(nil),        // 5: skerry.raftlog.v1.SavedMark
+	(*RestoreStep)(nil),      // 6: skerry.raftlog.v1.RestoreStep
+	(*RestoreEnd)(nil),       // 7: skerry.raftlog.v1.RestoreEnd
+	(*RestoreProgress)(nil),  // 8: skerry.raftlog.v1.RestoreProgress
+	(v1.Keyspace)(0),         // 9: skerry.cluster.v1.Keyspace
+	(*Tombstone)(nil),        // 10: skerry.raftlog.v1.Tombstone
+	(*OutgoingTransfer)(nil), // 11: skerry.raftlog.v1.OutgoingTransfer
+	(*v1.Range)(nil),         // 12: skerry.cluster.v1.Range
+	(*MoveMarks)(nil),        // 13: skerry.raftlog.v1.MoveMarks
 }
 var file_raftlog_v1_restore_proto_depIdxs = []int32{
 	1,  // 0: skerry.raftlog.v1.SavedTable.items:type_name -> skerry.raftlog.v1.Saved
-	8,  // 1: skerry.raftlog.v1.Saved.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	2,  // 2: skerry.raftlog.v1.Saved.rows:type_name -> skerry.raftlog.v1.SavedRows
-	3,  // 3: skerry.raftlog.v1.Saved.queue:type_name -> skerry.raftlog.v1.SavedQueue
-	9,  // 4: skerry.raftlog.v1.Saved.tombstone:type_name -> skerry.raftlog.v1.Tombstone
-	10, // 5: skerry.raftlog.v1.Saved.transfer:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	4,  // 6: skerry.raftlog.v1.Saved.mark:type_name -> skerry.raftlog.v1.SavedMark
-	1,  // 7: skerry.raftlog.v1.RestoreStep.items:type_name -> skerry.raftlog.v1.Saved
-	6,  // 8: skerry.raftlog.v1.RestoreStep.end:type_name -> skerry.raftlog.v1.RestoreEnd
-	11, // 9: skerry.raftlog.v1.RestoreEnd.ranges:type_name -> skerry.cluster.v1.Range
-	12, // 10: skerry.raftlog.v1.RestoreEnd.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	9,  // 1: skerry.raftlog.v1.Saved.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	3,  // 2: skerry.raftlog.v1.Saved.rows:type_name -> skerry.raftlog.v1.SavedRows
+	4,  // 3: skerry.raftlog.v1.Saved.queue:type_name -> skerry.raftlog.v1.SavedQueue
+	10, // 4: skerry.raftlog.v1.Saved.tombstone:type_name -> skerry.raftlog.v1.Tombstone
+	11, // 5: skerry.raftlog.v1.Saved.transfer:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	5,  // 6: skerry.raftlog.v1.Saved.mark:type_name -> skerry.raftlog.v1.SavedMark
+	2,  // 7: skerry.raftlog.v1.Saved.replaced:type_name -> skerry.raftlog.v1.SavedReplaced
+	1,  // 8: skerry.raftlog.v1.RestoreStep.items:type_name -> skerry.raftlog.v1.Saved
+	7,  // 9: skerry.raftlog.v1.RestoreStep.end:type_name -> skerry.raftlog.v1.RestoreEnd
+	12, // 10: skerry.raftlog.v1.RestoreEnd.ranges:type_name -> skerry.cluster.v1.Range
+	13, // 11: skerry.raftlog.v1.RestoreEnd.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_restore_proto_init() }
@@ -773,6 +853,7 @@ func file_raftlog_v1_restore_proto_init() {
 		(*Saved_DeletedUntil)(nil),
 		(*Saved_Transfer)(nil),
 		(*Saved_Mark)(nil),
+		(*Saved_Replaced)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -780,7 +861,7 @@ func file_raftlog_v1_restore_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_restore_proto_rawDesc), len(file_raftlog_v1_restore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
