@@ -44,7 +44,8 @@ func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.Ra
 		return raftio.RaftState{}, err
 	}
 	if state.EntryCount == 0 || state.FirstIndex > snapshotIndex+1 {
-		return raftio.RaftState{}, fmt.Errorf("the Raft log of group %d: entries begin at %d, the snapshot ends at %d: restore the directory from a backup", groupID, state.FirstIndex, snapshotIndex)
+		return raftio.RaftState{}, fmt.Errorf("the Raft log of group %d: entries begin at %d, the snapshot ends at %d; %s",
+			groupID, state.FirstIndex, snapshotIndex, damageRemedy)
 	}
 	return state, nil
 }
@@ -185,7 +186,7 @@ func (l *Log) list(kind byte) ([]id, error) {
 	for ok := iterator.First(); ok; ok = iterator.Next() {
 		of, known := decodeRow(iterator.Key())
 		if !known {
-			return nil, errors.Join(fmt.Errorf("the Raft log has a bad key %x: restore the directory from a backup", iterator.Key()), iterator.Close())
+			return nil, errors.Join(fmt.Errorf("the Raft log has a bad key %x; %s", iterator.Key(), damageRemedy), iterator.Close())
 		}
 		all = append(all, of)
 	}

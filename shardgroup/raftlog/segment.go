@@ -40,9 +40,13 @@ var (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
+// damageRemedy ends the errors about a damaged log.
+const damageRemedy = "check the disk, and keep the data directory; in a cluster, start a node with an empty one, then run: skerry replace NODE; " +
+	"for a single server, make a new one: skerry restore -from BACKUP -data-dir DIR"
+
 // damaged words what is wrong with a file of the journal.
 func damaged(path, format string, args ...any) error {
-	return fmt.Errorf("%w: %s: %s: check the disk, and replace this node, or restore its directory from a backup", errDamaged, path, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s: %s; %s", errDamaged, path, fmt.Sprintf(format, args...), damageRemedy)
 }
 
 // write fills in the header of a record, and writes it without a sync. It uses what the slice

@@ -145,8 +145,8 @@ func (c *Cluster) youngest(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error)
 // check demands that a stored map is of the cluster that the identity names.
 func (c *Cluster) check(stored *clusterv1.RangeMap) error {
 	if id := c.ClusterID(); stored.GetCluster().GetClusterId() != id {
-		return fmt.Errorf("%w %s: %s names cluster %s, but its contents belong to cluster %s: restore the file that belongs to the contents",
-			fault.ErrDataDir, c.options.DataDir, identityFile, id, stored.GetCluster().GetClusterId())
+		return fault.Unusable(c.options.DataDir, "", "%s names cluster %s, but its contents belong to cluster %s",
+			identityFile, id, stored.GetCluster().GetClusterId())
 	}
 	return nil
 }

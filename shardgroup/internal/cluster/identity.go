@@ -73,7 +73,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	// The format comes first: a newer one may have other fields.
 	var id Identity
 	if err := json.Unmarshal(content, &id); err != nil {
-		return Identity{}, fmt.Errorf("%w %s: %s is damaged (%w): restore the file from a backup, or start with an empty directory", fault.ErrDataDir, dir, identityFile, err)
+		return Identity{}, fault.Unusable(dir, "", "%s is damaged (%w)", identityFile, err)
 	}
 	if newest := identityFormat(waited, clusterv1.MaxFormat); id.Format > newest {
 		return Identity{}, fmt.Errorf("%w %s: it has format %d, this release knows formats up to %d: run the release that wrote it, or a newer one", fault.ErrDataDir, dir, id.Format, newest)
@@ -89,7 +89,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 		err = errors.New("it does not name a format, a cluster and a node")
 	}
 	if err != nil {
-		return Identity{}, fmt.Errorf("%w %s: %s is damaged (%w): restore the file from a backup, or start with an empty directory", fault.ErrDataDir, dir, identityFile, err)
+		return Identity{}, fault.Unusable(dir, "", "%s is damaged (%w)", identityFile, err)
 	}
 	return id, nil
 }
@@ -104,7 +104,7 @@ func newIdentity(dir string, id Identity) (Identity, error) {
 		return e.Name() == durable.TemporaryPrefix+identityFile || foreignTo(e.Name())
 	})
 	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "store" || e.Name() == "raft" }) {
-		return Identity{}, fmt.Errorf("%w %s: %s is missing beside the data: restore it from a backup", fault.ErrDataDir, dir, identityFile)
+		return Identity{}, fault.Unusable(dir, "", "%s is missing beside the data", identityFile)
 	}
 	if len(entries) > 0 {
 		return Identity{}, fmt.Errorf("%w %s: it holds files (%s, …) but no %s, so they are not Skerry's: choose an empty or a new directory", fault.ErrDataDir, dir, entries[0].Name(), identityFile)
@@ -170,7 +170,7 @@ func ReadBoots(dir string) (uint64, error) {
 	}
 	boots, err := strconv.ParseUint(strings.TrimSpace(string(content)), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%w: %s is damaged: restore the directory from a backup", fault.ErrDataDir, path)
+		return 0, fault.Unusable(dir, "", "%s is damaged", bootsFile)
 	}
 	return boots, nil
 }

@@ -35,14 +35,14 @@ func TestIdentityRefusals(t *testing.T) {
 	good := `{` + known + `,"cluster_id":"781759dd-31df-4f24-9cb7-a9d7db00a9ef","node_id":"ebb89aca-41bc-48f3-b0fd-217d7692dd8e"}`
 	for name, test := range map[string]struct{ file, content, want string }{
 		"newer format":  {identityFile, strings.Replace(good, known, format(identityFormat(waited, clusterv1.MaxFormat)+1)+`,"more":{}`, 1), "run the release that wrote it"},
-		"identity lost": {"store", "", "is missing beside the data: restore it"},
+		"identity lost": {"store", "", "is missing beside the data"},
 		"foreign files": {"photos.zip", "", "choose an empty or a new directory"},
-		"empty":         {identityFile, "", "restore the file from a backup"},
-		"no JSON":       {identityFile, "{", "restore the file from a backup"},
-		"unknown field": {identityFile, strings.Replace(good, "node_id", "node", 1), "restore the file from a backup"},
-		"no cluster":    {identityFile, `{` + known + `,"node_id":"ebb89aca-41bc-48f3-b0fd-217d7692dd8e"}`, "restore the file from a backup"},
+		"empty":         {identityFile, "", "skerry replace NODE"},
+		"no JSON":       {identityFile, "{", "skerry replace NODE"},
+		"unknown field": {identityFile, strings.Replace(good, "node_id", "node", 1), "skerry replace NODE"},
+		"no cluster":    {identityFile, `{` + known + `,"node_id":"ebb89aca-41bc-48f3-b0fd-217d7692dd8e"}`, "skerry replace NODE"},
 		"older format":  {identityFile, strings.Replace(good, known, format(identityFormatFirst-1), 1), "start with an empty directory"},
-		"no format":     {identityFile, strings.Replace(good, known, format(0), 1), "restore the file from a backup"},
+		"no format":     {identityFile, strings.Replace(good, known, format(0), 1), "skerry replace NODE"},
 	} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, test.file)

@@ -27,7 +27,7 @@ func loadMapFile(dir, name string) (*clusterv1.RangeMap, error) {
 	}
 	m := &clusterv1.RangeMap{}
 	if err := m.UnmarshalVT(content); err != nil {
-		return nil, fmt.Errorf("%w: %s is damaged: restore the directory from a backup", fault.ErrDataDir, filepath.Join(dir, name))
+		return nil, fault.Unusable(dir, "", "%s is damaged", name)
 	}
 	return m, nil
 }

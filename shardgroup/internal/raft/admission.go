@@ -191,8 +191,8 @@ func (i *inventory) lostEnd(groupID, last, acknowledged uint64) error {
 }
 
 func (i *inventory) lost(what string) error {
-	return fmt.Errorf("%w %s: %s: the disk did not keep what it said was synced, and the other groups' replicas may lack votes and entries, too: "+
-		"check the disk, start with an empty directory, and replace this node: skerry replace %s", fault.ErrDataDir, i.dataDir, what, i.nodeID)
+	return fault.Unusable(i.dataDir, i.nodeID,
+		"%s: the disk did not keep what it said was synced, and the other groups' replicas may lack votes and entries, too: check the disk", what)
 }
 
 // checkLog demands that there is a Raft log if replicas are recorded: they are
@@ -204,8 +204,7 @@ func (i *inventory) checkLog() error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(i.raftDir(), raftStatusFile)); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w %s: the store has %d replicas, but the Raft log is gone: restore the whole directory from one backup, or start with an empty one",
-			fault.ErrDataDir, i.dataDir, len(recorded))
+		return fault.Unusable(i.dataDir, i.nodeID, "the store has %d replicas, but the Raft log is gone", len(recorded))
 	} else {
 		return err
 	}
@@ -224,8 +223,7 @@ func (i *inventory) checkLost() error {
 }
 
 func (i *inventory) mismatch(groupID uint64, what error) error {
-	return fmt.Errorf("%w %s: group %d: %w: restore the whole directory from one backup, or start with an empty one and, in a cluster, replace this node: skerry replace %s",
-		fault.ErrDataDir, i.dataDir, groupID, what, i.nodeID)
+	return fault.Unusable(i.dataDir, i.nodeID, "group %d: %w", groupID, what)
 }
 
 // readID returns the replica id that a bucket has for a group, 0 for none.
@@ -263,7 +261,7 @@ func readSynced(raftDir string, groupID uint64) (uint64, error) {
 	}
 	synced, err := strconv.ParseUint(strings.TrimSpace(string(content)), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%w: %s is damaged: restore the directory from a backup", fault.ErrDataDir, filepath.Join(raftDir, syncedFile(groupID)))
+		return 0, fault.Unusable(filepath.Dir(raftDir), "", "%s is damaged", filepath.Join(raftDir, syncedFile(groupID)))
 	}
 	return synced, nil
 }

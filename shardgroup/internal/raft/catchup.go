@@ -80,8 +80,8 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 	case status.GroupID == g.GroupID && status.ClusterID == clusterID:
 		return nil
 	case status.GroupID != 0:
-		return fmt.Errorf("%w %s: the store holds group %d of cluster %s where group %d of cluster %s is expected: restore the directory from one backup",
-			fault.ErrDataDir, h.dataDir, status.GroupID, status.ClusterID, g.GroupID, clusterID)
+		return fault.Unusable(h.dataDir, "", "the store holds group %d of cluster %s where group %d of cluster %s is expected",
+			status.GroupID, status.ClusterID, g.GroupID, clusterID)
 	case g.GroupID == clusterv1.DirectoryGroup:
 		return h.bootstrapDirectory(ctx, g)
 	case !slices.ContainsFunc(record.FoundersOrReplicas(), func(r *clusterv1.Replica) bool { return r.GetReplicaId() == g.ID }):

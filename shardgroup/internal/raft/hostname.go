@@ -68,13 +68,13 @@ func rewriteRaftStatus(raftDir, hostname string, deployment uint64) error {
 	}
 	var status raftpb.RaftDataStatus
 	if len(content) < raftStatusHash || !bytes.Equal(content[:raftStatusHash], raftStatusSum(content[raftStatusHash:])) {
-		return fmt.Errorf("%w: %s is damaged: restore the directory from a backup", fault.ErrDataDir, filepath.Join(raftDir, raftStatusFile))
+		return fault.Unusable(filepath.Dir(raftDir), "", "%s is damaged", filepath.Join(raftDir, raftStatusFile))
 	}
 	if err := status.Unmarshal(content[raftStatusHash:]); err != nil {
 		return fmt.Errorf("%w: %s: %w", fault.ErrDataDir, filepath.Join(raftDir, raftStatusFile), err)
 	}
 	if status.DeploymentId != deployment {
-		return fmt.Errorf("%w: %s belongs to another cluster than identity.json: restore the directory from one backup", fault.ErrDataDir, raftDir)
+		return fault.Unusable(filepath.Dir(raftDir), "", "%s belongs to another cluster than identity.json", raftDir)
 	}
 	if status.Hostname == hostname {
 		return nil

@@ -195,7 +195,8 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 				return nil
 			})
 			if err == nil && faults > 0 {
-				err = fmt.Errorf("%d faults: restore the data directory from a backup, or replace the node", faults)
+				err = fmt.Errorf("%d faults; in a cluster, start a node with an empty data directory, then run: skerry replace NODE; "+
+					"for a single server: skerry restore -from BACKUP -data-dir DIR", faults)
 			}
 			return err
 		})
