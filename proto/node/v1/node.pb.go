@@ -2962,9 +2962,11 @@ type NodeReport struct {
 	// clients; 0 if it has none.
 	MoveRest float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest,proto3" json:"move_rest,omitempty"`
 	// Unset while the cluster may use the node's bucket, and without a bucket.
-	Bucket        *BucketReport `protobuf:"bytes,14,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Bucket *BucketReport `protobuf:"bytes,14,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// Why the node could not write scheduled backups to their folder if it led the directory; empty if it could.
+	BackupFolderError string `protobuf:"bytes,15,opt,name=backup_folder_error,json=backupFolderError,proto3" json:"backup_folder_error,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -3093,6 +3095,13 @@ func (x *NodeReport) GetBucket() *BucketReport {
 		return x.Bucket
 	}
 	return nil
+}
+
+func (x *NodeReport) GetBackupFolderError() string {
+	if x != nil {
+		return x.BackupFolderError
+	}
+	return ""
 }
 
 // BucketReport says why a node hands out no deletions, takes no dead letters and writes no placement rules.
@@ -9549,7 +9558,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\x8f\x05\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\xbf\x05\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9568,7 +9577,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\fcertificates\x18\v \x03(\v2!.skerry.node.v1.CertificateReportR\fcertificates\x120\n" +
 	"\x05reads\x18\f \x01(\v2\x1a.skerry.node.v1.ReadReportR\x05reads\x12\x1b\n" +
 	"\tmove_rest\x18\r \x01(\x01R\bmoveRest\x124\n" +
-	"\x06bucket\x18\x0e \x01(\v2\x1c.skerry.node.v1.BucketReportR\x06bucket\"{\n" +
+	"\x06bucket\x18\x0e \x01(\v2\x1c.skerry.node.v1.BucketReportR\x06bucket\x12.\n" +
+	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\"{\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +
