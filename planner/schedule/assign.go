@@ -35,7 +35,11 @@ func (p *poll) assignWaiting(level uint32) error {
 		if p.config.exhausted(job.Failures) {
 			return nil
 		}
-		if p.touched[job.Name] {
+		skip, err := p.skips(job)
+		if err != nil {
+			return err
+		}
+		if skip {
 			continue
 		}
 		p.grant(job, job.Failures, planner.Reason{Code: planner.AssignedNew})
@@ -72,7 +76,11 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 		if job.Failures != class || job.LeaseExpiresAt >= p.Now || p.config.exhausted(class) {
 			return class + 1, nil
 		}
-		if p.touched[job.Name] {
+		skip, err := p.skips(job)
+		if err != nil {
+			return 0, err
+		}
+		if skip {
 			continue
 		}
 		p.grant(job, failed(job), planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt})
@@ -84,6 +92,16 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 		return FailuresCap + 1, nil
 	}
 	return class + 1, nil
+}
+
+// skips reports whether a job must not be assigned by this poll. While nothing may be deleted, that includes the jobs
+// that got their tombstones earlier.
+func (p *poll) skips(job Job) (bool, error) {
+	if p.touched[job.Name] || p.config.Compaction.TombstonesMax > 0 {
+		return p.touched[job.Name], nil
+	}
+	plan, err := p.view.JobPlan(job.Name)
+	return len(plan.Tombstones) > 0, err
 }
 
 func (p *poll) grant(job Job, failures uint32, reason planner.Reason) {
