@@ -125,5 +125,6 @@ func (n *fakeNode) Hello(ctx context.Context, in *nodev1.HelloRequest) (*nodev1.
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return &nodev1.HelloResponse{ClusterId: w.current.GetCluster().GetClusterId(), MapVersion: w.current.GetCluster().GetMapVersion()}, nil
+	cluster := w.current.GetCluster()
+	return &nodev1.HelloResponse{ClusterId: cluster.GetClusterId(), MapVersion: cluster.GetMapVersion(), Predecessors: cluster.GetPredecessors()}, nil
 }

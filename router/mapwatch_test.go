@@ -2,6 +2,7 @@ package router
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -229,6 +230,35 @@ func TestOtherClustersMapIsRefused(t *testing.T) {
 		defer r.Close()
 		if err := r.Maps().Refresh(t.Context()); !errors.Is(err, ErrOtherCluster) || r.Ready() {
 			t.Errorf("got %v, ready %v", err, r.Ready())
+		}
+	})
+}
+
+// Another cluster takes the address of the router's only node: first a copy, then a successor.
+func TestRouterOfAReplacedCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 2, 1, 1)
+		c.watch("n1")
+		r := c.start(t, Options{RefreshInterval: time.Hour})
+		show := func(id string, predecessors ...string) {
+			m := proto.CloneOf(c.truth.Proto())
+			m.Cluster.ClusterId, m.Cluster.Predecessors = id, predecessors
+			c.watchable["n1"].set(func() { c.watchable["n1"].deaf = true })
+			c.watchable["n1"].show(m)
+			time.Sleep(30 * time.Second)
+		}
+		show("copy")
+		if err := r.Fault(); r.Ready() || err == nil || errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "restart this router") {
+			t.Errorf("beside a copy: ready %t, %v", r.Ready(), err)
+		}
+		show("test")
+		if !r.Ready() {
+			t.Errorf("its own cluster is back: %v", r.Fault())
+		}
+		show("successor", "older", "test")
+		show("test")
+		if err := r.Fault(); r.Ready() || !errors.Is(err, ErrSuperseded) {
+			t.Errorf("after it has met the successor: ready %t, %v", r.Ready(), err)
 		}
 	})
 }

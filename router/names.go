@@ -29,6 +29,8 @@ var (
 	ErrPoolClosed   = nodeclient.ErrPoolClosed
 	ErrNoMap        = rangemap.ErrNoMap
 	ErrOtherCluster = rangemap.ErrOtherCluster
+	// ErrSuperseded means that the router has met the successor of its cluster.
+	ErrSuperseded = rangemap.ErrSuperseded
 )
 
 // MaxMessageBytes bounds a message in either direction, as Pyroscope's clients

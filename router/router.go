@@ -30,6 +30,7 @@ const HealthService = "pyroscope.metastore"
 type Router struct {
 	options Options
 	source  *MapSource
+	watcher *rangemap.Watcher
 	fanout  *fanout.Fanout
 	reader  *merge.Reader
 	health  *healthService
@@ -63,13 +64,13 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	watcher := rangemap.NewWatcher(source, options.RefreshInterval)
 	fanout := fanout.New(source, nodes, background, options.FanOut, options.Zone, options.Tracing, log)
 	r := &Router{
-		options: options, source: source, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
+		options: options, source: source, watcher: watcher, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
 		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),
 		overloads:  newOverloads(), background: background, log: log, metrics: newQueryMetrics(), undecodable: receive.NewUndecodable(),
 	}
 	r.admin = admin.New(fanout, admin.Options{
 		Version: options.Version, Budget: options.GetBlocksBudget, LongBudget: options.QueryBudget,
-		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes,
+		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes, RouterFault: watcher.Fault,
 	}, func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (bool, error) {
 		// Nobody waits for a single block: a group may take its time.
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
@@ -109,8 +110,12 @@ func (r *Router) RegisterAdmin(server grpc.ServiceRegistrar) {
 // Maps gives access to the range map.
 func (r *Router) Maps() *MapSource { return r.source }
 
-// Ready tells whether requests have a chance: a range map is loaded.
-func (r *Router) Ready() bool { return r.source.Ready() }
+// Ready reports whether requests have a chance: a range map is loaded, and there is no Fault.
+func (r *Router) Ready() bool { return r.source.Ready() && r.Fault() == nil }
+
+// Fault returns an error while another cluster answers in place of the router's. If the error wraps ErrSuperseded, that
+// is for good, and the process should end.
+func (r *Router) Fault() error { return r.watcher.Fault() }
 
 // SetServing sets what the health service answers. A new router is serving;
 // set it to false before the process shuts down.

@@ -1,12 +1,15 @@
 package server
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/skerrydb/skerry/router"
 )
 
 // sayInterval is the time between two lines about what a start waits for.
@@ -24,6 +27,10 @@ type readyWatch struct {
 func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	s := w.server
 	s.router.SetServing(s.router.Ready())
+	// A node ends by itself, and first marks its data directory.
+	if err := s.router.Fault(); errors.Is(err, router.ErrSuperseded) && s.node == nil {
+		return err
+	}
 	fault := s.ready()
 	if ready := fault == nil; ready != w.ready {
 		w.ready = ready

@@ -292,6 +292,9 @@ func (s *server) ready() error {
 			return err
 		}
 	}
+	if err := s.router.Fault(); err != nil {
+		return err
+	}
 	if !s.router.Ready() {
 		return fmt.Errorf("the router has no map of the cluster yet: %s", s.whoIsAsked())
 	}

@@ -128,6 +128,12 @@ func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateReque
 	if m == nil || ctx.Err() != nil {
 		return nil, err
 	}
+	if s.options.RouterFault != nil {
+		// The nodes would look lost, and the advice would be to recover a cluster that has been replaced.
+		if err := s.options.RouterFault(); err != nil {
+			return nil, status.Error(codes.FailedPrecondition, err.Error())
+		}
+	}
 	response.State = s.withoutDirectory(ctx, m, err)
 	return response, nil
 }

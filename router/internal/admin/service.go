@@ -42,6 +42,8 @@ type Options struct {
 	Budget, LongBudget time.Duration
 	Calls              int // to nodes at a time
 	MaxAnswerBytes     int
+	// RouterFault returns an error if another cluster answers in place of the router's. It may be nil.
+	RouterFault func() error
 }
 
 // New makes the operator's service.

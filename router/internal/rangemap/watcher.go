@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -62,6 +63,10 @@ type Watcher struct {
 	version uint64
 	// When the map was last known to be up to date, as far as a node knew.
 	fresh time.Time
+	// The id of the cluster that has superseded the router's, and of another cluster that answers at its seeds.
+	successor, foreign string
+
+	identifying atomic.Bool
 }
 
 // NewWatcher reads the map after each interval while no node can be watched.
@@ -174,6 +179,7 @@ func (w *Watcher) watchNodes(ctx context.Context) {
 		}
 		w.source.metrics.watchEnds.WithLabelValues(watchEnd(err)).Inc()
 		w.source.log.Info("the range map is watched elsewhere", zap.Error(err))
+		w.identifySeeds()
 		failures++
 		if time.Since(start) >= watchStable {
 			failures, candidates = 1, nil
@@ -344,13 +350,13 @@ func (w *Watcher) closed() {
 func (w *Watcher) heard(base *clusterv1.RangeMap) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.version, w.fresh = base.GetCluster().GetMapVersion(), time.Now()
+	w.version, w.fresh, w.foreign = base.GetCluster().GetMapVersion(), time.Now(), ""
 }
 
 func (w *Watcher) confirmed() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.fresh = time.Now()
+	w.fresh, w.foreign = time.Now(), ""
 }
 
 // watchEnd is the label of a reason.
