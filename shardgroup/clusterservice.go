@@ -31,9 +31,10 @@ func (s service) Hello(_ context.Context, request *nodev1.HelloRequest) (*nodev1
 		}
 		n.cluster.Book.Learn(request.GetNode())
 	}
+	known, _ := n.cluster.Watch()
 	return &nodev1.HelloResponse{
 		Clock: n.clock.wall(), Node: n.cluster.Record, ClusterId: clusterID, Nodes: n.cluster.Book.All(), MapVersion: n.cluster.Maps.Version(),
-		Founding: n.cluster.FirstMap(), Phase: n.member.Phase(), ProcessId: n.processID,
+		Founding: n.cluster.FirstMap(), Phase: n.member.Phase(), ProcessId: n.processID, Predecessors: known.GetPredecessors(),
 	}, nil
 }
 
@@ -137,6 +138,9 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
 	}
 	answer, err := c.Operate(ctx, request)
+	if err == nil && request.GetTakeOver() != nil {
+		return s.node.ownBucket(ctx, request, answer)
+	}
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/dlq"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -30,8 +31,8 @@ type deadLetters struct {
 
 // RecoverDeadLetters lets the node recover what writers left in an object store,
 // each interval, for the groups that it leads; with 0 it only shows operators what
-// is there. It may be called once, at any time, and goes on until the node is
-// closed.
+// is there. From then on the node obeys the owner record of that store. It may be called
+// once, at any time, and goes on until the node is closed.
 func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error {
 	d := &deadLetters{folders: dlq.Folders{Bucket: bucket}, interval: interval}
 	if interval > 0 {
@@ -54,11 +55,28 @@ func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration)
 	if !n.letters.CompareAndSwap(nil, d) {
 		return errors.New("dead letters are recovered already")
 	}
-	close(n.lettersKnown)
-	if d.recovery != nil {
-		n.background.Go(func() { d.recovery.Run(n.life) })
+	if !n.options.ObjectsUnset {
+		n.bucketGuard.Store(owner.NewGuard(bucket, n.cluster, n.log.Named("owner")))
 	}
+	close(n.lettersKnown)
+	n.background.Go(func() { n.useBucket(d) })
 	return nil
+}
+
+// useBucket follows the bucket's owner record and recovers dead letters, until the node is closed.
+func (n *Node) useBucket(d *deadLetters) {
+	if guard := n.bucketGuard.Load(); guard != nil {
+		// The first sweep would be skipped if the record had not been read yet.
+		guard.Check(n.life)
+		interval := owner.MaxInterval
+		if d.interval > 0 {
+			interval = min(interval, d.interval)
+		}
+		n.background.Go(func() { guard.Run(n.life, interval) })
+	}
+	if d.recovery != nil {
+		d.recovery.Run(n.life)
+	}
 }
 
 // recoverLetters recovers the dead letters of a group while this node leads it.

@@ -57,7 +57,7 @@ func (s service) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRequest
 	if d.recovery != nil {
 		describeRecovery(response, d.recovery.Status())
 	}
-	response.LeftAlone = !s.node.takenOver()
+	response.LeftAlone = s.node.leavesBucket()
 	// What the recovery knows is worth telling though the store does not answer.
 	if watched, ok := d.folders.Bucket.(*objects.Watched); ok {
 		d.examine(ctx, watched, response)

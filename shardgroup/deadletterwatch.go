@@ -65,7 +65,7 @@ func (n *Node) lookAtLetters(ctx context.Context, d *deadLetters) error {
 
 // leftFor is the age of the oldest dead letter in a bucket that the cluster has not taken over.
 func (n *Node) leftFor(ctx context.Context, d *deadLetters) (time.Duration, error) {
-	if n.takenOver() {
+	if cluster, _ := n.cluster.Watch(); cluster != nil && cluster.TakenOver() {
 		return 0, nil
 	}
 	at, err := d.oldest(ctx)

@@ -91,7 +91,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 
 // watchIndexCache adds the metrics of the node's cache.
 func (m *metrics) watchIndexCache(cache *statemachine.Cache) {
-	collectors := []prometheus.Collector{
+	m.add(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_index_cache_bytes", Help: "Memory that cached strings and label sets take, up to -store.index-cache-bytes.",
 		}, func() float64 { return float64(cache.Bytes()) }),
@@ -99,7 +99,11 @@ func (m *metrics) watchIndexCache(cache *statemachine.Cache) {
 			Name: "skerry_index_stream_loads_total",
 			Help: "Times that the label sets of a stream were read from the disk to add or remove segments. More than one a second: raise -store.index-cache-bytes.",
 		}, func() float64 { return float64(cache.StreamLoads()) }),
-	}
+	)
+}
+
+// add registers collectors until the node is closed.
+func (m *metrics) add(collectors ...prometheus.Collector) {
 	m.registerer.MustRegister(collectors...)
 	m.collectors = append(m.collectors, collectors...)
 }

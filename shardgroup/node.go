@@ -22,6 +22,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/membership"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/scan"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
@@ -67,7 +68,9 @@ type Node struct {
 	// What writers left in the object store; nil until lettersKnown is closed.
 	letters      atomic.Pointer[deadLetters]
 	lettersKnown chan struct{}
-	callers      *cluster.Callers
+	// Nil while the node has no bucket.
+	bucketGuard atomic.Pointer[owner.Guard]
+	callers     *cluster.Callers
 	// Clients have added blocks through this process.
 	serving atomic.Bool
 
@@ -105,6 +108,7 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 	n.limits = newLimits(options, n.metrics, newReadUsage(log.Named("reads")))
 	n.meter, n.census = load.NewMeter(time.Now()), load.NewCensus(n.counted)
 	n.scans = scan.New(n.metrics.scans, n.brake.Rest)
+	n.metrics.add(owner.Collectors(n.bucketGuard.Load)...)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
 	if err := n.start(id); err != nil {
 		return nil, errors.Join(err, n.Close())
@@ -153,6 +157,7 @@ func (n *Node) start(id cluster.Identity) error {
 		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.acceptOwnTransfers, RemoveBlocks: service{node: n}.removeBlocks,
 		ImportTombstones: service{node: n}.ImportTombstones, StrayInterval: 5 * n.options.HeartbeatInterval,
 		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
+		MayDelete: func() bool { return n.bucketGuard.Load().Allows() },
 	}, n.log)
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), n.duties.State(), clockState{n.clock}, n.limits.usage} {
 		if err := n.metrics.registerer.Register(collector); err != nil {
@@ -313,12 +318,6 @@ func (n *Node) served() {
 	if !n.serving.Load() {
 		n.serving.Store(true)
 	}
-}
-
-// takenOver tells whether what others left in the bucket is this cluster's.
-func (n *Node) takenOver() bool {
-	m := n.cluster.Map()
-	return m != nil && m.Proto().GetCluster().TakenOver()
 }
 
 // ServerOptions returns what a gRPC server needs to serve the node's API to other

@@ -20,6 +20,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Clock:           n.clock.Report(),
 		Reads:           n.limits.usage.report(),
 		MoveRest:        n.moveRest(),
+		Bucket:          n.bucketGuard.Load().Report(),
 	}
 	if n.options.Certificates != nil {
 		report.Certificates = n.options.Certificates()

@@ -256,6 +256,7 @@ func (f *Cluster) operate(request *nodev1.OperateRequest, outcome *nodev1.Operat
 		}
 	case *nodev1.OperateRequest_TakeOver:
 		outcome.Steps = append(outcome.Steps, "the bucket is taken over")
+		outcome.Changed = !f.State.Map.Cluster.TakenOver()
 		if !request.GetDryRun() {
 			f.State.Map.Cluster.TakenOverAt = Now
 		}

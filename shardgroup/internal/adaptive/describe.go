@@ -95,7 +95,8 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 	case fault != nil:
 		response.Error = fault.Error()
 	case !m.takenOver():
-		response.Error = "the objects are left to another metastore until a client adds a block here; to take over now: skerry dlq take-over"
+		response.Error = "the objects are left to another metastore until a client adds a block here, and while the bucket's owner record forbids them; " +
+			"see skerry doctor, and to take over now: skerry dlq take-over"
 	case idle:
 		response.Error = "nothing has been added lately: the objects are left as they are, for another metastore may write them"
 	}

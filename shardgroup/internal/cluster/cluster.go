@@ -66,6 +66,17 @@ func (c *Cluster) ClusterID() string {
 // Map returns the map as the node knows it, or nil.
 func (c *Cluster) Map() *clusterv1.Map { return c.Maps.known() }
 
+// Watch returns the description of the cluster in the node's map, nil without a map, and a channel that is closed when
+// the map changes.
+func (c *Cluster) Watch() (*clusterv1.Cluster, <-chan struct{}) {
+	c.Maps.mu.Lock()
+	defer c.Maps.mu.Unlock()
+	if c.Maps.current == nil {
+		return nil, c.Maps.changed
+	}
+	return c.Maps.current.Proto().GetCluster(), c.Maps.changed
+}
+
 // FirstMap returns the first map of the cluster, nil unless this node founded it.
 func (c *Cluster) FirstMap() *clusterv1.RangeMap {
 	c.mu.RLock()

@@ -51,6 +51,8 @@ type Options struct {
 	StrayInterval time.Duration
 	// Moving takes steps of moves in groups with a replica on this node.
 	Moving Moving
+	// MayDelete reports whether the bucket's owner record lets this cluster have objects deleted.
+	MayDelete func() bool
 	// Held tells whether a backup wants transfers to wait.
 	Held func() bool
 	// Reached is told how far a transfer is, by tests.

@@ -52,6 +52,8 @@ type polls struct {
 
 	// The data format in use, as far as this node knows.
 	format func() uint32
+	// See Options.MayDelete.
+	mayDelete func() bool
 
 	turn    chan struct{} // full while a poll is decided
 	waiting atomic.Int64
@@ -70,6 +72,7 @@ func (d *Duties) newPolls(g *raft.Replica, completed func()) *polls {
 	p := &polls{
 		group: g, config: d.options.Compaction, format: d.options.Cluster.DataFormat, clock: d.options.Clock, metrics: d.options.Metrics.compaction,
 		log: d.log.With(zap.Uint64("group", g.GroupID)), turn: make(chan struct{}, 1), completed: completed, decided: func() {},
+		mayDelete: d.options.MayDelete,
 	}
 	p.ended = func(ctx context.Context, jobs []schedule.Completion) { d.removeHollow(ctx, g, jobs, p.log) }
 	return p
@@ -278,11 +281,11 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 	return nil
 }
 
-// rules are the configured ones, without tombstones while the node's clock is in doubt:
-// what it deleted by that clock can still be helped.
+// rules returns the configured rules. They hand out no tombstones while the node's clock is in doubt, so that what it
+// expired can still be undone, nor while the bucket may be another cluster's.
 func (p *polls) rules() schedule.Config {
 	config := p.config
-	if _, err := p.clock.Trusted(); err != nil {
+	if _, err := p.clock.Trusted(); err != nil || !p.mayDelete() {
 		config.Compaction.TombstonesMax = 0
 	}
 	return config

@@ -13,7 +13,7 @@ import (
 // A leader whose clock is in doubt hands out jobs, but no tombstones.
 func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	for _, trusted := range []bool{true, false} {
-		p := &polls{config: schedule.Defaults(), clock: clock.New(time.Now, nil, func() bool { return trusted })}
+		p := &polls{config: schedule.Defaults(), clock: clock.New(time.Now, nil, func() bool { return trusted }), mayDelete: func() bool { return true }}
 		rules := p.rules()
 		if hands := rules.Compaction.TombstonesMax > 0; hands != trusted {
 			t.Errorf("trusted: %v, hands out tombstones: %v", trusted, hands)

@@ -46,6 +46,8 @@ var (
 	ErrRefused = errors.New("the group refused the command")
 	// ErrRetired means that an operator makes a new cluster of what is left of the node's.
 	ErrRetired = errors.New("the node leaves a cluster that has lost its majority")
+	// ErrSuperseded means that another cluster has taken the place of the node's. The node must not run any more.
+	ErrSuperseded = errors.New("this node's cluster is superseded")
 	// ErrAdaptiveOff means that the node takes no part in adaptive placement.
 	ErrAdaptiveOff = errors.New("adaptive placement is off on this node: give all nodes the bucket that Pyroscope uses")
 )

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,6 +44,7 @@ type joiner struct {
 	// Makes the node part of a cluster.
 	become   func(func(cluster.Identity) (cluster.Identity, error), *clusterv1.RangeMap) error
 	attempts attempts
+	missed   missedAddresses
 	// The node says hello to all others.
 	greeting atomic.Bool
 }
@@ -53,6 +55,7 @@ type joiner struct {
 //	waiting ──Found, or a cluster at Join──► member ──Join accepted──► registered
 func (j *joiner) run(ctx context.Context) {
 	said := time.Now().Add(-waitingLog + 5*time.Second) // an election may be all that is missing
+	var greeted time.Time
 	for ctx.Err() == nil {
 		switch {
 		case j.cluster.ClusterID() == "":
@@ -79,10 +82,13 @@ func (j *joiner) run(ctx context.Context) {
 			}
 			loops.Pause(ctx, registerInterval)
 		default:
-			if addresses := j.allAddresses(ctx); len(addresses) > 0 {
-				j.greet(ctx, []string{addresses[rand.IntN(len(addresses))]})
+			if time.Since(greeted) >= greetInterval {
+				greeted = time.Now()
+				j.greet(ctx, sample(j.allAddresses(ctx), 1))
+			} else {
+				j.greet(ctx, sample(j.missed.among(ctx, j.allAddresses), missedPerRound))
 			}
-			loops.Pause(ctx, greetInterval)
+			loops.Pause(ctx, missedInterval)
 		}
 	}
 }
@@ -115,17 +121,25 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 	var refusal error
 	for _, address := range addresses {
 		all.Go(func() {
+			own := j.cluster.ClusterID()
+			var answer *nodev1.HelloResponse
 			client, err := j.cluster.Stranger(address)
-			if err != nil {
-				return
+			if err == nil {
+				answer, err = client.Hello(ctx, &nodev1.HelloRequest{Node: self, ClusterId: own})
 			}
-			answer, err := client.Hello(ctx, &nodev1.HelloRequest{Node: self, ClusterId: j.cluster.ClusterID()})
+			if own != "" && slices.Contains(answer.GetPredecessors(), own) {
+				err = j.cluster.MarkSuperseded(answer.GetClusterId())
+				// Other addresses may hang, and the node must not acknowledge adds meanwhile.
+				cancel()
+			}
 			if isRefusal(err) {
 				mu.Lock()
 				defer mu.Unlock()
 				refusal = err
 			}
-			if err != nil || answer.GetClusterId() != j.cluster.ClusterID() {
+			missed := err != nil || answer.GetClusterId() != own
+			j.missed.note(address, missed)
+			if missed {
 				return
 			}
 			j.cluster.Book.Learn(answer.GetNode())
@@ -146,7 +160,10 @@ func (j *joiner) askAround(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askAroundTimeout)
 	defer cancel()
 	before := &clusterv1.Node{NodeId: j.cluster.Record.GetNodeId(), Boots: j.cluster.Record.GetBoots() - 1}
-	refusal := cluster.Outlived(j.cluster.Map(), before)
+	refusal := j.cluster.CheckSuperseded()
+	if refusal == nil {
+		refusal = cluster.Outlived(j.cluster.Map(), before)
+	}
 	if refusal == nil {
 		refusal = j.registrar.checkTwin(ctx, &nodev1.JoinRequest{Node: j.cluster.Record, ProcessId: j.options.ProcessID})
 	}
@@ -155,6 +172,9 @@ func (j *joiner) askAround(ctx context.Context) error {
 	}
 	if refusal == nil {
 		return nil
+	}
+	if errors.Is(refusal, fault.ErrSuperseded) {
+		return fmt.Errorf("%w %s: %w", fault.ErrDataDir, j.options.DataDir, refusal)
 	}
 	return fmt.Errorf("%w %s: the cluster refuses it: %w", fault.ErrDataDir, j.options.DataDir, fault.ReadRefusal(refusal))
 }
@@ -190,7 +210,7 @@ func (c *common) refused(err error) bool {
 	if !isRefusal(err) {
 		return false
 	}
-	if refusal := fault.ReadRefusal(err); errors.Is(refusal, fault.ErrRemoved) {
+	if refusal := fault.ReadRefusal(err); errors.Is(refusal, fault.ErrRemoved) || errors.Is(refusal, fault.ErrSuperseded) {
 		c.options.Fail(refusal)
 		return true
 	}
@@ -200,5 +220,5 @@ func (c *common) refused(err error) bool {
 
 // isRefusal tells a refusal for good from a failure that passes.
 func isRefusal(err error) bool {
-	return status.Code(err) == codes.FailedPrecondition || errors.Is(err, fault.ErrUnwanted)
+	return status.Code(err) == codes.FailedPrecondition || errors.Is(err, fault.ErrUnwanted) || errors.Is(err, fault.ErrSuperseded)
 }

@@ -190,7 +190,7 @@ func (m *Member) becomeMember(join func(cluster.Identity) (cluster.Identity, err
 // Found makes a waiting node part of a new cluster. One whose settings lead to another cluster refuses.
 func (m *Member) Found(ctx context.Context, first *clusterv1.RangeMap) error {
 	if m.cluster.ClusterID() == "" {
-		if err := m.joiner.checkBeside(ctx, first.GetCluster().GetClusterId()); err != nil {
+		if err := m.joiner.checkBeside(ctx, first.GetCluster()); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -48,7 +49,7 @@ type door struct {
 }
 
 // knock says hello at all addresses that Options.Join stands for, at the same time,
-// and leaves the node itself out.
+// and leaves out the node itself and the nodes of clusters that another one has superseded.
 func (j *joiner) knock(ctx context.Context) []door {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
 	defer cancel()
@@ -67,7 +68,8 @@ func (j *joiner) knock(ctx context.Context) []door {
 	all.Wait()
 	var others []door
 	for _, d := range found {
-		if d.hello.GetNode().GetNodeId() != j.cluster.ID() {
+		superseded := slices.ContainsFunc(found, func(other door) bool { return slices.Contains(other.hello.GetPredecessors(), d.hello.GetClusterId()) })
+		if d.hello.GetNode().GetNodeId() != j.cluster.ID() && !superseded {
 			others = append(others, d)
 		}
 	}
@@ -156,10 +158,10 @@ func (j *joiner) askToJoin(ctx context.Context, address string) (*clusterv1.Rang
 
 // checkBeside refuses to found a cluster with a node whose settings name another one:
 // it may have lost its disk, and half of the clients would write beside the data.
-// Addresses at which nobody answers say nothing.
-func (j *joiner) checkBeside(ctx context.Context, clusterID string) error {
+// Addresses at which nobody answers say nothing, and neither do clusters that the new one supersedes.
+func (j *joiner) checkBeside(ctx context.Context, created *clusterv1.Cluster) error {
 	for _, d := range j.knock(ctx) {
-		if other := d.hello.GetClusterId(); other != "" && other != clusterID {
+		if other := d.hello.GetClusterId(); other != "" && other != created.GetClusterId() && !created.Supersedes(other) {
 			beside := &outsideError{other, d.address, errors.New("it asks every second")}
 			errors.As(j.attempts.last(), &beside)
 			return fmt.Errorf("%w: %w; to found another cluster with this node, start it with a -join that leads to none", fault.ErrUnwanted, beside)

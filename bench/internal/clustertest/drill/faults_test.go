@@ -147,6 +147,10 @@ var faults = []fault{
 		stop()
 		return nil
 	}},
+	{name: "bucket of another cluster", fires: "BucketNotOwned", verdict: degraded, strike: func(d *drill) func() {
+		d.write("bucket/skerry-owner.json", `{"cluster_id":"7d0c4a1e-52f6-4b0e-9c55-0f3a6f1d2b88"}`)
+		return d.skerry("dlq take-over")
+	}},
 	{name: "dead letters left", fires: "DeadLettersLeft", verdict: degraded, clients: noWriters, strike: func(d *drill) func() {
 		id := ulid.Make()
 		block, err := (&metastorev1.BlockMeta{FormatVersion: 1, Id: id.String(), Shard: 1, MinTime: int64(id.Time()), MaxTime: int64(id.Time()), StringTable: []string{""}}).MarshalVT()

@@ -28,7 +28,8 @@ command; it needs no access of its own.
 `
 
 // lettersLeft tells why a cluster does not recover them.
-const lettersLeft = "they are left to another metastore until a client adds a block here; to take over now: skerry dlq take-over"
+const lettersLeft = "they are left to another metastore until a client adds a block here, and while another cluster owns the bucket; " +
+	"to take over now: skerry dlq take-over"
 
 func dlqCommands() []cli.Command {
 	return []cli.Command{
@@ -48,11 +49,14 @@ Without keys nodes look through the queue at once. Rejected ones that are named,
 `, Setup: setUpDLQRetry,
 		},
 		{
-			Name: "dlq take-over", Summary: "take over the bucket of another metastore before clients add blocks",
+			Name: "dlq take-over", Summary: "make this cluster the owner of its bucket",
 			Detail: dlqHelp + `
 A new cluster may share the bucket of a metastore that it is to replace. It leaves dead letters and
 placement rules to that one until the first block is added by a client. This command has it take them
-now, and for ever: stop the other metastore before.
+now: stop the other metastore before.
+
+It also names this cluster in the bucket's owner record. Another Skerry cluster that owned the bucket
+then stops deleting objects, taking dead letters and writing placement rules.
 
 ` + cluster.ChangeHelp, Setup: setUpDLQTakeOver,
 		},

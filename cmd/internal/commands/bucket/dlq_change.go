@@ -135,14 +135,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return ch.Run(ctx, std, func(ask *cluster.Asker) (*cluster.Wish, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
-			if state.GetMap().GetCluster().TakenOver() {
-				return &cluster.Wish{Nothing: "the cluster has taken over its bucket already"}, nil
-			}
+		return ch.Run(ctx, std, func(*cluster.Asker) (*cluster.Wish, error) {
 			return &cluster.Wish{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil

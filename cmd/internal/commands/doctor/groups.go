@@ -155,8 +155,8 @@ func (d *doctor) examineObjects(nodes []*adminv1.NodeDLQ) {
 func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_INFO, Code: "dead-letters-left", Subject: "objects",
-		Cause:       "no client has added a block here yet: dead letters in " + status.GetObjects() + " are left to another metastore",
-		Consequence: "what they tell is not found by queries here until a client adds a block",
+		Cause:       "this cluster has not taken over its bucket: dead letters in " + status.GetObjects() + " are left to another metastore",
+		Consequence: "queries here do not find their blocks until it has",
 		Command:     "nothing while the other metastore runs; once it is stopped for good: skerry dlq take-over",
 	}
 	if waiting := time.Duration(status.GetNow() - status.GetOldestLeft()); waiting >= lettersLate {

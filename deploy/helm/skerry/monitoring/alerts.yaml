@@ -351,6 +351,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydeadlettersleft
           summary: Dead letters are left to another metastore, which does not take them.
+      - alert: SkerryBucketNotOwned
+        expr: max by (cluster, namespace, job, reason) (skerry_bucket_held{job=~".*skerry.*"}) == 1
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybucketnotowned
+          summary: 'The bucket''s owner record holds back deletions and dead letters: {{ $labels.reason }}.'
       - alert: SkerrySettingWrong
         expr: |-
           max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1

@@ -240,6 +240,11 @@ warning:
   for: 10m
   summary: Dead letters are left to another metastore, which does not take them.
 
+- alert: SkerryBucketNotOwned
+  expr: max by ($scope, reason) (skerry_bucket_held) == 1
+  for: 15m
+  summary: 'The bucket''s owner record holds back deletions and dead letters: {{ $labels.reason }}.'
+
 - alert: SkerrySettingWrong
   expr: |
     max by ($scope, setting) (skerry_setting_missing) == 1

@@ -118,6 +118,7 @@ var cases = []ruleCase{
 	{name: "hardly used", series: `r skerry_server_calls_total{call="AddBlock",code="OK"} 0 20+0…`},
 	{name: "dead letters wait", fires: "SkerryDeadLettersWaiting", series: `b skerry_dlq_oldest_entry_age_seconds 0+60…`},
 	{name: "dead letters left", fires: "SkerryDeadLettersLeft", series: `a skerry_dlq_left_entry_age_seconds 0+60…`},
+	{name: "bucket of another cluster", fires: "SkerryBucketNotOwned", series: `b skerry_bucket_held{reason="other_owner"} 1+0…`},
 	{name: "dead letters rejected", fires: "SkerryDeadLettersRejected", series: `a skerry_dlq_rejected_entries 2+0…`},
 	{name: "disk full", fires: "SkerryDiskFull", minutes: 90, series: `
 		b skerry_disk_level{directory="d"} 2+0…

@@ -1,0 +1,39 @@
+package doctor
+
+import (
+	"fmt"
+	"time"
+)
+
+// bucket reports nodes that hold deletions back because of the bucket's owner record.
+func (d *diagnosis) bucket() {
+	superseded, owned, unreadable := alike{}, alike{}, alike{}
+	for _, n := range d.Nodes {
+		report := n.Report.GetBucket()
+		if !n.Alive || report == nil {
+			continue
+		}
+		since := time.Unix(0, report.GetOwnerSince()).UTC().Format("2006-01-02 15:04 MST")
+		switch {
+		case report.GetSuperseded():
+			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and owns the bucket since %s", report.GetOwner(), since))
+		case report.GetOwner() != "":
+			owned.add(n.ID, fmt.Sprintf("cluster %s owns the bucket since %s", report.GetOwner(), since))
+		default:
+			unreadable.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be read: "+report.GetError())
+		}
+	}
+	const held = "this cluster has no objects deleted, takes no dead letters and writes no placement rules"
+	for _, same := range superseded.all {
+		d.find(critical, "cluster-superseded", same.subject(), same.text, "blocks that are added here are missing in the new cluster; "+held,
+			"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")
+	}
+	for _, same := range owned.all {
+		d.find(warning, "bucket-not-owned", same.subject(), same.text, held,
+			"nothing if this is a test copy; once the other cluster is stopped for good: skerry dlq take-over")
+	}
+	for _, same := range unreadable.all {
+		d.find(warning, "bucket-owner-unknown", same.subject(), same.text, held+"; adds and queries go on",
+			"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
+	}
+}

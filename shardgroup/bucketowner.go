@@ -1,0 +1,38 @@
+package shardgroup
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+)
+
+// takenOver reports whether the node may take the dead letters in its bucket, and write placement rules there.
+func (n *Node) takenOver() bool {
+	cluster, _ := n.cluster.Watch()
+	return cluster != nil && cluster.TakenOver() && n.bucketGuard.Load().Allows()
+}
+
+// leavesBucket reports whether the bucket's dead letters are another metastore's, or another cluster's.
+func (n *Node) leavesBucket() bool {
+	cluster, _ := n.cluster.Watch()
+	return cluster == nil || !cluster.TakenOver() || n.bucketGuard.Load().Report().GetOwner() != ""
+}
+
+// ownBucket completes an operator's takeover, which the directory has accepted, by writing the owner record.
+func (n *Node) ownBucket(ctx context.Context, request *nodev1.OperateRequest, response *nodev1.OperateResponse) (*nodev1.OperateResponse, error) {
+	step, err := n.bucketGuard.Load().TakeOver(ctx, request.GetActor(), request.GetReason(), request.GetDryRun())
+	if err != nil {
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"node %s cannot make this cluster the bucket's owner in %s: %v; run skerry check bucket with its settings, then repeat the command",
+			n.ID(), owner.RecordName, err)
+	}
+	if step != "" {
+		response.Steps = append(response.Steps, step)
+		response.Changed = !request.GetDryRun()
+	}
+	return response, nil
+}

@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/durable"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+)
+
+// supersededFile holds the id of the cluster that has superseded the node's. It keeps the node from starting even while
+// that cluster is out of reach.
+const supersededFile = "superseded-by"
+
+// MarkSuperseded records that the node has met a successor of its cluster, and returns the error that ends the node.
+func (c *Cluster) MarkSuperseded(successor string) error {
+	c.raising.Lock() // several calls may meet the successor at once
+	defer c.raising.Unlock()
+	return errors.Join(c.superseded(successor), durable.Write(c.options.DataDir, supersededFile, []byte(successor+"\n")))
+}
+
+// CheckSuperseded returns an error if the node has ever met a successor of its cluster.
+func (c *Cluster) CheckSuperseded() error {
+	content, err := os.ReadFile(filepath.Join(c.options.DataDir, supersededFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return c.superseded(strings.TrimSpace(string(content)))
+}
+
+func (c *Cluster) superseded(successor string) error {
+	return fmt.Errorf("%w: cluster %.64q has taken the place of cluster %s, by a recovery or a restore with -take-over; "+
+		"to join it, start this node with an empty data directory; if that was a mistake, stop the new cluster and delete %s",
+		fault.ErrSuperseded, successor, c.ClusterID(), filepath.Join(c.options.DataDir, supersededFile))
+}

@@ -1,0 +1,57 @@
+package membership
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A successor of the cluster appears at addresses where no node of the cluster answers. So a node greets some of these
+// more often than the others.
+const (
+	missedInterval = 2 * time.Second
+	missedPerRound = 8
+)
+
+// missedAddresses are the addresses whose last greeting was not answered by a node of the cluster.
+type missedAddresses struct {
+	mu  sync.Mutex
+	set map[string]bool
+}
+
+func (m *missedAddresses) note(address string, missed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !missed {
+		delete(m.set, address)
+		return
+	}
+	if m.set == nil {
+		m.set = map[string]bool{}
+	}
+	m.set[address] = true
+}
+
+// among returns the missed addresses that are still known, and forgets the others.
+func (m *missedAddresses) among(ctx context.Context, known func(context.Context) []string) []string {
+	m.mu.Lock()
+	none := len(m.set) == 0
+	m.mu.Unlock()
+	if none {
+		return nil // known may have to look up names
+	}
+	addresses := known(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.set, func(address string, _ bool) bool { return !slices.Contains(addresses, address) })
+	return slices.Collect(maps.Keys(m.set))
+}
+
+// sample returns at most n of the addresses, chosen at random. It reorders its argument.
+func sample(addresses []string, n int) []string {
+	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
+	return addresses[:min(n, len(addresses))]
+}

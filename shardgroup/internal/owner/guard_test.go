@@ -1,0 +1,141 @@
+package owner
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap/zaptest"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// fixedCluster is a cluster that does not change.
+type fixedCluster struct{ *clusterv1.Cluster }
+
+func (c fixedCluster) Watch() (*clusterv1.Cluster, <-chan struct{}) { return c.Cluster, nil }
+
+// flakyBucket is a folder whose reads can fail.
+type flakyBucket struct {
+	objects.Bucket
+	down atomic.Bool
+}
+
+func (b *flakyBucket) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
+	if b.down.Load() {
+		return nil, errors.New("the store is down")
+	}
+	return b.Bucket.Get(ctx, name, limit)
+}
+
+func newBucket(t *testing.T) *flakyBucket {
+	folder, err := objects.OpenFolder(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &flakyBucket{Bucket: folder}
+}
+
+// serving returns a cluster to which clients have added blocks.
+func serving() *clusterv1.Cluster {
+	return &clusterv1.Cluster{ClusterId: uuid.NewString(), ActiveVersion: clusterv1.EighthFormat, TakenOverAt: 1}
+}
+
+func checked(t *testing.T, bucket objects.Bucket, c *clusterv1.Cluster) *Guard {
+	g := NewGuard(bucket, fixedCluster{c}, zaptest.NewLogger(t))
+	g.Check(t.Context())
+	return g
+}
+
+func TestWhoClaimsAnUnownedBucket(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*clusterv1.Cluster)
+		claims bool
+	}{
+		"clients have added blocks": {func(*clusterv1.Cluster) {}, true},
+		"upgraded from format 1":    {func(c *clusterv1.Cluster) { c.ActiveVersion, c.TakenOverAt = 0, 0 }, true},
+		"a group was recovered":     {func(c *clusterv1.Cluster) { c.Restoration = &clusterv1.Restoration{ClusterId: c.ClusterId} }, true},
+		"no client has come yet":    {func(c *clusterv1.Cluster) { c.TakenOverAt = 0 }, false},
+		"a restored copy with adds": {func(c *clusterv1.Cluster) { c.Restoration = &clusterv1.Restoration{ClusterId: uuid.NewString()} }, false},
+	} {
+		bucket, c := newBucket(t), serving()
+		test.change(c)
+		g := checked(t, bucket, c)
+		found, err := read(t.Context(), bucket)
+		if err != nil || (found != nil) != test.claims || !g.Allows() || g.Report() != nil {
+			t.Errorf("%s: record %v, error %v, allows %t, report %v", name, found, err, g.Allows(), g.Report())
+		}
+	}
+}
+
+func TestOnlyAnOperatorReplacesTheOwner(t *testing.T) {
+	bucket, old, successor := newBucket(t), serving(), serving()
+	successor.Supersede(old)
+	first, second := checked(t, bucket, old), checked(t, bucket, successor)
+	step, err := second.TakeOver(t.Context(), "me", "a drill", true)
+	if err != nil || !strings.Contains(step, "in place of cluster "+old.ClusterId) {
+		t.Fatalf("dry run: %q, %v", step, err)
+	}
+	first.Check(t.Context())
+	if report := second.Report(); !first.Allows() || second.Allows() || report.GetOwner() != old.ClusterId || report.GetSuperseded() {
+		t.Fatalf("the owner has changed without a takeover: %v", report)
+	}
+	if _, err := second.TakeOver(t.Context(), "me", "a drill", false); err != nil || !second.Allows() {
+		t.Fatalf("after the takeover: allows %t, %v", second.Allows(), err)
+	}
+	for range 2 {
+		first.Check(t.Context())
+		if report := first.Report(); first.Allows() || report.GetOwner() != successor.ClusterId || !report.GetSuperseded() {
+			t.Fatalf("the old owner goes on: %v", report)
+		}
+	}
+	if step, err := second.TakeOver(t.Context(), "me", "again", false); step != "" || err != nil {
+		t.Errorf("a repeat: %q, %v", step, err)
+	}
+}
+
+func TestUnreadableRecordHoldsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		bucket.down.Store(true)
+		g := checked(t, bucket, serving())
+		want := func(when string, allows bool) {
+			t.Helper()
+			if g.Allows() != allows || (g.Report().GetError() == "") != allows {
+				t.Fatalf("%s: allows %t, report %v", when, g.Allows(), g.Report())
+			}
+		}
+		want("never read", false)
+		if _, err := g.TakeOver(t.Context(), "", "", false); err == nil {
+			t.Error("a bucket that cannot be read was taken over")
+		}
+		go g.Run(t.Context(), MaxInterval)
+		bucket.down.Store(false)
+		time.Sleep(MaxInterval + time.Second)
+		want("read", true)
+		bucket.down.Store(true)
+		time.Sleep(lease / 2)
+		want("within the lease", true)
+		time.Sleep(lease / 2)
+		want("after the lease", false)
+		bucket.down.Store(false)
+
+		for _, content := range []string{"", "{", `{"cluster_id":"x"}`, strings.Repeat(" ", maxRecordBytes+1)} {
+			if err := bucket.Put(t.Context(), RecordName, []byte(content)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(MaxInterval)
+			want("damaged", false)
+			if _, err := g.TakeOver(t.Context(), "", "", false); err != nil {
+				t.Fatal(err)
+			}
+			want("written anew", true)
+		}
+	})
+}

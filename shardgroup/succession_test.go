@@ -1,0 +1,158 @@
+package shardgroup_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Node a runs when its successor appears, node b starts afterwards, and node d has no cluster.
+func TestSupersededNodesStop(t *testing.T) {
+	t.Parallel()
+	f := newCrew(t)
+	old := f.found("a", "b")
+	f.stop("b")
+
+	// The new node must not join the old cluster before the new one is created.
+	f.hide("a", true)
+	f.hide("c", true)
+	successor, err := f.open("c", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
+		ClusterID: uuid.NewString(), Groups: 1, CreatedAt: time.Now().UnixNano(), Nodes: []*clusterv1.Node{f.hello(successor).GetNode()},
+	})
+	if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
+		t.Fatalf("no successor: %v", err)
+	}
+	// The old cluster has no majority, so it lets nobody in, but its node answers at an address of -join.
+	f.hide("a", false)
+	if err := foundNode(t, successor, first); err != nil {
+		t.Fatal(err)
+	}
+	f.ready(successor)
+	f.hide("c", false)
+
+	select {
+	case err := <-f.node("a").Failed():
+		if !errors.Is(err, fault.ErrSuperseded) || !strings.Contains(err.Error(), successor.ClusterID()) {
+			t.Fatalf("the running node ends with: %v", err)
+		}
+	case <-time.After(2 * time.Minute):
+		t.Fatal("the running node goes on")
+	}
+	// Node a still answers, so -join leads to both clusters.
+	if joined := f.start("d", nil); joined.ClusterID() != successor.ClusterID() {
+		t.Errorf("a new node has joined cluster %s", joined.ClusterID())
+	}
+	f.stop("a")
+	if _, err := f.open("b", nil); !errors.Is(err, fault.ErrSuperseded) {
+		t.Errorf("a node that returns: %v", err)
+	}
+	f.stop("c")
+	f.stop("d")
+	for _, name := range []string{"a", "b"} {
+		if _, err := f.open(name, nil); !errors.Is(err, fault.ErrSuperseded) {
+			t.Errorf("node %s, while the successor is out of reach: %v", name, err)
+		}
+	}
+}
+
+// recordReads counts how often the owner record is read.
+type recordReads struct {
+	objects.Bucket
+	count atomic.Int64
+}
+
+func (b *recordReads) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
+	if name == owner.RecordName {
+		b.count.Add(1)
+	}
+	return b.Bucket.Get(ctx, name, limit)
+}
+
+func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
+	t.Parallel()
+	node, m, clock := openAt(t, nil)
+	bucket, service := &recordReads{Bucket: openBucket(t)}, node.Service()
+	if err := node.RecoverDeadLetters(bucket, letterPause); err != nil {
+		t.Fatal(err)
+	}
+	add(t, node, m, testBlock(1, "", 1, 0, "anna"))
+	await(t, "the claim of the bucket", func() bool {
+		record, _ := bucket.Get(t.Context(), owner.RecordName, 1<<20) // empty while there is none
+		return strings.Contains(string(record), node.ClusterID())
+	})
+
+	// A job gets a tombstone while the cluster owns the bucket, and is not assigned yet.
+	_, err := service.ImportTombstones(t.Context(), &nodev1.ImportTombstonesRequest{
+		GroupId: dataGroup, Range: m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref,
+		Tombstones: []*metastorev1.Tombstones{{Blocks: &metastorev1.BlockTombstones{
+			Name: "job", Tenant: "anna", Shard: 3, CompactionLevel: 1, Blocks: []string{testBlock(2, "anna", 3, 1).Id},
+		}}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	clock.advance(time.Hour)
+	poll(t, node, 3)
+	if listed := tombstones(t, node); len(listed) != 1 || listed[0].GetJob() == "" {
+		t.Fatalf("tombstones %v", listed)
+	}
+	deletes := func() bool {
+		jobs := poll(t, node, 3).GetPoll().GetCompactionJobs()
+		return slices.ContainsFunc(jobs, func(job *metastorev1.CompactionJob) bool { return len(job.GetTombstones()) > 0 })
+	}
+
+	other := uuid.NewString()
+	if err := bucket.Put(t.Context(), owner.RecordName, []byte(`{"cluster_id":"`+other+`"}`)); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "doctor to name the owner", func() bool {
+		state, _ := service.ClusterState(t.Context(), &nodev1.ClusterStateRequest{}) // no findings while there is no leader
+		return slices.ContainsFunc(state.GetFindings(), func(f *nodev1.Finding) bool {
+			return f.GetCode() == "bucket-not-owned" && strings.Contains(f.GetCause(), other)
+		})
+	})
+	// Sweeps for dead letters come as often as reads of the record. One may have started before the owner changed.
+	awaitSweeps := func() {
+		reads := bucket.count.Load()
+		await(t, "some sweeps", func() bool { return bucket.count.Load() > reads+10 })
+	}
+	awaitSweeps()
+	leave(t, bucket, freshSegment(1))
+	awaitSweeps()
+	add(t, node, m, testBlock(3, "", 1, 0, "anna"))
+	if deletes() {
+		t.Error("a deletion was handed out in the bucket of another cluster")
+	}
+	status, err := service.GetDLQStatus(t.Context(), &nodev1.GetDLQStatusRequest{})
+	if err != nil || !status.GetLeftAlone() || status.GetOldestLeft() == 0 {
+		t.Errorf("the dead letter is not left alone: %v, %v", status, err)
+	}
+
+	request := &nodev1.OperateRequest{RequestId: make([]byte, 16), Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
+	if response := retried(t, func() (*nodev1.OperateResponse, error) { return service.Operate(t.Context(), request) }); !response.GetChanged() {
+		t.Errorf("the takeover changed nothing: %v", response)
+	}
+	if !deletes() {
+		t.Error("the owner hands out no deletion")
+	}
+	await(t, "the owner to take the dead letter", func() bool { return len(letters(t, bucket, "dlq/")) == 0 })
+}
