@@ -55,7 +55,7 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 	if got := directoryFormat(t, dir); got != 13 {
 		t.Errorf("in a cluster of format 1 the directory has format %d, want 13", got)
 	}
-	const indexed, packed = "decide_compaction", "decide_packed_compaction"
+	const indexed, packed, remembering = "decide_compaction", "decide_packed_compaction", "decide_remembering_compaction"
 	// decides has the node hand out jobs, by decisions of a kind.
 	decides := func(kind string) {
 		t.Helper()
@@ -81,8 +81,14 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 				t.Errorf("format %d is active, and %s was proposed", format, packed)
 			}
 		}
+		if format == clusterv1.SeventhFormat {
+			decides(packed)
+			if node.Proposed(remembering)+node.Proposed("add_tenant_block") > 0 {
+				t.Errorf("format %d is active, and a command of format 8 was proposed", format)
+			}
+		}
 	}
-	decides(packed)
+	decides(remembering)
 	f.stop("a")
 	if node, err = f.open("a", nil); err != nil {
 		t.Fatal(err)

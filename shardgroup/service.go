@@ -65,8 +65,12 @@ func (n *Node) proposeBlock(ctx context.Context, request *nodev1.AddBlockRequest
 	if err != nil {
 		return false, err
 	}
+	kind := raftlogv1.Kind_KIND_ADD_BLOCK
+	if request.GetRange().GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && n.cluster.DataFormat() >= clusterv1.EighthFormat {
+		kind = raftlogv1.Kind_KIND_ADD_TENANT_BLOCK
+	}
 	result, err := group.ProposeAnd(ctx, &raftlogv1.Command{
-		Kind: raftlogv1.Kind_KIND_ADD_BLOCK, RequestId: request.GetRequestId(),
+		Kind: kind, RequestId: request.GetRequestId(),
 		Range: request.GetRange(), Payload: request.GetBlock(),
 	}, applied)
 	if err != nil {

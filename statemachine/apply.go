@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/directory"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -38,6 +39,7 @@ const (
 	third  = clusterv1.ThirdFormat
 	fourth = clusterv1.FourthFormat
 	sixth  = clusterv1.SixthFormat
+	eighth = clusterv1.EighthFormat
 )
 
 var dataHandlers = map[raftlogv1.Kind]since{
@@ -70,6 +72,9 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_FORGET_BLOCKS: {sixth, removeBlocks},
 	raftlogv1.Kind_KIND_MARK:          {sixth, mark},
 	raftlogv1.Kind_KIND_FORGET_STRAYS: {sixth, forgetStrays},
+
+	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {eighth, addBlock},
+	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {eighth, decidePackedCompaction},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{
@@ -240,6 +245,7 @@ func checkOwnership(h *header, table ranges.Table, under []*raftlogv1.Move, ref 
 type compaction struct {
 	queue      *queue.Writer
 	tombstones *tombstones.Writer
+	replaced   replaced.Writer
 	// nil as long as only blocks were added; see openWaiting.
 	jobs   *jobs.Writer
 	outbox *outbox.Writer
@@ -263,7 +269,7 @@ func (u *update) openWaiting() (*compaction, error) {
 	if u.tables != nil {
 		return u.tables, nil
 	}
-	c := &compaction{}
+	c := &compaction{replaced: replaced.NewWriter(u.tx, u.knownReplaced)}
 	var err error
 	if c.queue, err = queue.NewWriter(u.tx, u.knownQueue); err != nil {
 		return nil, err

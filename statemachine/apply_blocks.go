@@ -9,6 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
@@ -46,8 +47,18 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if tables.tombstones.Compacted(tenant, shard, id) {
 		return results.Already(), nil // its data is in another block
 	}
+	// Only commands of format 8 fill this table, so logs of earlier formats give the same results as ever.
+	owner := replaced.Owner{Tenant: tenant, Shard: shard}
+	if known, err := tables.replaced.Has(owner, id); known || err != nil {
+		return results.Already(), err
+	}
 	if u.deletedBefore(keyspace, tenant, id) {
 		return results.Already(), nil // it comes too late; segments stay, their datasets are hidden
+	}
+	if command.GetKind() == raftlogv1.Kind_KIND_ADD_TENANT_BLOCK {
+		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {
+			return nil, err
+		}
 	}
 	if err := tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id)); err != nil {
 		return nil, err

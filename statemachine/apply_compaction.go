@@ -57,14 +57,22 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 		return nil, err
 	}
 	d := &decided{update: u, compaction: tables, packs: packs, seen: map[string]*raftlogv1.JobState{}}
+	d.remembers = command.GetKind() == raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
 	if refused, err := d.check(decision); refused != nil || err != nil {
 		return refused, err
 	}
 	if err := d.apply(decision); err != nil {
 		return nil, err
 	}
-	return results.OK(), nil
+	if !d.remembers {
+		return results.OK(), nil
+	}
+	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredEach*(1+len(decision.GetComplete())))
 }
+
+// expiredEach bounds the rows of replaced blocks that expire with a decision, and with each of its completions. A
+// completion usually adds one row, so expiry keeps up.
+const expiredEach = 16
 
 // decided applies one decision.
 type decided struct {
@@ -72,6 +80,8 @@ type decided struct {
 	*compaction
 	// Whether transfers hold their blocks.
 	packs bool
+	// Whether the ids of replaced blocks are remembered beyond their tombstone.
+	remembers bool
 	// Jobs that the decision names, as they were before.
 	seen map[string]*raftlogv1.JobState
 }

@@ -12,6 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -86,6 +87,11 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 	}
 	if len(sources) == 0 {
 		return nil
+	}
+	if d.remembers {
+		if err := d.replaced.Remember(replaced.Owner{Tenant: job.GetTenant(), Shard: job.GetShard()}, sources, d.header.logTime); err != nil {
+			return err
+		}
 	}
 	return d.tombstones.Add(&raftlogv1.Tombstone{
 		Name: job.GetName(), Tenant: job.GetTenant(), Shard: job.GetShard(), Level: job.GetLevel(),

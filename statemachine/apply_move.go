@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
@@ -265,7 +266,7 @@ func (u *update) exchange(lost, gained *clusterv1.Range) error {
 			return err
 		}
 	}
-	u.knownQueue, u.knownTombstones = queue.NewKnown(), tombstones.NewKnown()
+	u.knownQueue, u.knownTombstones, u.knownReplaced = queue.NewKnown(), tombstones.NewKnown(), replaced.NewKnown()
 	var err error
 	u.ranges, err = ranges.Load(u.tx)
 	return err
@@ -292,9 +293,12 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 	}
 	w := &moves.Writer{
 		Tx: u.tx, Of: step.GetBefore(), Operation: step.GetOperationId(), Entry: u.header.applied, Now: u.header.logTime,
-		Queue: tables.queue, Jobs: tables.jobs, Tombstones: tables.tombstones,
+		Queue: tables.queue, Jobs: tables.jobs, Tombstones: tables.tombstones, Replaced: tables.replaced,
 	}
 	if err := change(w); err != nil {
+		return err
+	}
+	if err := u.enter(w.Format); err != nil {
 		return err
 	}
 	u.header.blocks += w.Sums.Blocks

@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -115,6 +116,9 @@ func checkSaved(item *raftlogv1.Saved) (err error) {
 		fits = fits && tenant != "" && item.GetMark().GetIncarnation() > 0
 	case *raftlogv1.Saved_DeletedUntil:
 		fits = fits && tenant != ""
+	case *raftlogv1.Saved_Replaced:
+		fits = fits && (tenant == "") == (item.GetKeyspace() == ofStreams)
+		err = replaced.Row{IDs: item.GetReplaced().GetIds()}.Check()
 	default:
 		fits = false
 	}
@@ -158,6 +162,13 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 		return deletions.Put(u.tx, item.GetKeyspace(), tenant, &raftlogv1.Deletion{Until: is.DeletedUntil, At: u.header.logTime})
 	case *raftlogv1.Saved_Transfer:
 		return u.reissue(is.Transfer)
+	case *raftlogv1.Saved_Replaced:
+		if err := u.enter(eighth); err != nil {
+			return err
+		}
+		// The row's day starts again, because the time since the backup was no running time.
+		owner := replaced.Owner{Tenant: tenant, Shard: shard}
+		return u.tables.replaced.Put(replaced.Row{Owner: owner, IDs: is.Replaced.GetIds(), ChangedAt: u.header.logTime})
 	case *raftlogv1.Saved_Mark:
 		if item.GetKeyspace() == ofStreams {
 			return u.tables.outbox.Reincarnate(shard, tenant, is.Mark.GetIncarnation())

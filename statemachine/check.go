@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -46,5 +47,6 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 			report(malformed)
 		}
 	}
+	replaced.Check(tx, report)
 	return ctx.Err()
 }

@@ -366,6 +366,7 @@ func TestRecordedLog(t *testing.T) {
 		"restore-v6":   {statemachine.NewData, restores},
 		"strays-v6":    {statemachine.NewData, strayed},
 		"moves-v4":     {statemachine.NewData, moved},
+		"repeats-v8":   {statemachine.NewData, repeats},
 	} {
 		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log) })
 	}

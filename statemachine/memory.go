@@ -8,6 +8,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
 	"github.com/skerrydb/skerry/statemachine/tombstones"
@@ -58,6 +59,7 @@ type groupState struct {
 	made            bool
 	knownQueue      *queue.Known
 	knownTombstones *tombstones.Known
+	knownReplaced   *replaced.Known
 }
 
 func newMemory(db *kv.DB, cache *Cache) *memory {
@@ -123,7 +125,7 @@ func (m *memory) replace(fn func() error) error {
 }
 
 func loadGroupState(tx *kv.Tx) (*groupState, error) {
-	s := &groupState{knownQueue: queue.NewKnown(), knownTombstones: tombstones.NewKnown()}
+	s := &groupState{knownQueue: queue.NewKnown(), knownTombstones: tombstones.NewKnown(), knownReplaced: replaced.NewKnown()}
 	var err error
 	if s.header, err = loadHeader(tx); err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -52,7 +53,7 @@ func (p Pinned) Marks(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, e
 
 // Items yields all else that the group has in the spans, in the order in which it is restored.
 func (p Pinned) Items(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
-	return p.save(spans, (*saving).shards, (*saving).deletions, (*saving).queue, (*saving).jobs, (*saving).tombstones, (*saving).transfers)
+	return p.save(spans, (*saving).shards, (*saving).deletions, (*saving).queue, (*saving).jobs, (*saving).tombstones, (*saving).transfers, (*saving).replaced)
 }
 
 func (p Pinned) save(spans []*clusterv1.RangeRef, tables ...func(*saving) error) iter.Seq2[*raftlogv1.Saved, error] {
@@ -211,6 +212,20 @@ func (s *saving) transfers() error {
 		one, err := PendingTransfers{Context: context.Background()}.one(s.view, table, at)
 		if err != nil || !s.offer(ofStreams, at.Tenant, at.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Transfer{Transfer: one.Transfer}}) {
 			return err
+		}
+	}
+	return nil
+}
+
+func (s *saving) replaced() error {
+	for row, err := range replaced.All(s.tx) {
+		if err != nil {
+			return err
+		}
+		keyspace, _ := clusterv1.BlockPoint(row.Tenant, row.Shard)
+		item := &raftlogv1.Saved_Replaced{Replaced: &raftlogv1.SavedReplaced{Ids: row.IDs, ChangedAt: row.ChangedAt}}
+		if !s.offer(keyspace, row.Tenant, row.Shard, &raftlogv1.Saved{Item: item}) {
+			break
 		}
 	}
 	return nil

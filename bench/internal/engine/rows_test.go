@@ -227,7 +227,7 @@ func (j *jobs) decide(d *raftlogv1.CompactionDecision) rowCounts {
 		j.token++
 		lease.Token = j.token
 	}
-	return j.apply(raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION, clusterv1.Keyspace_KEYSPACE_STREAM, d)
+	return j.apply(raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, clusterv1.Keyspace_KEYSPACE_STREAM, d)
 }
 
 // compact does a job, and returns what it made, and what each step did to rows.
@@ -276,7 +276,10 @@ func TestRowsOfJobs(t *testing.T) {
 	next := uint64(0)
 	segments := func(n uint64) (all []*metastorev1.BlockMeta) {
 		for range n {
-			j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(next))
+			counts := j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(next))
+			if next > 0 && counts["internal/replaced"] != nil {
+				t.Errorf("the add of new segment %d looked for replaced blocks:\n%s", next, counts)
+			}
 			all = append(all, g.Block(next))
 			next++
 		}

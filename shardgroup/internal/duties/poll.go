@@ -308,7 +308,10 @@ func (p *polls) propose(ctx context.Context, d decision) error {
 		return err
 	}
 	kind := raftlogv1.Kind_KIND_DECIDE_COMPACTION
-	if p.format() >= clusterv1.ThirdFormat {
+	switch {
+	case p.format() >= clusterv1.EighthFormat:
+		kind = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
+	case p.format() >= clusterv1.ThirdFormat:
 		kind = raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION
 	}
 	result, err := p.group.Propose(ctx, &raftlogv1.Command{

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"iter"
 	"sync"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/oklog/ulid/v2"
@@ -67,7 +68,7 @@ func (t *tables) advance() (err error) {
 				return err
 			}
 		}
-		if t.ahead == nil || size > 0 && t.ahead.GetRows().GetPartition() != content.Items[0].GetRows().GetPartition() {
+		if t.ahead == nil || size > 0 && period(t.ahead) != period(content.Items[0]) {
 			break
 		}
 		content.Items, size = append(content.Items, t.ahead), size+t.ahead.SizeVT()
@@ -82,6 +83,15 @@ func (t *tables) advance() (err error) {
 		t.table = nil
 	}
 	return nil
+}
+
+// period returns a number that all items of a table share: the partition of index rows, or the hour in which a row of
+// replaced blocks has changed. The tables of past periods stay the same, and backups share them.
+func period(item *raftlogv1.Saved) uint64 {
+	if row := item.GetReplaced(); row != nil {
+		return uint64(row.GetChangedAt() / int64(time.Hour))
+	}
+	return item.GetRows().GetPartition()
 }
 
 func count(table *nodev1.Table, item *raftlogv1.Saved) {

@@ -10,10 +10,11 @@ import (
 type Digest [4]uint64
 
 // Add counts a row. What groups know of deletions is left out: it is not of one range. So is which
-// tombstone remembers a block or partition: there may be others of the target.
+// tombstone remembers a block or partition: there may be others of the target. Rows of replaced blocks are
+// left out because they expire on both sides while the range moves.
 func (d *Digest) Add(row Row) {
 	switch row.Name[0] {
-	case tagDeletions, tagCompacted, tagBuried:
+	case tagDeletions, tagCompacted, tagBuried, tagReplaced:
 		return
 	}
 	d.Count(row.Name, row.Value)

@@ -8,6 +8,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/ordered"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -31,6 +32,7 @@ type Writer struct {
 	Queue      *queue.Writer
 	Jobs       *jobs.Writer
 	Tombstones *tombstones.Writer
+	Replaced   replaced.Writer
 
 	// What the changes add to the group's sums, modulo 2^64.
 	Sums index.Sums
@@ -38,6 +40,8 @@ type Writer struct {
 	JobsAdded uint64
 	// Deletions may have been added.
 	Deletions bool
+	// The data format that the new rows need, if that is newer than moves are.
+	Format uint32
 }
 
 func (w *Writer) rows() Rows { return Held(w.Tx, w.Of, w.Operation) }
@@ -180,6 +184,9 @@ func (w *Writer) put(name, value []byte) error {
 		return w.Queue.Install(key, present(value)) // an empty one is nil in the log
 	case tagOutbox:
 		return outbox.Install(w.Tx, key, present(value))
+	case tagReplaced:
+		w.Format = clusterv1.EighthFormat
+		return w.Replaced.Install(key, present(value))
 	case tagTombstones, tagShared:
 		stored := &raftlogv1.Tombstone{}
 		if err := stored.UnmarshalVT(value); err != nil {
@@ -217,6 +224,8 @@ func (w *Writer) remove(name []byte) error {
 		return w.Queue.Install(key, nil)
 	case tagOutbox:
 		return outbox.Install(w.Tx, key, nil)
+	case tagReplaced:
+		return w.Replaced.Install(key, nil)
 	case tagTombstones, tagShared, tagJobs:
 		return w.removeNamed(t, name, string(w.rows().held(t.tag, key)))
 	}

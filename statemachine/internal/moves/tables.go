@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -28,6 +29,7 @@ const (
 	tagTombstones = 'i'
 	tagJobs       = 'j'
 	tagShared     = 'k'
+	tagReplaced   = 'l'
 )
 
 // table is one whose rows move. What follows from them (partitions, orders, sums) is made anew
@@ -59,10 +61,11 @@ var tables = []table{
 	{tagTombstones, of(tombstones.Name), everything, readTombstone},
 	{tagJobs, of(jobs.Name), everything, readJob},
 	{tagShared, of(tombstones.Name), everything, readShared},
+	{tagReplaced, of(replaced.Name), byPoint, readAll},
 }
 
 func tableOf(name []byte) (table, []byte, error) {
-	if len(name) < 2 || name[0] < tagDeletions || name[0] > tagShared {
+	if len(name) < 2 || name[0] < tagDeletions || name[0] > tagReplaced {
 		return table{}, nil, errName
 	}
 	return tables[name[0]-tagDeletions], name[1:], nil

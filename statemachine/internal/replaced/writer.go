@@ -1,0 +1,269 @@
+package replaced
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/statemachine/recent"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// These are rules of applying commands, so they never change.
+const (
+	// Kept is how long a row stays after its last change. It leaves a day of running time even if log time passes 1 %
+	// too fast and the record of a client's add is as old as it can be.
+	Kept = 25 * time.Hour
+	// renewAfter is the age from which the record of a client's add is written again.
+	renewAfter = 30 * time.Minute
+)
+
+// knownOwners bounds the owners that Known holds.
+const knownOwners = 8192
+
+// Known is what earlier writers have read, so that most adds read nothing. It must be thrown away if a transaction does
+// not commit.
+type Known struct {
+	owners *recent.Map[Owner, knownOwner]
+	// No row has changed before this time.
+	oldest int64
+}
+
+type knownOwner struct {
+	// No greater id is remembered.
+	newest ulid.ULID
+	// The record of a client's add need not be written before this time.
+	renewAt int64
+}
+
+// NewKnown returns a Known that knows nothing.
+func NewKnown() *Known { return &Known{owners: recent.New[Owner, knownOwner](knownOwners)} }
+
+// Writer reads and changes the table in one transaction. The table is created with its first row.
+type Writer struct {
+	tx    *kv.Tx
+	known *Known
+}
+
+// NewWriter returns a writer for a writable transaction.
+func NewWriter(tx *kv.Tx, known *Known) Writer {
+	known.owners.Age()
+	return Writer{tx, known}
+}
+
+func (w Writer) owner(of Owner) *knownOwner {
+	if known := w.known.owners.Get(of); known != nil {
+		return known
+	}
+	known := &knownOwner{}
+	if rows := w.tx.Bucket(rowsName); rows != nil {
+		prefix := of.key()
+		cursor := rows.PrefixCursor(prefix)
+		defer cursor.Release()
+		if last, _ := cursor.Last(); last != nil {
+			copy(known.newest[:], last[len(prefix):])
+		}
+	}
+	w.known.owners.Put(of, known)
+	return known
+}
+
+// find returns the row whose span holds an id, or the next row of the owner. It has no ids if there is none.
+func (w Writer) find(of Owner, id ulid.ULID) (Row, error) {
+	if id.Compare(w.owner(of).newest) > 0 {
+		return Row{}, nil
+	}
+	rows := w.tx.Bucket(rowsName)
+	if rows == nil {
+		return Row{}, nil
+	}
+	prefix := of.key()
+	cursor := rows.PrefixCursor(prefix)
+	defer cursor.Release()
+	key, value := cursor.Seek(slices.Concat(prefix, id[:]))
+	if key == nil {
+		return Row{}, nil
+	}
+	return decode(key, value)
+}
+
+// Has reports whether a block was replaced. It reads no row for an id that is newer than all replaced ones.
+func (w Writer) Has(of Owner, id ulid.ULID) (bool, error) {
+	row, err := w.find(of, id)
+	return slices.Contains(row.ids(), id), err
+}
+
+// NoteAdd records that a client adds a block of a tenant.
+func (w Writer) NoteAdd(of Owner, now int64) error {
+	known := w.owner(of)
+	if now < known.renewAt {
+		return nil
+	}
+	addedAt, found, err := w.changedAt(of.key())
+	if err != nil {
+		return err
+	}
+	if found && now < addedAt+int64(renewAfter) {
+		known.renewAt = addedAt + int64(renewAfter)
+		return nil
+	}
+	return w.Put(Row{Owner: of, ChangedAt: now})
+}
+
+// Remember records that compaction has replaced some blocks. Nearly all blocks of tenants come from compaction, and
+// nobody can repeat their adds. So those are remembered only where a client has added blocks lately.
+func (w Writer) Remember(of Owner, ids []ulid.ULID, now int64) error {
+	if of.Tenant != "" {
+		_, added, err := w.changedAt(of.key())
+		if !added || err != nil {
+			return err
+		}
+	}
+	ids = slices.Clone(ids)
+	slices.SortFunc(ids, ulid.ULID.Compare)
+	for len(ids) > 0 {
+		held, err := w.find(of, ids[0])
+		if err != nil {
+			return err
+		}
+		// The row takes the ids up to its last one, so it keeps its key.
+		count := slices.IndexFunc(ids, func(id ulid.ULID) bool { return bytes.Compare(id[:], held.last()) > 0 })
+		if count < 0 || len(held.IDs) == 0 {
+			count = len(ids)
+		}
+		if err := w.putAll(of, append(held.ids(), ids[:count]...), now); err != nil {
+			return err
+		}
+		ids = ids[count:]
+	}
+	return nil
+}
+
+// putAll stores ids in as many rows as they need.
+func (w Writer) putAll(of Owner, ids []ulid.ULID, now int64) error {
+	slices.SortFunc(ids, ulid.ULID.Compare)
+	for some := range slices.Chunk(slices.Compact(ids), rowIDs) {
+		row := Row{Owner: of, ChangedAt: now, IDs: make([]byte, 0, len(some)*idBytes)}
+		for _, id := range some {
+			row.IDs = append(row.IDs, id[:]...)
+		}
+		if err := w.Put(row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// changedAt returns when a row was last changed, and whether it exists.
+func (w Writer) changedAt(key []byte) (at int64, found bool, err error) {
+	rows := w.tx.Bucket(rowsName)
+	if rows == nil {
+		return 0, false, nil
+	}
+	value := rows.Get(key)
+	switch {
+	case value == nil:
+		return 0, false, nil
+	case len(value) < timeBytes:
+		return 0, false, fmt.Errorf("%w %x", errRow, key)
+	}
+	return int64(binary.BigEndian.Uint64(value)), true, nil
+}
+
+// Put stores a row. Its span must overlap with no other row but the one with the same last id, which it replaces.
+func (w Writer) Put(row Row) error {
+	key := row.key()
+	rows, err := w.tx.CreateBucketIfNotExists(rowsName)
+	if err != nil {
+		return err
+	}
+	order, err := w.tx.CreateBucketIfNotExists(orderName)
+	if err != nil {
+		return err
+	}
+	before, found, err := w.changedAt(key)
+	if found {
+		err = order.Delete(orderKey(before, key))
+	}
+	if err != nil {
+		return err
+	}
+	w.known.oldest = min(w.known.oldest, row.ChangedAt)
+	if known := w.known.owners.Get(row.Owner); known != nil && bytes.Compare(row.last(), known.newest[:]) > 0 {
+		known.newest = ulid.ULID(row.last())
+	}
+	if err := order.Put(orderKey(row.ChangedAt, key), nil); err != nil {
+		return err
+	}
+	return rows.Put(key, row.value())
+}
+
+// Install stores a row of a range that moves here, or removes the row if the value is nil.
+func (w Writer) Install(key, value []byte) error {
+	if value != nil {
+		row, err := decode(key, value)
+		if err != nil {
+			return err
+		}
+		return w.Put(row)
+	}
+	at, found, err := w.changedAt(key)
+	if !found || err != nil {
+		return err
+	}
+	return w.remove(orderKey(at, key))
+}
+
+// remove deletes a row, given by its key in the order.
+func (w Writer) remove(ordered []byte) error {
+	if err := w.tx.Bucket(orderName).Delete(ordered); err != nil {
+		return err
+	}
+	return w.tx.Bucket(rowsName).Delete(ordered[timeBytes:])
+}
+
+// Expire removes the oldest rows that have not changed for Kept, at most limit of them.
+func (w Writer) Expire(now int64, limit int) error {
+	before := now - int64(Kept)
+	if w.known.oldest >= before {
+		return nil
+	}
+	expired, err := w.oldestRows(before, limit)
+	for _, ordered := range expired {
+		if err == nil {
+			err = w.remove(ordered)
+		}
+	}
+	return err
+}
+
+// oldestRows returns keys in the order of rows that changed before a time, and notes the time of the next row. The search
+// starts at the time that was noted, since it would otherwise pass over all rows that were deleted lately.
+func (w Writer) oldestRows(before int64, limit int) ([][]byte, error) {
+	from := orderKey(w.known.oldest, nil)
+	w.known.oldest = math.MaxInt64
+	order := w.tx.Bucket(orderName)
+	if order == nil {
+		return nil, nil
+	}
+	cursor := order.LendingCursor()
+	defer cursor.Release()
+	var keys [][]byte
+	for k, _ := cursor.Seek(from); k != nil; k, _ = cursor.Next() {
+		if len(k) <= timeBytes {
+			return nil, fmt.Errorf("%w %x in the order", errRow, k)
+		}
+		at := int64(binary.BigEndian.Uint64(k))
+		if at >= before || len(keys) == limit {
+			w.known.oldest = at
+			break
+		}
+		keys = append(keys, bytes.Clone(k))
+	}
+	return keys, nil
+}

@@ -1,0 +1,159 @@
+package statemachine_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+const (
+	remembering = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
+	taken       = raftlogv1.Result_STATUS_OK
+	leftOut     = raftlogv1.Result_STATUS_ALREADY
+)
+
+// passTo sets log time, and has the group make a decision at that time.
+func (r *replica) passTo(logTime time.Duration) {
+	r.t.Helper()
+	r.applyEntry(&raftlogv1.Entry{ProposedAt: uint64(logTime), Commands: []*raftlogv1.Command{{Kind: raftlogv1.Kind_KIND_MARK}}})
+	r.decide(&raftlogv1.CompactionDecision{}, raftlogv1.Result_STATUS_OK)
+}
+
+// compactAndDelete replaces a block, and has a worker delete its object, so that no tombstone is left of it.
+func (r *replica) compactAndDelete(source, result *metastorev1.BlockMeta) {
+	r.t.Helper()
+	r.completeJob(r.startJob([]*metastorev1.BlockMeta{source}), []*metastorev1.BlockMeta{result})
+	_, token := r.leadership()
+	job := &raftlogv1.CompactionJob{Name: "cleanup", Shard: source.Shard, Tombstones: []string{r.tombstones()[source.Id].GetName()}}
+	r.decide(&raftlogv1.CompactionDecision{Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
+	lease := &raftlogv1.JobLease{Job: &raftlogv1.JobRef{Name: job.Name, Revision: r.applied}, Token: token + 1}
+	r.decide(&raftlogv1.CompactionDecision{Assign: []*raftlogv1.JobLease{lease}}, raftlogv1.Result_STATUS_OK)
+	r.completeJob(&raftlogv1.JobCompletion{Job: &raftlogv1.JobRef{Name: job.Name}, Token: token + 1}, nil)
+	if r.tombstones()[source.Id] != nil {
+		r.t.Fatal("the tombstone is still held")
+	}
+}
+
+// clientAdd is an add as nodes propose it in data format 8.
+func clientAdd(block *metastorev1.BlockMeta) *raftlogv1.Command {
+	c := addCommand(block)
+	if block.TenantName() != "" {
+		c.Kind = raftlogv1.Kind_KIND_ADD_TENANT_BLOCK
+	}
+	return c
+}
+
+// repeats has a group remember and forget replaced blocks, and returns its log.
+func repeats(t *testing.T) []*raftlogv1.Entry {
+	r, m := claimed(t, remembering), newTables()
+	segment, imported := m.fresh("", 0), m.fresh("acme", 1)
+	for _, source := range []*metastorev1.BlockMeta{segment, imported} {
+		wantStatus(t, r.apply(clientAdd(source)), taken)
+		r.passTo(time.Hour)
+		result := m.fresh("acme", source.CompactionLevel+1)
+		r.compactAndDelete(source, result)
+	}
+	restored := r.restored()
+	restored.kinds = r.kinds
+	for _, group := range []*replica{r, restored} {
+		group.passTo(25 * time.Hour)
+		group.close()
+		group.open()
+		wantStatus(t, group.apply(clientAdd(segment)), leftOut)
+		wantStatus(t, group.apply(clientAdd(imported)), leftOut)
+		group.read(func(tx *kv.Tx) error {
+			return statemachine.Check(t.Context(), tx, func(fault error) { t.Error(fault) })
+		})
+	}
+	r.passTo(27 * time.Hour)
+	want(t, rememberedRows(r), 0)
+	wantStatus(t, r.apply(clientAdd(segment)), taken)
+	return r.recorded
+}
+
+func rememberedRows(r *replica) (rows int) {
+	items, _ := r.saved()
+	for _, item := range items {
+		if item.GetReplaced() != nil {
+			rows++
+		}
+	}
+	return rows
+}
+
+func TestRepeatedAddsOutliveTombstones(t *testing.T) { repeats(t) }
+
+// Decisions of earlier formats remember nothing, and neither do jobs of a tenant to which no client has added.
+func TestWhatIsNotRemembered(t *testing.T) {
+	for kind, tenant := range map[raftlogv1.Kind]string{packing[0]: "", remembering: "acme"} {
+		t.Run(fmt.Sprint(kind), func(t *testing.T) {
+			r, m := claimed(t, kind), newTables()
+			source, result := m.fresh(tenant, 1), m.fresh("acme", 2)
+			wantStatus(t, r.apply(addCommand(source)), taken)
+			r.compactAndDelete(source, result)
+			want(t, rememberedRows(r), 0)
+		})
+	}
+}
+
+// A rebuild forgets blocks and adds them again, and an undo adds what retention has removed. Only compaction is final.
+func TestForgottenBlocksComeBack(t *testing.T) {
+	r, m := claimed(t, remembering), newTables()
+	forgotten, source, result := m.fresh("", 0), m.fresh("", 0), m.fresh("acme", 1)
+	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
+	wantStatus(t, r.apply(clientAdd(source)), taken)
+	r.compactAndDelete(source, result)
+	forget := command(raftlogv1.Kind_KIND_FORGET_BLOCKS, &raftlogv1.RemoveBlocks{Shard: forgotten.Shard, Blocks: []string{forgotten.Id}})
+	forget.Range = pointRef("", forgotten.Shard)
+	wantStatus(t, r.apply(forget), raftlogv1.Result_STATUS_OK)
+	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
+}
+
+// The ids go with their range, also those that are remembered while it is copied, and expire in the new group.
+func TestReplacedBlocksMove(t *testing.T) {
+	e := newExchange(t, 1, layouts["two groups"], remembering)
+	source, target, m := e.groups[0], e.groups[1], &mover{}
+	t.Cleanup(func() { m.end(e) })
+	var segments []*metastorev1.BlockMeta
+	compact := func() {
+		e.add(1)
+		segments = append(segments, e.segments[1][len(segments)])
+		source.compactAndDelete(segments[len(segments)-1], e.block("", 1, 1, e.clock))
+	}
+	compact()
+	for _, row := range source.status().Ranges {
+		if row.Keyspace == streams {
+			m.start(e, source, target, row)
+		}
+	}
+	for !m.whole {
+		m.sendWhole(e)
+	}
+	compact()
+	m.finish(e)
+	repeat := func(status raftlogv1.Result_Status) {
+		t.Helper()
+		for _, segment := range segments {
+			c := addCommand(segment)
+			_, c.Range = e.owner(streams, clusterv1.StreamPoint(1))
+			wantStatus(t, target.apply(c), status)
+		}
+	}
+	repeat(leftOut)
+	source.read(func(tx *kv.Tx) error {
+		for _, table := range []string{"replaced", "replaced-order"} {
+			if key, _ := tx.Bucket([]byte(table)).Cursor().First(); key != nil {
+				t.Errorf("row %x of %s is left in the source", key, table)
+			}
+		}
+		return nil
+	})
+	target.passTo(time.Duration(target.status().LogTime) + 26*time.Hour)
+	repeat(taken)
+}
