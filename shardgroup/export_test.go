@@ -251,3 +251,10 @@ func (n *Node) StopByRaft(groupID uint64) error { return n.host.NodeHost().StopS
 func (n *Node) AwaitingApproval() float64 {
 	return n.gathered("skerry_retention_index_shards_awaiting_approval", "")
 }
+
+// RunningTimeStands reports whether the log time of data groups stays the same while pass moves the clock.
+func (n *Node) RunningTimeStands(pass func()) bool {
+	before := n.clock.Report().GetRunning()
+	pass()
+	return n.clock.Report().GetRunning() == before
+}

@@ -133,7 +133,7 @@ func (s service) TransferStatus(ctx context.Context, request *nodev1.TransferSta
 	if err != nil {
 		return nil, err
 	}
-	response := &nodev1.TransferStatusResponse{}
+	response, lag := &nodev1.TransferStatusResponse{}, int64(s.node.clock.Lag())
 	for _, c := range chains {
 		response.Transfers += c.Transfers
 		response.Blocks += c.Blocks
@@ -142,12 +142,12 @@ func (s service) TransferStatus(ctx context.Context, request *nodev1.TransferSta
 			continue
 		}
 		response.Outboxes = append(response.Outboxes, &nodev1.OutboxInfo{
-			Stream: c.Stream, Tenant: c.Tenant, Transfers: c.Transfers, Blocks: c.Blocks, Oldest: c.Oldest,
+			Stream: c.Stream, Tenant: c.Tenant, Transfers: c.Transfers, Blocks: c.Blocks, Oldest: c.Oldest + lag,
 			Error: duties.Trouble(c.Stream, c.Tenant),
 		})
 	}
 	if len(chains) > 0 {
-		response.Oldest = chains[0].Oldest
+		response.Oldest = chains[0].Oldest + lag
 	}
 	return response, nil
 }

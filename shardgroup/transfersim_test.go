@@ -199,7 +199,9 @@ func (s *transferSim) found(id uint64, source *clusterv1.RangeMap) {
 func (s *transferSim) replica(node int) *simReplica {
 	machine, err := s.store.machine()
 	must(err)
-	return &simReplica{machine: machine, node: node, time: s.clocks.nodes[node].Group()}
+	replica := &simReplica{machine: machine, node: node, time: s.clocks.nodes[node].Group()}
+	replica.time.Led(true)
+	return replica
 }
 
 // logTime is what a leader stamps entries with, and plans by.

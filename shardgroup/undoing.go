@@ -29,15 +29,16 @@ func (s service) undoRetention(ctx context.Context, request *nodev1.UndoRetentio
 	if err != nil {
 		return nil, err
 	}
+	since := s.node.clock.LogTimeBefore(request.GetSince())
 	if request.GetDryRun() {
 		var outcome *raftlogv1.RetentionUndone
 		err := s.inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
-			_, outcome, err = statemachine.Undoable(v.Tombstones, request.GetSince(), v.LogTime)
+			_, outcome, err = statemachine.Undoable(v.Tombstones, since, v.LogTime)
 			return err
 		})
 		return outcome, err
 	}
-	payload, err := (&raftlogv1.RetentionUndo{Since: request.GetSince()}).MarshalVT()
+	payload, err := (&raftlogv1.RetentionUndo{Since: since}).MarshalVT()
 	if err != nil {
 		return nil, err
 	}

@@ -2,8 +2,10 @@
 //
 //	all wall clocks ─► a majority's ─► verdict: may the node's own decide what is deleted?
 //	                        │
-//	                        └─ slowly ─► steady time ─► log time of the groups
-//	monotonic clock ────────────────────────┘
+//	                        ├─ slowly ─► steady time ─► log time of the directory
+//	                        └─ very slowly ─► running time ◄─► log time of the data groups
+//
+// Steady time and running time pass as the monotonic clock does.
 //
 // It sends nothing: heartbeats carry what nodes compare. All methods may be called
 // concurrently.
@@ -37,7 +39,8 @@ type Clock struct {
 	// What the wall clock is off by.
 	off func() time.Duration
 	// The cluster has no other node.
-	alone func() bool
+	alone   func() bool
+	started time.Time
 
 	mu sync.Mutex
 	// The directory's leader's reference, and how long ago it began.
@@ -47,7 +50,8 @@ type Clock struct {
 	outcome  outcome
 	compared reading
 	// The zero value for none yet.
-	steady reading
+	steady  reading
+	running running
 }
 
 // reading is what a clock said at a moment, by Clock.now.
@@ -74,7 +78,7 @@ func New(now func() time.Time, off func() time.Duration, alone func() bool) *Clo
 	if off == nil {
 		off = func() time.Duration { return 0 }
 	}
-	return &Clock{now: now, off: off, alone: alone}
+	return &Clock{now: now, off: off, alone: alone, started: now()}
 }
 
 // Moment is for Compare.
@@ -89,6 +93,7 @@ func (c *Clock) Compare(sent time.Time, answer *nodev1.ClockReference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.follow(now) // what was known until now
+	c.learn(now, answer.GetRunning())
 	if answer == nil {
 		c.reference, c.outcome, c.compared = 0, nobody, reading{at: now}
 		return
@@ -121,7 +126,8 @@ func (c *Clock) Report() *nodev1.ClockReport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
-	report := &nodev1.ClockReport{Reference: c.reference}
+	c.run(now)
+	report := &nodev1.ClockReport{Reference: c.reference, Running: c.running.nanos}
 	if elapsed := c.elapsed.on(now); c.reference != 0 {
 		report.Zero = c.wall(now) - elapsed
 		if steady := c.follow(now); steady != 0 {
@@ -186,11 +192,14 @@ func Distance(ahead int64) string {
 func (c *Clock) Time() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.now()
+	return time.Unix(0, c.guess(c.now()))
+}
+
+func (c *Clock) guess(now time.Time) int64 {
 	if verdict, _ := c.judge(now); verdict == nodev1.ClockReport_VERDICT_WRONG {
-		return time.Unix(0, c.compared.on(now))
+		return c.compared.on(now)
 	}
-	return time.Unix(0, c.wall(now))
+	return c.wall(now)
 }
 
 // steadily returns steady time, 0 as long as there is none: it begins with what the directory's

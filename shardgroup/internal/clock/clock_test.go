@@ -154,7 +154,7 @@ func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(3)
 			c.beat(3)
-			group := c.nodes[0].Group()
+			group := c.nodes[0].Directory()
 			passes := func(when string) {
 				t.Helper()
 				before := group.Now()
@@ -171,7 +171,7 @@ func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 			restarted := New(time.Now, func() time.Duration { return c.off[1] }, func() bool { return false })
 			c.nodes[1] = restarted
 			c.beat(3)
-			if apart := restarted.Group().Now().Sub(group.Now()).Abs(); apart > time.Second {
+			if apart := restarted.Directory().Now().Sub(group.Now()).Abs(); apart > time.Second {
 				t.Errorf("%v: a node that started is %v apart", step, apart)
 			}
 			clear(c.off)
@@ -187,7 +187,7 @@ func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 func TestLogTimeGoesOnFromWhereItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1)
-		group := c.nodes[0].Group()
+		group := c.nodes[0].Directory()
 		ahead := time.Now().Add(time.Hour)
 		group.Applied(ahead.UnixNano())
 		time.Sleep(15 * time.Second)
@@ -206,7 +206,7 @@ func TestWrongClocksAreNotFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
 		c.off[2] = 10 * 365 * 24 * time.Hour
-		group := c.nodes[2].Group()
+		group := c.nodes[2].Directory()
 		group.Applied(time.Now().UnixNano())
 		for range 4 {
 			if ahead := time.Until(group.Now()); ahead > time.Second {
@@ -224,7 +224,7 @@ func TestLeaderThatStartedTakesTimeOver(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(3)
 			c.beat(3)
-			group := c.nodes[1].Group()
+			group := c.nodes[1].Directory()
 			for i := range c.off {
 				c.off[i] = step
 			}
@@ -232,7 +232,7 @@ func TestLeaderThatStartedTakesTimeOver(t *testing.T) {
 			c.lead(0)
 			c.beat(4)
 			for i, node := range c.nodes {
-				if apart := node.Group().Now().Sub(group.Now()).Abs(); apart > time.Second {
+				if apart := node.Directory().Now().Sub(group.Now()).Abs(); apart > time.Second {
 					t.Errorf("%v: log time would jump by %v with node %d", step, apart, i)
 				}
 				if node.steadily(time.Now()) == 0 {
@@ -249,9 +249,9 @@ func TestLeadersHaveOneTime(t *testing.T) {
 		c := newCluster(3)
 		c.off[1], c.off[2] = 9*time.Second, -9*time.Second
 		c.beat(60)
-		first := c.nodes[0].Group().Now()
+		first := c.nodes[0].Directory().Now()
 		for i, node := range c.nodes {
-			if apart := node.Group().Now().Sub(first).Abs(); apart > 100*time.Millisecond {
+			if apart := node.Directory().Now().Sub(first).Abs(); apart > 100*time.Millisecond {
 				t.Errorf("log time would jump by %v with node %d", apart, i)
 			}
 		}

@@ -1,42 +1,83 @@
 package clock
 
-import (
-	"sync"
-	"time"
-)
+import "time"
 
-// Group continues the log time of a group: what entries are stamped with, and what is
-// planned by. It is steady time, or what passed since the last entry if log time is
-// ahead of that. So log time never stands still, and never jumps.
+// Group continues the log time of a group: what entries are stamped with, and what is planned by. It is running time for
+// a data group, and steady time for the directory, whose records show people when something happened. If the last entry
+// is ahead of that, log time continues from the entry.
 type Group struct {
-	clock *Clock
+	clock     *Clock
+	directory bool
 
-	mu   sync.Mutex
-	last reading
+	// The clock's lock guards the rest.
+
+	// The replica knows a leader.
+	led bool
+	// The last result, and how much time had counted by then.
+	nanos  int64
+	passed time.Duration
 }
 
-// Group returns the clock of a group of which nothing is known yet.
+// Group returns the clock of a data group of which nothing is known yet.
 func (c *Clock) Group() *Group { return &Group{clock: c} }
 
+// Directory returns the clock of the directory.
+func (c *Clock) Directory() *Group { return &Group{clock: c, directory: true} }
+
+// Led records whether the replica knows a leader. It must be called with false when the replica stops.
+func (g *Group) Led(led bool) {
+	c := g.clock
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g.directory || g.led == led {
+		return
+	}
+	c.run(c.now())
+	g.led = led
+	if led {
+		c.running.led++
+	} else {
+		c.running.led--
+	}
+}
+
 // Applied takes log time as the local replica has it.
-func (g *Group) Applied(logTime int64) { g.advance(logTime) }
+func (g *Group) Applied(logTime int64) {
+	g.clock.mu.Lock()
+	defer g.clock.mu.Unlock()
+	g.advance(g.clock.now(), logTime)
+}
 
 // Now returns log time as an entry would make it now.
 func (g *Group) Now() time.Time {
-	if at := g.advance(0); at != 0 {
-		return time.Unix(0, at)
+	c := g.clock
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.now()
+	at := g.advance(now, 0)
+	if at == 0 { // the first group of a new cluster
+		at = c.follow(now)
 	}
-	return g.clock.Time() // a new group, on a node that has not compared clocks yet
+	if at == 0 { // the node has not compared clocks yet
+		at = c.guess(now)
+	}
+	return time.Unix(0, at)
 }
 
-func (g *Group) advance(least int64) int64 {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := g.clock.now()
-	at := max(least, g.clock.steadily(now))
-	if g.last.nanos != 0 {
-		at = max(at, g.last.nanos, g.last.on(now))
+func (g *Group) advance(now time.Time, applied int64) int64 {
+	c := g.clock
+	var at int64
+	var passed time.Duration
+	if g.directory {
+		at, passed = c.follow(now), now.Sub(c.started)
+	} else {
+		c.learn(now, applied)
+		at, passed = c.running.nanos, c.running.passed
 	}
-	g.last = reading{now, at}
+	at = max(at, applied)
+	if g.nanos != 0 {
+		at = max(at, g.nanos+int64(max(0, passed-g.passed)))
+	}
+	g.nanos, g.passed = at, passed
 	return at
 }

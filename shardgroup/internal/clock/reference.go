@@ -45,7 +45,21 @@ func (r *Reference) Answer(clocks []*nodev1.ClockReport, complete bool) *nodev1.
 		r.begin(now, answer, steady)
 	}
 	answer.Steady = r.clock.steadily(now)
+	answer.Running = r.latest(clocks)
 	return answer
+}
+
+// latest returns the furthest running time of all nodes, so that all data groups share one.
+func (r *Reference) latest(clocks []*nodev1.ClockReport) int64 {
+	c := r.clock
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.now()
+	c.run(now)
+	for _, clock := range clocks {
+		c.learn(now, clock.GetRunning())
+	}
+	return c.running.nanos
 }
 
 // begin gives steady time to a leader that started and has none: that of the others, or else a

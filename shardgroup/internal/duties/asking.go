@@ -32,7 +32,10 @@ func (d *Duties) retentionConfig(v statemachine.View) retention.Config {
 	if d.options.Cluster.DataFormat() < clusterv1.SecondFormat && v.Retention.GetRevision() == 0 {
 		return config
 	}
-	config.Record = &retention.Record{At: planner.Time(v.Retention.GetMark().GetAt()), Seen: v.Retention.GetMark().GetSeen(), Undone: planner.Time(v.Retention.GetUndone())}
+	config.Record = &retention.Record{At: planner.Time(v.Retention.GetMark().GetAt()), Seen: v.Retention.GetMark().GetSeen()}
+	if undone := v.Retention.GetUndone(); undone != 0 {
+		config.Record.Undone = planner.Time(undone).Add(d.options.Clock.Lag()) // retention compares it with the wall clock
+	}
 	for _, a := range v.Retention.GetApprovals() {
 		config.Record.Approvals = append(config.Record.Approvals, PlanApproval(a))
 	}

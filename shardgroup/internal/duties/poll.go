@@ -260,6 +260,12 @@ func (p *polls) decide(asked schedule.Request) (decision, error) {
 	if err != nil {
 		return d, err
 	}
+	if assignments := d.response.GetPoll().GetAssignments(); len(assignments) > 0 {
+		lag := int64(p.clock.Lag()) // workers know only the wall clock
+		for _, assignment := range assignments {
+			assignment.LeaseExpiresAt += lag
+		}
+	}
 	p.metrics.planning.Observe(time.Since(started).Seconds())
 	d.response.Freed = uint32(d.Slots - int(min(asked.Capacity, math.MaxInt32/2)))
 	return d, nil

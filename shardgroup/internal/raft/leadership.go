@@ -22,7 +22,9 @@ type leadership struct {
 	// claimTerm proposes the claim of a term and returns the epoch it got.
 	claimTerm func(ctx context.Context, term uint64) (uint64, error)
 	// duties run under an epoch that was claimed, until the tenure ends; may be nil.
-	duties  func(ctx context.Context, epoch uint64)
+	duties func(ctx context.Context, epoch uint64)
+	// led is called with whether the group has a leader; may be nil.
+	led     func(bool)
 	metrics *groupMetrics
 	log     *zap.Logger
 
@@ -46,6 +48,7 @@ func (l *leadership) observe(info raftio.LeaderInfo) {
 	led := l.leads()
 	sameTerm := info.Term == l.info.Term
 	l.info = info
+	l.reportLed()
 	if info.LeaderID != 0 && l.heard != nil {
 		close(l.heard)
 		l.heard = nil
@@ -61,6 +64,12 @@ func (l *leadership) observe(info raftio.LeaderInfo) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
 	l.done.Go(func() { l.tenure(ctx, info.Term) })
+}
+
+func (l *leadership) reportLed() {
+	if l.led != nil {
+		l.led(l.info.LeaderID != 0 && !l.closed)
+	}
 }
 
 // another returns a channel that is closed when a leader of another term is
@@ -140,6 +149,7 @@ func (l *leadership) publish(ctx context.Context, epoch uint64) bool {
 func (l *leadership) stop() {
 	l.mu.Lock()
 	l.closed = true
+	l.reportLed()
 	l.endTenure()
 	l.mu.Unlock()
 	l.done.Wait()

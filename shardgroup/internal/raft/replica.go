@@ -123,11 +123,14 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 		lostAfter: max(100*time.Millisecond, 2*h.options.RTT),
 		Clock:     h.options.Clock.Group(),
 	}
+	if id == clusterv1.DirectoryGroup {
+		g.Clock = h.options.Clock.Directory()
+	}
 	g.life, g.cancel = context.WithCancel(context.Background())
 	g.reads = &barrier{ask: g.readIndex}
 	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
 	g.leader = &leadership{replicaID: replicaID, claimTerm: g.claim(h.nodeID), metrics: g.metrics, log: h.log.With(zap.Uint64("group", id))}
-	g.leader.duties = h.options.Duties(g)
+	g.leader.duties, g.leader.led = h.options.Duties(g), g.Clock.Led
 	return g
 }
 

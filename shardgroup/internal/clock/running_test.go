@@ -1,0 +1,106 @@
+package clock
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// open starts a replica of a data group on each node, with the log time that it has stored.
+func (c *cluster) open(logTime time.Time) (replicas []*Group) {
+	for _, node := range c.nodes {
+		g := node.Group()
+		g.Applied(logTime.UnixNano())
+		g.Led(true)
+		replicas = append(replicas, g)
+	}
+	return replicas
+}
+
+// wantPassed requires that a log time is so much later than another one, or at most 1 % more.
+func wantPassed(t *testing.T, what string, from, to time.Time, want time.Duration) {
+	t.Helper()
+	if got := to.Sub(from); got < want || got > want+want/CatchUp {
+		t.Errorf("%s: log time passed by %v, want %v", what, got, want)
+	}
+}
+
+func TestStopsDoNotCount(t *testing.T) {
+	for _, test := range []struct {
+		name        string
+		nodes       int
+		down, ahead time.Duration
+	}{
+		{"a cluster is down for two days", 3, 48 * time.Hour, 0},
+		{"a server is down for two days", 1, 48 * time.Hour, 0},
+		{"all nodes start with clocks ahead", 3, 0, 48 * time.Hour},
+		{"a server starts with its clock ahead", 1, 0, 48 * time.Hour},
+		{"all nodes start with clocks behind", 3, time.Hour, -48 * time.Hour},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				stopped := time.Now()
+				time.Sleep(test.down)
+				c := newCluster(test.nodes)
+				for i := range c.off {
+					c.off[i] = test.ahead
+				}
+				replicas := c.open(stopped)
+				c.beat(100)
+				for _, g := range replicas {
+					wantPassed(t, "after 100 s", stopped, g.Now(), 100*time.Second)
+				}
+			})
+		})
+	}
+}
+
+// The node that is left of a majority keeps running, and must not bring that time into the log.
+func TestTimeWithoutLeadersDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lost := newCluster(3), time.Now()
+		survivor := c.open(lost)[0]
+		survivor.Led(false)
+		time.Sleep(48 * time.Hour)
+		survivor.Led(true)
+		time.Sleep(time.Minute)
+		wantPassed(t, "a minute after the majority is back", lost, survivor.Now(), time.Minute)
+	})
+}
+
+// Ranges move between groups with their tombstones, so idle groups and new groups on new nodes need the same time.
+func TestDataGroupsShareOneTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped := time.Now()
+		time.Sleep(48 * time.Hour)
+		c := newCluster(3)
+		idle, busy, wrong, created := c.nodes[0].Group(), c.nodes[1].Group(), c.nodes[1].Group(), c.nodes[2].Group()
+		idle.Applied(stopped.Add(-time.Hour).UnixNano())
+		busy.Applied(stopped.UnixNano())
+		wrong.Applied(stopped.AddDate(10, 0, 0).UnixNano())
+		c.beat(2)
+		for name, g := range map[string]*Group{"idle": idle, "busy": busy, "new": created} {
+			wantPassed(t, name, stopped, g.Now(), 0)
+		}
+	})
+}
+
+func TestRunningTimeCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped := time.Now()
+		time.Sleep(time.Hour)
+		c := newCluster(1)
+		node, g := c.nodes[0], c.open(stopped)[0]
+		wall, logTime := time.Now(), g.Now()
+		for _, lag := range []time.Duration{time.Hour, 30 * time.Minute, 0} {
+			if got := node.Lag(); got != lag || !g.Now().Add(lag).Equal(time.Now()) {
+				t.Errorf("the lag is %v and log time is %v behind, want %v", got, time.Since(g.Now()), lag)
+			}
+			if got := time.Unix(0, node.LogTimeBefore(wall.UnixNano())); !got.Equal(logTime) {
+				t.Errorf("with a lag of %v the start was at log time %v, want %v", lag, got, logTime)
+			}
+			time.Sleep(50 * time.Hour)
+		}
+		wantPassed(t, "once it has caught up", time.Now(), g.Now(), 0)
+	})
+}
