@@ -5,6 +5,7 @@ import (
 	"time"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
 // report tells what the node is doing.
@@ -24,6 +25,9 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 	}
 	if n.options.Certificates != nil {
 		report.Certificates = n.options.Certificates()
+	}
+	if n.options.BackupFolderError != nil {
+		report.BackupFolderError = fault.Reportable(n.options.BackupFolderError())
 	}
 	return report
 }

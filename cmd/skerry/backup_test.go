@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -108,20 +109,20 @@ func TestBackupsAreConsistent(t *testing.T) {
 	}
 }
 
-// failingBucket takes only so many objects, or spoils them.
+// failingBucket takes only so many tables. Further ones fail with err, or are spoiled if err is nil.
 type failingBucket struct {
 	objects.Bucket
-	left   atomic.Int64
-	spoils bool
+	left atomic.Int64
+	err  error
 }
 
 func (f *failingBucket) Put(ctx context.Context, name string, content []byte) error {
 	switch {
-	case f.left.Add(-1) >= 0:
-	case f.spoils:
+	case !strings.Contains(name, "/tables/") || f.left.Add(-1) >= 0:
+	case f.err == nil:
 		content = content[:len(content)/2]
 	default:
-		return errors.New("the bucket is away")
+		return f.err
 	}
 	return f.Bucket.Put(ctx, name, content)
 }
@@ -133,11 +134,16 @@ func TestBadBackups(t *testing.T) {
 	s.compactAll()
 	s.awaitTransfers()
 	store := s.store("backups")
-	for _, spoils := range []bool{false, true} {
-		failing := &failingBucket{Bucket: store.Bucket, spoils: spoils}
-		failing.left.Store(2)
-		if _, _, err := s.take(backup.Store{Bucket: failing}, s.s.admin); err == nil || len(must(store.List(t.Context()))) > 0 {
+	for _, failure := range []error{syscall.ENOSPC, errors.New("the bucket is away"), nil} {
+		failing := &failingBucket{Bucket: store.Bucket, err: failure}
+		failing.left.Store(1)
+		_, _, err := s.take(backup.Store{Bucket: failing}, s.s.admin)
+		if err == nil || len(must(store.List(t.Context()))) > 0 {
 			t.Fatalf("a bucket that fails half-way has a backup: %v", err)
+		}
+		left := must(filepath.Glob(filepath.Join(store.Place, "*", "tables", "*")))
+		if failure == syscall.ENOSPC && (!errors.Is(err, backup.ErrFull) || len(left) > 0) {
+			t.Fatalf("a full place keeps %d tables: %v", len(left), err)
 		}
 	}
 	b, _, err := s.take(store, s.s.admin)
@@ -218,6 +224,49 @@ func TestScheduledBackups(t *testing.T) {
 	s.nodes[0].kill()
 	wantExit(t, 0, "is whole.* 1 block", append([]string{"backup", "verify", listed[0].Name}, storage...)...)
 	s.wantRestored(append([]string{place}, storage...)...)
+}
+
+func TestScheduledBackupsToAFolder(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1, "-groups", "1")
+	place := s.path("volume/skerry")
+	s.push(1)
+	s.says(0, "done|nothing to do", "settings", "set", "backup-to="+place, "backup-every=1s")
+	s.says(-1, "(?s)backup-failed.*does not create its folder.*backup-folder", "doctor")
+	must(0, os.MkdirAll(place, 0o755))
+	soon(t, "a backup is recorded", func() bool { return s.layout().GetCluster().GetBackup().GetPlace() == place })
+
+	// The volume is not mounted after a restart, and a folder of the same name is on the node's own disk.
+	s.nodes[0].stop()
+	must(0, os.Rename(s.path("volume"), s.path("away")))
+	must(0, os.MkdirAll(place, 0o755))
+	s.nodes[0].start()
+	s.says(-1, "(?s)backup-failed.*lacks the last backup.*backup-folder", "doctor")
+	s.says(0, "done|nothing to do", "settings", "set", "backup-every=1h") // no further attempt renews the error
+	before := s.layout().GetCluster().GetBackup()
+	s.says(0, "saved", "backup", "-to", s.path("by-hand"))
+	if after := s.layout().GetCluster().GetBackup(); after.GetError() == "" || after.GetId() != before.GetId() {
+		t.Errorf("a backup by hand changed the schedule's record from %v to %v", before, after)
+	}
+	if written := must(os.ReadDir(place)); len(written) > 0 {
+		t.Errorf("the node wrote %v to its own disk", written)
+	}
+	old := s.layout().GetCluster().GetClusterId()
+	s.nodes[0].kill()
+	must(0, os.RemoveAll(s.path("volume")))
+	must(0, os.Rename(s.path("away"), s.path("volume")))
+
+	// A restored cluster inherits the schedule, and follows it only after its catch-up.
+	mustSkerry(t, "restore", "-from", place, "-data-dir", s.path("restored"))
+	restored := newNode(t, s.path("restored"), 1)
+	restored.args[0] = "serve"
+	restored.start()
+	s.ask(restored.grpc)
+	s.says(1, "backup-waits", "doctor")
+	wantExit(t, 0, "cluster +"+old, "backup", "show", place)
+	s.says(0, "complete|nothing to do", "restore", "finish")
+	soon(t, "the successor records a backup", func() bool { return s.layout().GetCluster().GetBackup().GetPlace() == place })
+	wantExit(t, 0, "cluster +"+s.layout().GetCluster().GetClusterId(), "backup", "show", place)
 }
 
 // lossyNode takes some steps of a restore, and loses the answer to the last.

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -12,19 +13,46 @@ import (
 func (d *diagnosis) backups() {
 	cluster := d.picture.Map.GetCluster()
 	settings, last := cluster.GetSettings(), cluster.GetBackup()
-	if settings.GetBackupTo() == "" {
+	place, every := settings.GetBackupTo(), settings.BackupEveryOrDefault()
+	if place == "" {
 		return
 	}
 	const consequence = "after a loss of disks a rebuild has more objects to read, and deletions of tenants since the last backup are forgotten"
-	if last.GetError() != "" {
-		d.find(warning, "backup-failed", "cluster", "the last backup failed: "+last.GetError(), consequence, "mend the cause; it is tried again by itself")
+	if cluster.MayBeCopy() {
+		d.find(info, "backup-waits", "cluster", "the cluster is restored, and may be a test copy of one that still uses "+place,
+			"no scheduled backups are made", "nothing: they start once the index has caught up with the bucket")
+		return
 	}
-	const look = "see the log of the directory's leader, or try by hand: skerry backup"
-	switch age := d.since(last.GetTakenAt()); {
-	case last.GetId() == "":
-		d.find(info, "backup-old", "cluster", "there is no backup yet", consequence, look)
-	case age > 2*settings.BackupEveryOrDefault()+time.Minute:
-		d.find(warning, "backup-old", "cluster", fmt.Sprintf("the last backup is %s old, one is due every %s", span(age), span(settings.BackupEveryOrDefault())), consequence, look)
+	d.backupFolders()
+	if last.GetError() != "" {
+		remedy := "fix the cause; the backup is tried again within 5 minutes"
+		if strings.HasPrefix(last.GetError(), "the place is full") {
+			remedy = "make room in " + place + ", or keep fewer backups: skerry settings set backup-keep=N; or remove some: skerry backup remove PLACE/ID"
+		}
+		d.find(warning, "backup-failed", "cluster", "the last backup failed: "+last.GetError(), consequence, remedy)
+	}
+	const look = "see the log of the directory's leader, which skerry leaders names"
+	age := d.since(last.GetTakenAt())
+	switch {
+	case age > 2*every+time.Minute:
+		d.find(warning, "backup-old", "cluster", fmt.Sprintf("the last backup is %s old, one is due every %s", span(age), span(every)), consequence, look)
+	case last.GetPlace() != place:
+		d.find(info, "backup-old", "cluster", "there is no backup in "+place+" yet", consequence, look)
+	}
+}
+
+// backupFolders reports the nodes that do not see the folder of scheduled backups.
+func (d *diagnosis) backupFolders() {
+	var failing alike
+	for _, n := range d.Nodes {
+		if n.Alive && n.Report.GetBackupFolderError() != "" {
+			failing.add(n.ID, n.Report.GetBackupFolderError())
+		}
+	}
+	for _, same := range failing.all {
+		d.find(warning, "backup-folder", same.subject(), same.text,
+			"backups fail while such a node leads the directory, and those that exist may be on the disk of a single node",
+			"mount one volume at that path on all nodes, or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 	}
 }
 

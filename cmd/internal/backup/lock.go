@@ -1,11 +1,13 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
+	"regexp"
 	"sync"
 	"time"
 
@@ -17,14 +19,22 @@ const (
 	lockRenewal = 5 * time.Second
 	lockLost    = 30 * time.Second
 	lockStale   = time.Minute
+	// listingWait bounds the wait for a listing to show a new lock.
+	listingWait = 10 * time.Second
 )
+
+// lockName matches what rand.Text returns.
+var lockName = regexp.MustCompile(`^[A-Z2-7]{1,64}$`)
+
+func locksOf(cluster string) string  { return cluster + "/locks/" }
+func holderOf(cluster string) string { return cluster + "/holder" }
 
 var errLockLost = fmt.Errorf("the lock could not be written for %s", lockLost)
 
 // locked runs a function while nobody else writes or removes backups of a cluster: a table that no manifest names
 // may belong to a backup under way.
 func (s Store) locked(ctx context.Context, cluster string, progress Progress, do func(context.Context) error) error {
-	folder, own := cluster+"/locks/", rand.Text()
+	folder, own := locksOf(cluster), rand.Text()
 	release := func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockRenewal)
 		defer cancel()
@@ -32,9 +42,11 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 	}
 	defer release()
 	for {
-		if alone, err := s.tryLock(ctx, folder, own); err != nil {
-			return err
-		} else if alone {
+		alone, err := s.tryLock(ctx, cluster, own)
+		if err != nil {
+			return markFull(err)
+		}
+		if alone {
 			break
 		}
 		release()
@@ -63,24 +75,76 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 	return err
 }
 
-// tryLock writes first and looks then, so of two at least one sees the other. Only the store's clock counts.
-func (s Store) tryLock(ctx context.Context, folder, own string) (alone bool, err error) {
-	if err := s.Bucket.Put(ctx, folder+own, []byte("\n")); err != nil {
+// tryLock writes first and looks then, so of two writers at least one sees the other. A listing may lag, so writers
+// also meet at an object that they read by name, and each waits until the listing has caught up with its own lock.
+// If that takes too long, a rival has had time to overwrite that object, and only the last to write it goes on.
+func (s Store) tryLock(ctx context.Context, cluster, own string) (alone bool, err error) {
+	if err := s.Bucket.Put(ctx, locksOf(cluster)+own, []byte("\n")); err != nil {
 		return false, fmt.Errorf("write to %s: %w", s.Place, err)
 	}
-	locks, err := s.below(ctx, folder)
-	for name, lock := range locks {
-		if name == own {
-			continue
-		}
-		if locks[own].Modified.Sub(lock.Modified) < lockStale {
-			return false, nil
-		}
-		if err := s.delete(ctx, lock.Name); err != nil {
+	holder, err := s.holder(ctx, cluster)
+	if err != nil {
+		return false, err
+	}
+	if taken, err := s.takenBy(ctx, cluster, holder, own); taken || err != nil {
+		return false, err
+	}
+	if err := s.Bucket.Put(ctx, holderOf(cluster), []byte(own)); err != nil {
+		return false, fmt.Errorf("write to %s: %w", s.Place, err)
+	}
+	locks, err := s.awaitListed(ctx, cluster, own)
+	if err != nil {
+		return false, err
+	}
+	for name := range locks {
+		if taken, err := s.takenBy(ctx, cluster, name, own); taken || err != nil {
 			return false, err
 		}
 	}
-	return true, err
+	holder, err = s.holder(ctx, cluster)
+	return holder == own, err
+}
+
+// holder returns the name of the lock that was taken last. It is empty if there is none, or if the object is damaged.
+func (s Store) holder(ctx context.Context, cluster string) (string, error) {
+	content, err := s.Bucket.Get(ctx, holderOf(cluster), objectMax)
+	if err != nil && !errors.Is(err, objects.ErrNotFound) {
+		return "", fmt.Errorf("read from %s: %w", s.Place, err)
+	}
+	return string(lockName.Find(content)), nil
+}
+
+// awaitListed lists the locks until the caller's own is among them, for listingWait at most.
+func (s Store) awaitListed(ctx context.Context, cluster, own string) (map[string]objects.Entry, error) {
+	for began := time.Now(); ; {
+		locks, err := s.below(ctx, locksOf(cluster))
+		if _, listed := locks[own]; listed || err != nil || time.Since(began) > listingWait {
+			return locks, err
+		}
+		if err := pause(ctx, 250*time.Millisecond); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// takenBy reports whether another writer's lock exists and is being renewed. It deletes a stale one. Only the store's
+// clock counts, and both locks are read by name, because a listing may show a lock that was renewed or released since.
+func (s Store) takenBy(ctx context.Context, cluster, other, own string) (bool, error) {
+	if other == "" || other == own {
+		return false, nil
+	}
+	theirs, err := s.Bucket.Attributes(ctx, locksOf(cluster)+other)
+	if errors.Is(err, objects.ErrNotFound) {
+		return false, nil
+	}
+	ours, ownErr := s.Bucket.Attributes(ctx, locksOf(cluster)+own)
+	if err := cmp.Or(err, ownErr); err != nil {
+		return false, fmt.Errorf("read a lock in %s: %w", s.Place, err)
+	}
+	if ours.Modified.Sub(theirs.Modified) < lockStale {
+		return true, nil
+	}
+	return false, s.delete(ctx, locksOf(cluster)+other)
 }
 
 func (s Store) delete(ctx context.Context, name string) error {

@@ -29,7 +29,7 @@ func (p Places) open(place string, existing bool) (Store, error) {
 	options.Existing = existing
 	bucket, err := objects.Open(options, prometheus.NewRegistry())
 	if err != nil {
-		err = fmt.Errorf("open %s: %w", place, err)
+		err = markFull(fmt.Errorf("open %s: %w", place, err))
 	}
 	return Store{bucket, place}, err
 }

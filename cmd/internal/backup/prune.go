@@ -2,23 +2,30 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Remove deletes a backup, and the tables that only it had.
+// Remove deletes a backup, and the tables that only it had. The manifest is deleted without the lock, because in a
+// full place that may make the room which the lock needs.
 func (s Store) Remove(ctx context.Context, e Entry, progress Progress) error {
-	return s.locked(ctx, e.Cluster, progress, func(ctx context.Context) error {
-		if err := s.delete(ctx, e.name()); err != nil {
-			return err
-		}
-		return s.sweep(ctx, e.Cluster, func(Backup) bool { return true })
-	})
+	if err := s.delete(ctx, e.name()); err != nil {
+		return err
+	}
+	err := s.locked(ctx, e.Cluster, progress, func(ctx context.Context) error { return s.sweep(ctx, e.Cluster, keepAll) })
+	if err != nil {
+		return fmt.Errorf("backup %s is removed, but its tables stay until the next removal or scheduled backup: %w", e.ID, err)
+	}
+	return nil
 }
 
-// Prune removes the oldest scheduled backups of the cluster, so that so many stay. This one is among them, whatever
+func keepAll(Backup) bool { return true }
+
+// Prune removes the oldest scheduled backups of the cluster, so that keep of them stay. This one is among them, whatever
 // clocks said of the others.
 func (b Backup) Prune(ctx context.Context, keep int, progress Progress) error {
 	return b.Store.locked(ctx, b.Cluster(), progress, func(ctx context.Context) error {
@@ -32,30 +39,33 @@ func (b Backup) Prune(ctx context.Context, keep int, progress Progress) error {
 	})
 }
 
-// sweep asks of each backup, the newest first, whether it stays. Manifests go before tables, so what is listed is whole.
+// sweep asks of each backup, the newest first, whether it stays, and deletes the tables that none of those has.
+// Manifests go before tables, so what is listed is whole. The caller holds the lock.
 func (s Store) sweep(ctx context.Context, cluster string, stays func(Backup) bool) error {
 	unused, err := s.below(ctx, tablesOf(cluster))
 	if err != nil {
 		return err
 	}
-	all, err := s.List(ctx)
+	all, err := s.entries(ctx, cluster)
 	if err != nil {
 		return err
 	}
 	for _, e := range slices.Backward(all) {
-		if e.Cluster != cluster {
-			continue
-		}
 		b, err := s.Open(ctx, e)
-		if err != nil {
+		switch {
+		case errors.Is(err, objects.ErrNotFound):
+		case errors.Is(err, ErrDamaged):
 			return fmt.Errorf("%w; no table is deleted while it is there: skerry backup remove %s/%s", err, s.Place, e.ID)
-		}
-		if stays(b) {
+		case err != nil:
+			return err
+		case stays(b):
 			for _, t := range b.Tables() {
 				delete(unused, t.GetName())
 			}
-		} else if err := s.delete(ctx, e.name()); err != nil {
-			return err
+		default:
+			if err := s.delete(ctx, e.name()); err != nil {
+				return err
+			}
 		}
 	}
 	for _, table := range unused {

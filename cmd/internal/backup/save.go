@@ -51,7 +51,7 @@ func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 		}
 		for attempt := 1; ; attempt++ {
 			if b, err = w.attempt(ctx, s); !errors.Is(err, errAgain) || attempt == attempts {
-				return err
+				return s.cleanUpIfFull(ctx, m.GetCluster().GetClusterId(), err)
 			}
 			o.Progress("trying again: "+err.Error(), 0, 0)
 			if err := pause(ctx, time.Duration(attempt)*200*time.Millisecond); err != nil {
@@ -111,7 +111,7 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 		b.StoredBytes += uint64(w.stored[t.GetName()].Size)
 	}
 	b.NewBytes = min(w.written, b.StoredBytes)
-	return b, b.publish(ctx)
+	return b, markFull(b.publish(ctx))
 }
 
 // copy fills in the marks of all parts, or their other tables. A node reads one group at a time.
@@ -174,7 +174,7 @@ func (w *writer) store(ctx context.Context, b Backup, answer *nodev1.ReadTableRe
 	t, content := answer.GetTable(), answer.GetContent()
 	if len(content) > 0 {
 		if err := b.Store.Bucket.Put(ctx, tablesOf(b.Cluster())+t.GetName(), content); err != nil {
-			return fmt.Errorf("write to %s: %w", b.Store.Place, err)
+			return markFull(fmt.Errorf("write to %s: %w", b.Store.Place, err))
 		}
 	}
 	_, err := b.read(ctx, t)

@@ -10,12 +10,10 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -39,7 +37,9 @@ var ErrDamaged = errors.New("the backup is damaged")
 //
 //	CLUSTER/backups/ID     a manifest; written last
 //	CLUSTER/tables/SHA256  shared by the cluster's backups
+//	CLUSTER/recent         the ids of the latest backups
 //	CLUSTER/locks/NAME     somebody writes or removes
+//	CLUSTER/holder         the NAME of the latest lock
 type Store struct {
 	Bucket objects.Bucket
 	// Place is how users name it.
@@ -106,46 +106,6 @@ func (s Store) below(ctx context.Context, prefix string) (map[string]objects.Ent
 	return found, nil
 }
 
-// List returns the backups of all clusters, the oldest first.
-func (s Store) List(ctx context.Context) (all []Entry, err error) {
-	clusters, err := s.below(ctx, "")
-	for cluster, entry := range clusters {
-		if !entry.Prefix || uuid.Validate(cluster) != nil {
-			continue
-		}
-		manifests, err := s.below(ctx, Entry{Cluster: cluster}.name())
-		if err != nil {
-			return nil, err
-		}
-		for id := range manifests {
-			if isID(id) {
-				all = append(all, Entry{cluster, id})
-			}
-		}
-	}
-	slices.SortFunc(all, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Cluster, b.Cluster)) })
-	return all, err
-}
-
-// Find returns the backup of an id; without one the newest, if all are of one cluster.
-func (s Store) Find(ctx context.Context, id string) (Entry, error) {
-	all, err := s.List(ctx)
-	switch {
-	case err != nil:
-		return Entry{}, err
-	case len(all) == 0:
-		return Entry{}, fmt.Errorf("there is no backup in %s: name the place that skerry backup -to was given", s.Place)
-	}
-	if all = slices.DeleteFunc(all, func(e Entry) bool { return id != "" && e.ID != id }); len(all) == 0 {
-		return Entry{}, fmt.Errorf("there is no backup %s: see: skerry backup list %s", id, s.Place)
-	}
-	newest := all[len(all)-1]
-	if slices.ContainsFunc(all, func(e Entry) bool { return e.Cluster != newest.Cluster }) {
-		return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: skerry backup list %[1]s", s.Place, newest.ID)
-	}
-	return newest, nil
-}
-
 // A manifest's first line has its format and the SHA-256 of the rest, which is JSON.
 const firstLine = "skerry-backup %d %x"
 
@@ -177,6 +137,9 @@ func (b Backup) publish(ctx context.Context) error {
 		return err
 	}
 	e := Entry{b.Cluster(), b.GetId()}
+	if err := b.Store.announce(ctx, e); err != nil {
+		return err
+	}
 	if err := b.Store.Bucket.Put(ctx, e.name(), fmt.Appendf(nil, firstLine+"\n%s", format, sha256.Sum256(content), content)); err != nil {
 		return err
 	}

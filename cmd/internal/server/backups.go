@@ -2,7 +2,10 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,16 +19,26 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// After a failure the next backup is tried that much later, unless the schedule is tighter.
-const backupRetry = 5 * time.Minute
+// Both are shorter if the schedule is tighter.
+const (
+	// backupRetry is the time after a failure until the next attempt.
+	backupRetry = 5 * time.Minute
+	// folderInterval is the time between checks of the folder for backups.
+	folderInterval = 10 * time.Second
+)
 
 // schedule makes the backups that the cluster's settings ask for, while the node leads the directory. When the last one
 // was is in the map, so the next leader goes on from there.
 type schedule struct {
-	node   *shardgroup.Node
-	pool   *router.Pool
-	places backup.Places
-	log    *zap.Logger
+	node    *shardgroup.Node
+	pool    *router.Pool
+	places  backup.Places
+	log     *zap.Logger
+	dataDir string
+
+	// The time and the error of the last check of the folder.
+	watched     time.Time
+	folderError atomic.Pointer[string]
 
 	// The last attempt, and the last line about progress.
 	tried, told time.Time
@@ -42,31 +55,67 @@ func (s *schedule) run(ctx context.Context) {
 		case <-look.C:
 		}
 		m := s.node.Map()
-		if m == nil || s.node.LeaderEpoch(clusterv1.DirectoryGroup) == 0 || !s.due(m.Proto().GetCluster(), time.Now()) {
+		if m == nil {
 			continue
 		}
-		settings := m.Proto().GetCluster().GetSettings()
-		if err := s.backUp(ctx, settings); err != nil && ctx.Err() == nil {
+		cluster := m.Proto().GetCluster()
+		s.watchFolder(ctx, cluster)
+		if s.node.LeaderEpoch(clusterv1.DirectoryGroup) == 0 || !s.due(cluster, time.Now()) {
+			continue
+		}
+		if err := s.backUp(ctx, cluster); err != nil && ctx.Err() == nil {
 			s.log.Error("a backup failed, will try again", zap.Error(err))
 			s.record(ctx, &clusterv1.BackupRecord{Error: output.OneLine(err.Error())})
 		}
-		s.tried, s.triedPlace = time.Now(), settings.GetBackupTo()
+		s.tried, s.triedPlace = time.Now(), cluster.GetSettings().GetBackupTo()
 	}
 }
 
-// due goes by the schedule's own place: a backup by hand to another one does not count.
+// watchFolder checks the folder on every node, so that doctor reports one that is not shared before the leader changes.
+func (s *schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) {
+	if time.Since(s.watched) < min(cluster.GetSettings().BackupEveryOrDefault(), folderInterval) {
+		return
+	}
+	s.watched = time.Now()
+	text := ""
+	if err := s.places.CheckFolder(ctx, cluster); err != nil && !cluster.MayBeCopy() {
+		text = output.OneLine(err.Error())
+	}
+	s.folderError.Store(&text)
+}
+
+// lastFolderError returns the result of the last check of the folder, for the node's reports.
+func (s *schedule) lastFolderError() string {
+	if text := s.folderError.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// due goes by the schedule's own place: a backup to another one does not count. A restored cluster has inherited the
+// place, and leaves it alone while the original may still be in use.
 func (s *schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
 	place, every, last := cluster.GetSettings().GetBackupTo(), cluster.GetSettings().BackupEveryOrDefault(), cluster.GetBackup()
-	if place == "" || cluster.GetRestoration().Loading() || place == s.triedPlace && now.Sub(s.tried) < min(every/2, backupRetry) {
+	if place == "" || cluster.GetRestoration().Loading() || cluster.MayBeCopy() {
+		return false
+	}
+	if place == s.triedPlace && now.Sub(s.tried) < min(every/2, backupRetry) {
 		return false
 	}
 	return last.GetPlace() != place || now.Sub(time.Unix(0, last.GetTakenAt())).Abs() >= every
 }
 
-func (s *schedule) backUp(ctx context.Context, settings *clusterv1.Settings) error {
-	store, err := s.places.Create(settings.GetBackupTo())
+func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error {
+	if err := s.places.CheckFolder(ctx, cluster); err != nil {
+		return err
+	}
+	place, keep := cluster.GetSettings().GetBackupTo(), int(cluster.GetSettings().BackupKeepOrDefault())
+	store, err := s.places.Create(place)
 	if err != nil {
 		return err
+	}
+	if cluster.GetBackup().GetPlace() != place && filepath.IsAbs(place) && sameFileSystem(place, s.dataDir) {
+		s.log.Warn("backups go to the file system of the data directory, and would be lost with it: is their volume mounted?", zap.String("folder", place))
 	}
 	began := time.Now()
 	s.told = began
@@ -74,13 +123,21 @@ func (s *schedule) backUp(ctx context.Context, settings *clusterv1.Settings) err
 		Reach: s.reach, Kind: nodev1.Manifest_KIND_SCHEDULED, Version: build.Read().Version, Progress: s.progress,
 		Map: func(context.Context) (*clusterv1.RangeMap, error) { return s.node.Map().Proto(), nil },
 	})
+	if errors.Is(err, backup.ErrFull) {
+		if trimErr := store.Trim(ctx, cluster.GetClusterId(), keep, s.progress); trimErr != nil {
+			return fmt.Errorf("%w; backups beyond backup-keep were not removed: %w", err, trimErr)
+		}
+	}
 	if err != nil {
 		return err
 	}
 	blocks, _ := backup.Sum(b.Tables())
-	s.log.Info("made a backup", zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
+	s.log.Info("made a backup",
+		zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
+	// The record clears the last error. It follows pruning, so that the alert does not pause while pruning fails again.
+	err = b.Prune(ctx, keep, s.progress)
 	s.record(ctx, b.Record())
-	if err := b.Prune(ctx, int(settings.BackupKeepOrDefault()), s.progress); err != nil {
+	if err != nil {
 		return fmt.Errorf("it is whole, but old ones were not removed: %w", err)
 	}
 	return nil

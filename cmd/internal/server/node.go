@@ -41,6 +41,8 @@ func (s *server) startNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	backups := &schedule{pool: s.pool, places: s.settings.Place, log: s.log.Named("backup"), dataDir: s.settings.DataDir}
+	options.BackupFolderError = backups.lastFolderError
 	node, err := shardgroup.Open(ctx, options, s.log, s.metrics)
 	if err != nil {
 		return err
@@ -56,7 +58,7 @@ func (s *server) startNode(ctx context.Context) error {
 	if err := node.RecoverDeadLetters(s.objects, s.settings.DeadLetters.Interval); err != nil {
 		return err
 	}
-	backups := &schedule{node: node, pool: s.pool, places: s.settings.Place, log: s.log.Named("backup")}
+	backups.node = node
 	s.background.Go(func() { backups.run(s.streams) })
 	if !s.settings.SpreadsDatasets() {
 		return nil

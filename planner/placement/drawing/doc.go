@@ -15,6 +15,7 @@
 // reads=acme/blocks/900/1200/7: of the 1.2 processors that reads keep busy, blocks for acme take 0.9; 7 were refused.
 // A group has a million blocks, unless it is small.
 // weight=20/5 is what a group's replicas, and its leader, weigh more; in a cluster that is unsteady this is about to change.
-// A cluster's backup= is so old, or failed; restore= is loading or loaded. A group's differs= and replaced= name a replica.
+// A cluster's backup= is so old, failed or full; a node may have its folder unmounted.
+// restore= is loading or loaded, and may be followed by copy. A group's differs= and replaced= name a replica.
 // The group's members are the same, LEAVING ones voters, unless raft= tells them.
 package drawing

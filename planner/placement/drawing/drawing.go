@@ -99,10 +99,15 @@ func (d *Drawing) cluster(key, value string) error {
 	case "format":
 		c.ActiveVersion = uint32(number(value))
 	case "backup":
-		c.Settings.BackupTo, c.Backup = "/backups", &clusterv1.BackupRecord{Id: "B", TakenAt: int64(ago(value))}
-		if value == "failed" {
-			c.Backup = &clusterv1.BackupRecord{Error: "no space left on device"}
+		c.Settings.BackupTo, c.Backup = "/backups", &clusterv1.BackupRecord{Id: "B", Place: "/backups", TakenAt: int64(ago(value))}
+		switch value {
+		case "failed":
+			c.Backup = &clusterv1.BackupRecord{Error: "permission denied"}
+		case "full":
+			c.Backup = &clusterv1.BackupRecord{Id: "B", Place: "/other", TakenAt: int64(Now), Error: "the place is full: no space left on device"}
 		}
+	case "copy": // after restore
+		c.Restoration.ClusterId = "another"
 	case "restore":
 		state := clusterv1.Restoration_State(clusterv1.Restoration_State_value["STATE_"+strings.ToUpper(value)])
 		c.Restoration = &clusterv1.Restoration{State: state, BackupId: "B", Place: "/backups", TakenAt: int64(ago("1h")), GroupIds: []uint64{2}}
@@ -153,6 +158,8 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.Certificates = append(view.Report.Certificates, &nodev1.CertificateReport{
 				File: "/etc/skerry/tls.crt", NotBefore: int64(end.Add(-span(life))), NotAfter: int64(end),
 			})
+		case "unmounted":
+			view.Report.BackupFolderError = "the folder /backups lacks the last backup"
 		case "stopping":
 			view.Report.Stopping = true
 		case "never": // heard of

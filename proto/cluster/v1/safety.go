@@ -67,6 +67,13 @@ func (r *Restoration) Loading() bool { return r.GetState() == Restoration_STATE_
 // Open tells whether there is a restoration, and the index has not caught up with the bucket.
 func (r *Restoration) Open() bool { return r.Loading() || r.GetState() == Restoration_STATE_LOADED }
 
+// MayBeCopy reports whether the cluster was restored from another one that may still be in use: it has neither
+// superseded that one, nor caught up with the bucket.
+func (c *Cluster) MayBeCopy() bool {
+	r := c.GetRestoration()
+	return r.Open() && r.GetClusterId() != c.GetClusterId() && !c.Supersedes(r.GetClusterId())
+}
+
 // Differing returns what the last comparison found of replicas that the group still has.
 func (g *Group) Differing() []*Difference {
 	return slices.DeleteFunc(slices.Clone(g.GetComparison().GetDifferences()), func(d *Difference) bool { return g.Replica(d.GetReplicaId()) == nil })

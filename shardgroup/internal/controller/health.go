@@ -32,7 +32,8 @@ var (
 	blocksDesc = prometheus.NewDesc("skerry_cluster_group_blocks",
 		"Blocks in the group's index. Growth without end: compaction or retention is behind.", []string{"group"}, nil)
 	backupDesc = prometheus.NewDesc("skerry_cluster_backup_age_seconds",
-		"Age of the last backup; no series without one. The older it is, the more a rebuild has to read after a restore.", nil, nil)
+		"Age of the last backup; no series without one. With a schedule, backups by hand do not renew it. "+
+			"The older it is, the more a rebuild has to read after a restore.", nil, nil)
 	comparedDesc = prometheus.NewDesc("skerry_cluster_group_comparison_age_seconds",
 		"Time since the group's replicas were compared. Far above compare-every: a replica is away or behind.", []string{"group"}, nil)
 	behindDesc = prometheus.NewDesc("skerry_cluster_replica_behind_entries",

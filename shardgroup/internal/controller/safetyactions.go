@@ -23,6 +23,11 @@ func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, err
 	case *nodev1.OperateRequest_RecoverGroups:
 		return o.recoverGroups(ctx, action.RecoverGroups)
 	case *nodev1.OperateRequest_RecordBackup:
+		// With a schedule the record describes only the schedule's backups, so that one by hand cannot hide their failure.
+		// Commands name an actor, the schedule does not.
+		if cluster := o.picture.Map.GetCluster(); cluster.GetSettings().GetBackupTo() != "" && o.request.GetActor() != "" {
+			return &nodev1.OperateResponse{MapVersion: cluster.GetMapVersion()}, nil
+		}
 		change.Change = &raftlogv1.DirectoryChange_RecordBackup{RecordBackup: action.RecordBackup}
 	case *nodev1.OperateRequest_AdvanceRestoration:
 		change.Change = &raftlogv1.DirectoryChange_AdvanceRestoration{AdvanceRestoration: action.AdvanceRestoration}

@@ -87,6 +87,9 @@ func TestNemesis(t *testing.T) {
 	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead, Rebalance: *balance, Scale: *scale != 0}
 	if *backups {
 		options.Backups = filepath.Join(dir, "backups")
+		if err := os.MkdirAll(options.Backups, 0o755); err != nil {
+			t.Fatal(err)
+		}
 		defer judgeBackups(t, c, path, options.Backups)
 	}
 	if *only != "" {

@@ -94,6 +94,9 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 		b, err = store.Take(ctx, options)
 		return err
 	})
+	if errors.Is(err, backup.ErrFull) {
+		return b, fmt.Errorf("no backup was made: %w; make room there, or name another place", err)
+	}
 	if err != nil {
 		return b, fmt.Errorf("no backup was made: %w; a repeat uses the tables that were written", interrupted(ctx, err))
 	}

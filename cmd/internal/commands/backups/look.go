@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // look is a command that needs a place, and no cluster.
@@ -101,6 +103,9 @@ func list(ctx context.Context, l look) error {
 	var unread error
 	for _, e := range entries {
 		b, err := store.Open(ctx, e)
+		if errors.Is(err, objects.ErrNotFound) {
+			continue // it was just removed
+		}
 		if err != nil {
 			views, unread = append(views, view{ID: e.ID, Cluster: e.Cluster, Error: err.Error()}), err
 			rows.Row(e.ID, "", e.Cluster, "unreadable", "", "", "")

@@ -375,7 +375,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrysettingwrong
           summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
       - alert: SkerryBackupOld
-        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-old|backup-failed"})
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-old|backup-failed|backup-folder"})
         for: 30m
         keep_firing_for: 2m
         labels:
@@ -431,7 +431,7 @@ groups:
           summary: '{{ or $labels.pod $labels.instance }} met a bug, and went on.'
       - alert: SkerryAdvice
         expr: |-
-          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends|backup-old"}[5m]))
+          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends|backup-old|backup-waits"}[5m]))
           or max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", code="never-begins"}[5m]))
           or label_replace(count by (cluster, namespace, job) (count by (cluster, namespace, job, version, revision) (skerry_build_info{job=~".*skerry.*"})) > 1, "code", "mixed-versions", "", "")
         for: 12h

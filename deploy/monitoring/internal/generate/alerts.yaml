@@ -256,7 +256,7 @@ warning:
   summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
 
 - alert: SkerryBackupOld
-  expr: max by ($scope, code) (skerry_cluster_findings{code=~"backup-old|backup-failed"})
+  expr: max by ($scope, code) (skerry_cluster_findings{code=~"backup-old|backup-failed|backup-folder"})
   for: 30m
   summary: 'Scheduled backups do not succeed: {{ $labels.code }}.'
 
@@ -294,7 +294,7 @@ warning:
 info:
 - alert: SkerryAdvice
   expr: |
-    max by ($scope, code) (max_over_time(skerry_cluster_findings{severity="info", code!~"single-replica|certificate-ends|backup-old"}[5m]))
+    max by ($scope, code) (max_over_time(skerry_cluster_findings{severity="info", code!~"single-replica|certificate-ends|backup-old|backup-waits"}[5m]))
     or max by ($scope, code) (max_over_time(skerry_cluster_findings{code="never-begins"}[5m]))
     or label_replace(count by ($scope) (count by ($scope, version, revision) (skerry_build_info)) > 1, "code", "mixed-versions", "", "")
   for: 12h

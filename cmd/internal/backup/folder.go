@@ -1,0 +1,57 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// folderLag is how long a network file system may hide what another machine has written.
+const folderLag = 2 * time.Minute
+
+// CheckFolder returns an error if the cluster's scheduled backups go to a folder, and this machine does not see that
+// folder. A volume that is not mounted, or not shared, leaves a path on the machine's own disk. So the folder must
+// exist, and must have received the last backup that the directory has recorded there.
+func (p Places) CheckFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
+	place, last := cluster.GetSettings().GetBackupTo(), cluster.GetBackup()
+	if place == "" {
+		return nil
+	}
+	options, err := p(place)
+	if err != nil || options.Folder == "" {
+		return err
+	}
+	held, err := os.ReadDir(options.Folder)
+	if err != nil {
+		return fmt.Errorf("%w: mount the volume; the schedule does not create its folder, so if it is a new one, create it", err)
+	}
+	if last.GetPlace() != place {
+		return nil
+	}
+	lacks := fmt.Errorf("the folder %s lacks the last backup, %s: mount the same volume on all nodes; if the volume is lost, name another folder: "+
+		"skerry settings set backup-to=PLACE", place, last.GetId())
+	if len(held) == 0 {
+		return lacks
+	}
+	store, err := p.Existing(place)
+	if err != nil {
+		return err
+	}
+	// Recent ids include backups that an operator has removed since.
+	recent, err := store.recent(ctx, cluster.GetClusterId())
+	if err != nil || slices.Contains(recent, last.GetId()) {
+		return err
+	}
+	if len(recent) > 0 && time.Since(time.Unix(0, last.GetTakenAt())) < folderLag {
+		return nil
+	}
+	found, err := store.exists(ctx, Entry{cluster.GetClusterId(), last.GetId()})
+	if err != nil || found {
+		return err
+	}
+	return lacks
+}

@@ -1,0 +1,68 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"syscall"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// ErrFull is wrapped by errors of a place that has no room, or whose quota is used up.
+var ErrFull = errors.New("the place is full")
+
+// fullText matches how object stores report that. They have neither a status nor a code in common.
+var fullText = regexp.MustCompile(`(?i)quota ?exceeded|exceeds quota|storage ?full|insufficient ?storage|minimum free (drive|disk)|status 507`)
+
+// markFull wraps ErrFull around an error of the place if that is its cause. Other errors, and nil, are returned as they are.
+func markFull(err error) error {
+	if err != nil && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || fullText.MatchString(err.Error())) {
+		return fmt.Errorf("%w: %w", ErrFull, err)
+	}
+	return err
+}
+
+// cleanUpIfFull deletes the tables of a backup that failed for lack of room, which would keep the place full. After
+// other failures they stay, for the next attempt to use. The caller holds the lock.
+func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error) error {
+	if !errors.Is(failure, ErrFull) {
+		return failure
+	}
+	if err := s.sweep(ctx, cluster, keepAll); err != nil {
+		return fmt.Errorf("%w; the tables that were written could not be deleted: %w", failure, err)
+	}
+	return failure
+}
+
+// Trim prunes when no new backup could be made, so that a lower number of backups to keep makes room in a full place.
+// It removes nothing unless the newest scheduled backup is whole.
+func (s Store) Trim(ctx context.Context, cluster string, keep int, progress Progress) error {
+	all, err := s.entries(ctx, cluster)
+	if err != nil || len(all) <= keep {
+		return err
+	}
+	var newest Backup
+	scheduled := 0
+	for _, e := range slices.Backward(all) {
+		b, err := s.Open(ctx, e)
+		if err != nil {
+			return err
+		}
+		if b.GetKind() != nodev1.Manifest_KIND_SCHEDULED {
+			continue
+		}
+		if scheduled == 0 {
+			newest = b
+		}
+		if scheduled++; scheduled > keep {
+			if err := newest.Verify(ctx, progress); err != nil {
+				return err
+			}
+			return newest.Prune(ctx, keep, progress)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Listings of some stores lag behind writes and deletions, while reads by name are exact. So the ids of a cluster's
+// latest backups are also kept in one object, which is read by name.
+const recentMax = 32
+
+func recentOf(cluster string) string { return cluster + "/recent" }
+
+// recent returns the ids of the latest backups that were published, or were about to be. Some may not exist.
+func (s Store) recent(ctx context.Context, cluster string) ([]string, error) {
+	content, err := s.Bucket.Get(ctx, recentOf(cluster), objectMax)
+	if err != nil && !errors.Is(err, objects.ErrNotFound) {
+		return nil, fmt.Errorf("read from %s: %w", s.Place, err)
+	}
+	return slices.DeleteFunc(strings.Fields(string(content)), func(id string) bool { return !isID(id) }), nil
+}
+
+// announce adds a backup to the recent ones, before its manifest is written. The caller holds the lock.
+func (s Store) announce(ctx context.Context, e Entry) error {
+	ids, err := s.recent(ctx, e.Cluster)
+	if err != nil {
+		return err
+	}
+	ids = append(ids[max(0, len(ids)-recentMax+1):], e.ID)
+	if err := s.Bucket.Put(ctx, recentOf(e.Cluster), []byte(strings.Join(ids, "\n")+"\n")); err != nil {
+		return fmt.Errorf("write to %s: %w", s.Place, err)
+	}
+	return nil
+}
+
+// exists asks for a manifest by its name.
+func (s Store) exists(ctx context.Context, e Entry) (bool, error) {
+	_, err := s.Bucket.Attributes(ctx, e.name())
+	switch {
+	case errors.Is(err, objects.ErrNotFound):
+		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("read from %s: %w", s.Place, err)
+	}
+	return true, nil
+}
+
+// entries returns the backups of one cluster, the oldest first.
+func (s Store) entries(ctx context.Context, cluster string) ([]Entry, error) {
+	listed, err := s.below(ctx, Entry{Cluster: cluster}.name())
+	if err != nil {
+		return nil, err
+	}
+	recent, err := s.recent(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range recent {
+		if _, known := listed[id]; known {
+			continue
+		}
+		found, err := s.exists(ctx, Entry{cluster, id})
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			listed[id] = objects.Entry{}
+		}
+	}
+	var all []Entry
+	for _, id := range slices.Sorted(maps.Keys(listed)) {
+		if isID(id) {
+			all = append(all, Entry{cluster, id})
+		}
+	}
+	return all, nil
+}
+
+// List returns the backups of all clusters, the oldest first. It may include some that were just removed: for those,
+// Open returns objects.ErrNotFound.
+func (s Store) List(ctx context.Context) ([]Entry, error) {
+	clusters, err := s.below(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	var all []Entry
+	for cluster, entry := range clusters {
+		if !entry.Prefix || uuid.Validate(cluster) != nil {
+			continue
+		}
+		entries, err := s.entries(ctx, cluster)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, entries...)
+	}
+	slices.SortFunc(all, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Cluster, b.Cluster)) })
+	return all, nil
+}
+
+// Find returns the backup of an id. Without an id it returns the newest one, if all backups are of one cluster and of
+// clusters that it has succeeded.
+func (s Store) Find(ctx context.Context, id string) (Entry, error) {
+	all, err := s.List(ctx)
+	if err != nil {
+		return Entry{}, err
+	}
+	// The newest backup of each cluster, the newest of all first.
+	var newest []Entry
+	for _, e := range slices.Backward(all) {
+		if id != "" && e.ID != id || slices.ContainsFunc(newest, func(other Entry) bool { return other.Cluster == e.Cluster }) {
+			continue
+		}
+		found, err := s.exists(ctx, e)
+		if err != nil {
+			return Entry{}, err
+		}
+		if found {
+			newest = append(newest, e)
+		}
+	}
+	switch {
+	case len(newest) == 1:
+		return newest[0], nil
+	case len(newest) == 0 && (id == "" || len(all) == 0):
+		return Entry{}, fmt.Errorf("there is no backup in %s: name the place that skerry backup -to was given", s.Place)
+	case len(newest) == 0:
+		return Entry{}, fmt.Errorf("there is no backup %s: see: skerry backup list %s", id, s.Place)
+	}
+	if current := s.withoutPredecessors(ctx, newest); len(current) == 1 {
+		return current[0], nil
+	}
+	return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: skerry backup list %[1]s", s.Place, newest[0].ID)
+}
+
+// withoutPredecessors drops the backups of clusters that another one has succeeded. It returns nothing if a manifest
+// cannot be read, because the user must choose then.
+func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry {
+	var backups []Backup
+	for _, e := range entries {
+		b, err := s.Open(ctx, e)
+		if err != nil {
+			return nil
+		}
+		backups = append(backups, b)
+	}
+	var current []Entry
+	for i, old := range backups {
+		if !slices.ContainsFunc(backups, func(b Backup) bool { return b.succeeds(old) }) {
+			current = append(current, entries[i])
+		}
+	}
+	return current
+}
+
+// succeeds reports whether the backup's cluster has taken the place of another one, given the other's newest backup.
+// A finished restore counts only if the old cluster has made no backup since: otherwise both may be in use.
+func (b Backup) succeeds(old Backup) bool {
+	cluster := b.GetMap().GetCluster()
+	if cluster.Supersedes(old.Cluster()) {
+		return true
+	}
+	r := cluster.GetRestoration()
+	return b.Cluster() != old.Cluster() && r.GetClusterId() == old.Cluster() &&
+		r.GetState() == clusterv1.Restoration_STATE_DONE && old.GetTakenAt() < cluster.GetCreatedAt()
+}
