@@ -1,80 +1,180 @@
 package main
 
 import (
+	"errors"
+	"flag"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
 )
 
 var (
-	// A command line in a text: its words, and what follows up to the next mark.
-	named    = regexp.MustCompile(`(?:^|[^./a-z-])skerry ([a-z]+)((?: [a-z][a-z-]*)?)([^;:,()\n]*)`)
-	flagName = regexp.MustCompile(` -([a-z][a-z0-9.-]*[a-z0-9])`)
-	// What is said of the program, not to be typed.
-	prose = regexp.MustCompile(`^(chooses|command|help|bench wrote)\b`)
+	// A command line within a sentence. It ends at a punctuation mark or at a gap between columns.
+	inSentence = regexp.MustCompile(`(?:^|[^./a-z-])skerry ([a-z](?:[^;:,.()\n ]|[:,.][^ \n]| [^ \n(])*)`)
+	// A command line in code of the manual. It ends where the shell would end it.
+	inCode = regexp.MustCompile(`(?m)(?:^|[ (]|\./)skerry ([a-z][^|#;&)\n]*)`)
+	// A fenced block or a code span of Markdown.
+	markdownCode = regexp.MustCompile("(?s)```(\\w*)\n(.*?)```|`([^`]+)`")
+	shellWord    = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\S)+`)
+	// A value that the reader or the program fills in.
+	placeholder = regexp.MustCompile(`^[A-Z]+\b|[%$…]`)
+	// What is said of the program and is not to be typed: sentences, HTML, and paths after the name of a Helm release.
+	prose = regexp.MustCompile(`^(chooses|command|help|bench wrote)\b|^[a-z]+[</]`)
 )
 
-// What a message tells people to run exists, with its flags.
-func TestMessagesNameCommandsThatExist(t *testing.T) {
-	table, helps, found := commands(), map[string]string{}, 0
-	check := func(place, text string) {
-		for _, match := range named.FindAllStringSubmatch(text, -1) {
-			words := strings.Fields(match[1] + match[2])
-			if prose.MatchString(match[1] + match[2]) {
-				continue
+// commandChecker compares command lines with the table of commands.
+type commandChecker struct {
+	table []cli.Command
+	found int
+}
+
+// check returns what is wrong with the words after "skerry". In a sentence other words may follow the command, so
+// arguments and values are checked only if the line is exact.
+func (c *commandChecker) check(line string, exact bool) error {
+	if prose.MatchString(line) {
+		return nil
+	}
+	words := shellWord.FindAllString(line, -1)
+	command, rest := cli.Find(c.table, words)
+	if command == nil {
+		if len(cli.WithPrefix(c.table, words[0])) > 0 && (len(words) == 1 || placeholder.MatchString(words[1]) || words[1] == "-help") {
+			return nil
+		}
+		return errors.New("there is no such command")
+	}
+	c.found++
+	var set *flag.FlagSet
+	for i := 0; i < len(rest) && rest[i] != "--"; i++ {
+		word := rest[i]
+		if len(word) < 2 || word[0] != '-' {
+			if err := checkArgument(command, word, exact); err != nil {
+				return err
 			}
-			command, _ := cli.Find(table, words)
-			if command == nil {
-				if len(words) > 1 || len(cli.WithPrefix(table, words[0])) == 0 {
-					t.Errorf("%s: there is no command %q: %s", place, match[1]+match[2], text)
-				}
-				continue
-			}
-			found++
-			if helps[command.Name] == "" {
-				var out strings.Builder
-				run(t.Context(), cli.Streams{Out: &out, Err: &out, Env: noEnv}, append(strings.Fields(command.Name), "-help"))
-				helps[command.Name] = out.String()
-			}
-			for _, flag := range flagName.FindAllStringSubmatch(match[3], -1) {
-				if flag[1] != "help" && !regexp.MustCompile(`-`+regexp.QuoteMeta(flag[1])+`\b`).MatchString(helps[command.Name]) {
-					t.Errorf("%s: skerry %s has no flag -%s: %s", place, command.Name, flag[1], text)
-				}
+			continue
+		}
+		if set == nil {
+			set = command.FlagSet()
+		}
+		name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
+		known := set.Lookup(name)
+		switch {
+		case name == "help" || name == "storage" || name == "storage.…": // the last two stand for all storage flags
+			continue
+		case known == nil:
+			return fmt.Errorf("there is no flag -%s", name)
+		case !given && !flags.IsSwitch(known) && i+1 < len(rest):
+			i++
+			value, given = rest[i], true
+		}
+		if exact && given && !placeholder.MatchString(value) {
+			if err := set.Set(name, strings.Trim(value, `'"`)); err != nil {
+				return fmt.Errorf("-%s: %w", name, err)
 			}
 		}
 	}
-	root := filepath.Join("..", "..")
-	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.HasSuffix(path, ".pb.go") {
-			return err
+	return nil
+}
+
+func checkArgument(command *cli.Command, word string, exact bool) error {
+	if exact && command.Args == "" && !strings.ContainsAny(word, "…$") && word != "..." {
+		return fmt.Errorf("%s takes no argument such as %q", command.Name, word)
+	}
+	name, _, assigns := strings.Cut(word, "=")
+	if command.Name != "settings set" || !assigns || placeholder.MatchString(name) {
+		return nil
+	}
+	for _, setting := range cluster.ClusterSettings() {
+		if setting.Name == name {
+			return nil
 		}
-		files := token.NewFileSet()
-		file, err := parser.ParseFile(files, path, nil, 0)
-		if err != nil {
-			return err
-		}
-		ast.Inspect(file, func(node ast.Node) bool {
-			if literal, ok := node.(*ast.BasicLit); ok && literal.Kind == token.STRING {
-				if text, err := strconv.Unquote(literal.Value); err == nil {
-					check(files.Position(literal.Pos()).String(), text)
-				}
+	}
+	return fmt.Errorf("there is no setting %s", name)
+}
+
+// joined returns the text of a string literal, or of a concatenation with %s in place of what is no literal.
+func joined(node ast.Node) (text string, ok bool) {
+	switch node := node.(type) {
+	case *ast.BasicLit:
+		text, err := strconv.Unquote(node.Value)
+		return text, node.Kind == token.STRING && err == nil
+	case *ast.BinaryExpr:
+		left, leftOK := joined(node.X)
+		right, rightOK := joined(node.Y)
+		return left + right, node.Op == token.ADD && (leftOK || rightOK)
+	}
+	return "%s", false
+}
+
+// What messages, alerts, dashboards and the manual tell people to run exists, with its flags.
+func TestMessagesNameCommandsThatExist(t *testing.T) {
+	checker := &commandChecker{table: commands()}
+	search := func(place, text string, pattern *regexp.Regexp) {
+		for _, match := range pattern.FindAllStringSubmatch(text, -1) {
+			line := strings.TrimRight(match[1], `'" `)
+			if pattern == inCode {
+				line = match[1]
 			}
-			return true
-		})
+			if err := checker.check(line, pattern == inCode); err != nil {
+				t.Errorf("%s: skerry %s: %v", place, line, err)
+			}
+		}
+	}
+	err := filepath.WalkDir(filepath.Join("..", ".."), func(path string, entry fs.DirEntry, err error) error {
+		isCode := strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") && !strings.HasSuffix(path, ".pb.go")
+		isMonitoring := strings.HasSuffix(path, ".yaml") && strings.Contains(filepath.ToSlash(path), "monitoring/internal/generate")
+		if err != nil || entry.IsDir() || !isCode && !isMonitoring && !strings.HasSuffix(path, ".md") {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		switch {
+		case err != nil || !strings.Contains(string(content), "skerry "):
+			return err
+		case isMonitoring:
+			search(path, string(content), inSentence)
+		case isCode:
+			files := token.NewFileSet()
+			file, err := parser.ParseFile(files, path, content, parser.SkipObjectResolution)
+			if err != nil {
+				return err
+			}
+			ast.Inspect(file, func(node ast.Node) bool {
+				if text, ok := joined(node); ok {
+					search(files.Position(node.Pos()).String(), strings.ReplaceAll(text, "%", " %"), inSentence)
+				}
+				return true
+			})
+		default:
+			for _, code := range markdownCode.FindAllStringSubmatch(string(content), -1) {
+				if slices.Contains([]string{"sh", "console"}, code[1]) {
+					search(path, strings.ReplaceAll(code[2], "\\\n", " "), inCode)
+				}
+				search(path, strings.Join(strings.Fields(code[3]), " "), inCode)
+			}
+		}
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found < 50 {
-		t.Errorf("only %d command lines were found", found)
+	if checker.found < 400 {
+		t.Errorf("only %d command lines were found", checker.found)
+	}
+	for _, wrong := range []string{"backups", "backup lst", "dlq lst", "doctor -stric", "doctor -timeout soon", "settings set backup=off"} {
+		if err := checker.check(wrong, true); err == nil {
+			t.Errorf("skerry %s passes the check", wrong)
+		}
 	}
 }

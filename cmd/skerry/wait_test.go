@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	"github.com/skerrydb/skerry/cmd/internal/routertest"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // fakeRun runs a command line against a fake cluster, within this process.
@@ -149,5 +150,23 @@ func TestWaitInterrupted(t *testing.T) {
 	code := r.run(ctx, "ranges split 1 -wait")
 	if code != exitFailure || !strings.Contains(r.screen.String(), "interrupted, but it goes on: see: skerry operations") {
 		t.Errorf("code %d, %q", code, r.screen.String())
+	}
+}
+
+func TestFinalizeWithAnOldNode(t *testing.T) {
+	r := newFakeRun(t)
+	old := r.cluster.State.Map.Nodes[1]
+	old.MaxFormat = 1
+	for alive, want := range map[bool]string{true: "restart it with the new one", false: "skerry replace " + old.GetNodeId()} {
+		cluster.State{ClusterStateResponse: r.cluster.State}.Live(old.GetNodeId()).Alive = alive
+		for _, line := range []string{"upgrade finalize", "upgrade finalize -force"} {
+			if code := r.run(t.Context(), line); code != exitFailure || !strings.Contains(r.screen.String(), want) {
+				t.Errorf("%s, the old node is alive: %t: code %d, %q", line, alive, code, r.screen.String())
+			}
+		}
+	}
+	old.State = clusterv1.NodeState_NODE_STATE_LOST
+	if code := r.run(t.Context(), "upgrade finalize"); code != exitOK || r.cluster.State.Map.Cluster.ActiveVersion != 2 {
+		t.Errorf("a node that was given up holds the upgrade back: code %d, %q", code, r.screen.String())
 	}
 }

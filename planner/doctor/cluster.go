@@ -55,7 +55,7 @@ func (d *diagnosis) formats() {
 	lowest := ^uint32(0)
 	versions := map[string]int{}
 	for _, n := range d.picture.Map.GetNodes() {
-		if n.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
+		if n.Gone() {
 			continue
 		}
 		lowest = min(lowest, n.GetMaxFormat())

@@ -17,7 +17,7 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	switch disk.GetLevel() {
 	case nodev1.DiskReport_LEVEL_LOW:
 		d.find(warning, "disk-low", "node "+n.ID, disk.Space(),
-			"it leads no group and refuses new blocks; once the disk is full, its replicas stop", "give it a larger disk, or: skerry decommission "+n.ID)
+			"it leads no group and refuses new blocks; once the disk is full, its replicas stop", "give it a larger disk, or "+decommission(n.ID))
 	case nodev1.DiskReport_LEVEL_FULL:
 		d.findings = append(d.findings, disk.FullFinding(n.ID, d.halted(n.ID)))
 	}
@@ -26,7 +26,7 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 		d.slowDisk(n)
 	case nodev1.DiskReport_HEALTH_STALLED:
 		d.find(critical, "disk-stalled", "node "+n.ID, "writes to its disk do not end, or fail",
-			"the node stops", "replace the disk, then: skerry replace "+n.ID)
+			"the node stops", "check the disk, and start the node again; if its data is lost, "+d.replacement(n.ID))
 	}
 }
 
@@ -66,7 +66,7 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 		return
 	}
 	d.find(warning, "disk-slow", "node "+n.ID, cause, "it leads only what no other node can; groups that need it wait for its disk",
-		"look for a failing or overloaded disk, or: skerry decommission "+n.ID)
+		"look for a failing or overloaded disk, or "+decommission(n.ID))
 }
 
 // short words a latency.

@@ -8,10 +8,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skerrydb/skerry/planner/doctor"
 	"github.com/skerrydb/skerry/planner/placement"
 	"github.com/skerrydb/skerry/planner/placement/drawing"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the findings into testdata")
@@ -77,11 +79,11 @@ func TestSilentNodeHasAddress(t *testing.T) {
 	t.Error("nobody is silent")
 }
 
-// TestCommandsExist: what findings tell people to run is there.
-func TestCommandsExist(t *testing.T) {
-	known := []string{"nodes", "groups", "ranges", "leaders", "drain", "decommission", "replace", "status", "operations", "settings", "doctor", "upgrade finalize", "retention",
-		"recover", "backup", "rebuild", "check", "init"}
-	named := regexp.MustCompile(`skerry ([a-z]+(?: finalize)?)`)
+// TestAdviceAboutNodesIsAccepted follows the advice of all drawings: it adds a node, stops the one that is to be
+// replaced, and runs the checks of the directory's leader.
+func TestAdviceAboutNodesIsAccepted(t *testing.T) {
+	advised := regexp.MustCompile(`skerry (replace|decommission) (\w+)( -force)?`)
+	states := map[string]clusterv1.NodeState{"replace": clusterv1.NodeState_NODE_STATE_LOST, "decommission": clusterv1.NodeState_NODE_STATE_DECOMMISSIONING}
 	names, _ := filepath.Glob("testdata/*.txt")
 	found := 0
 	for _, name := range names {
@@ -89,15 +91,27 @@ func TestCommandsExist(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range named.FindAllStringSubmatch(string(content), -1) {
-			found++
-			if !strings.Contains(" "+strings.Join(known, " , ")+" ", " "+m[1]+" ") {
-				t.Errorf("%s: no command %q", name, m[0])
+		for paragraph := range strings.SplitSeq(string(content), "\n\n") {
+			input, _, _ := strings.Cut(paragraph, "\n----")
+			for _, m := range advised.FindAllStringSubmatch(diagnose(input), -1) {
+				found++
+				d, err := drawing.Read(input + "\nnode spare")
+				if err != nil {
+					t.Fatal(err)
+				}
+				if view, heard := d.Nodes[m[2]]; heard && m[1] == "replace" {
+					view.LastHeard = drawing.Now.Add(-time.Minute)
+					d.Nodes[m[2]] = view
+				}
+				verdict := placement.Check(d.Picture, placement.Defaults(), m[2], states[m[1]])
+				if len(verdict.Impossible) > 0 || len(verdict.Obstacles) > 0 && m[3] == "" {
+					t.Errorf("%s: %s is refused: %q %q, in:\n%s", name, m[0], verdict.Impossible, verdict.Obstacles, input)
+				}
 			}
 		}
 	}
 	if found < 10 {
-		t.Errorf("only %d commands named", found)
+		t.Errorf("only %d commands are advised", found)
 	}
 }
 

@@ -18,7 +18,7 @@ func (d *diagnosis) groups() {
 		}
 		switch {
 		case g.Alive < g.Quorum:
-			if g.Alive+waitForSpace(g) < g.Quorum { // else disk-full tells it
+			if beyondQuorum(g) { // else disk-full tells it
 				d.noQuorum(g)
 			}
 		case g.Creating:
@@ -51,13 +51,14 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 	remedy := "start the missing nodes again, with their data"
 	if g.Creating {
 		consequence = "it cannot begin"
-		if remedy += "; if they never come back: skerry replace, for each"; g.Voters-d.lost(g) < g.Quorum {
+		remedy += "; if they never come back, see the findings about these nodes"
+		if g.Voters-d.lost(g) < g.Quorum {
 			d.find(warning, "never-begins", subject, fmt.Sprintf("%d of %d founders are lost, at least %d needed", d.lost(g), g.Voters, g.Quorum),
 				"it is empty and stays so: nothing waits for it", "nothing; for another one: skerry groups create")
 			return
 		}
-	} else if g.ID != clusterv1.DirectoryGroup {
-		remedy += fmt.Sprintf("; if they are lost for good: skerry recover %d", g.ID)
+	} else {
+		remedy += "; if they are lost for good: " + d.recovery()
 	}
 	d.find(critical, "no-quorum", subject, fmt.Sprintf("%d of %d voters alive, at least %d needed; missing: %s", g.Alive, g.Voters, g.Quorum, strings.Join(missing, ", ")),
 		consequence, remedy)
@@ -134,7 +135,8 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 		switch {
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
 			d.find(critical, "replica-failed", subject, text(r.Report.GetError(), "it cannot be started"),
-				"the group does without it; it is replaced if there is another node", "look at the node's log; if its data is damaged: skerry replace "+r.Node)
+				"the group does without it; it is replaced if there is another node",
+				"look at the node's log; if its data is damaged, stop the node, and "+d.replacement(r.Node))
 		case r.Alive && r.Report.GetError() != "":
 			d.find(warning, "replica-unread", subject, r.Report.GetError(), "what it holds is not known", "look at the node's log")
 		case r.Alive && r.Voter && g.Leader != 0 && !r.CaughtUp:

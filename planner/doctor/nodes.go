@@ -68,7 +68,7 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	case !n.Dead:
 		consequence = fmt.Sprintf("%s missing; made anew on other nodes in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
-	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, start a new node in its place, then: skerry replace "+n.ID)
+	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, "+d.replacement(n.ID))
 }
 
 // clocks says which are wrong, or that they differ without a majority.

@@ -62,8 +62,12 @@ func (d *diagnosis) restoration() {
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()), fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
 			"writes to these ranges and reads of them fail", "wait for the command that restores, or repeat it: it goes on where it was")
 	case r.Open():
+		remedy := "skerry rebuild, with the nodes' -storage settings"
+		if d.picture.Map.GetCluster().MayBeCopy() {
+			remedy = "nothing for a test copy beside the live cluster; otherwise: " + remedy
+		}
 		d.find(critical, "rebuild-needed", "cluster", "the index was restored to its state of "+time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339),
-			"younger blocks are missing, queries may name objects that are gone, and compaction is paused", "skerry rebuild, with the nodes' -storage settings")
+			"younger blocks are missing, queries may name objects that are gone, and compaction is paused", remedy)
 	}
 }
 
@@ -80,9 +84,11 @@ func (d *diagnosis) comparisons() {
 		case c.Repairs():
 			d.find(warning, "replicas-differ", subject, "a minority differs "+where, wrong, "it is replaced by itself, once all groups have all their replicas")
 		case c.GetMajority():
-			d.find(critical, "replicas-differ", subject, "a minority differs again, right after a replica was replaced, "+where, wrong, "take the node out: skerry decommission NODE")
+			d.find(critical, "replicas-differ", subject, "a minority differs again, right after a replica was replaced, "+where, wrong,
+				decommission(c.GetDifferences()[0].GetNodeId()))
 		default:
-			d.find(critical, "replicas-differ", subject, "no majority agrees "+where, wrong+"; nothing is replaced", "keep copies of the data directories, and restore a backup: skerry init -restore")
+			d.find(critical, "replicas-differ", subject, "no majority agrees "+where, wrong+"; nothing is replaced",
+				"keep the data directories, start nodes with empty ones, and restore a backup: skerry init -nodes HOST:PORT,... -restore BACKUP")
 		}
 	}
 }

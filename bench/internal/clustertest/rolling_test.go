@@ -121,9 +121,14 @@ func TestRollingUpgrade(t *testing.T) {
 		for _, binary := range []string{today, old, today} {
 			for _, n := range c.Nodes {
 				if slices.ContainsFunc(c.Nodes, func(n *Node) bool { return n.Process.Path == old }) {
-					if output, err := finalize(); err != nil || format() != clusterv1.FirstFormat {
-						t.Fatalf("format %d is active, which some nodes do not know: %v: %s", format(), err, output)
-					}
+					mixed := slices.ContainsFunc(c.Nodes, func(n *Node) bool { return n.Process.Path == today })
+					soon(t, "finalize to fail if and only if the releases differ", func() bool {
+						output, err := finalize()
+						if format() != clusterv1.FirstFormat {
+							t.Fatalf("format %d is active, which some nodes do not know: %v: %s", format(), err, output)
+						}
+						return mixed && err != nil && strings.Contains(output, "not all nodes work with") || !mixed && err == nil
+					})
 				}
 				again(t, c, n, binary)
 			}

@@ -229,9 +229,7 @@ func suspended(replica *nodev1.GroupReplica) bool {
 func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, cause error) *nodev1.Finding {
 	group := m.Group(clusterv1.DirectoryGroup)
 	up, remedy := members(m, group, alive, full)
-	if 2*up <= len(group.GetReplicas()) {
-		remedy += "; if they are lost for good: skerry recover -from NODE"
-	}
+	remedy += recovery(m, alive)
 	return &nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of its %d nodes do", nodeclient.AsStatus(cause).Message(), up, len(group.GetReplicas())),
@@ -239,6 +237,26 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, cause error
 			m.Version()),
 		Command: remedy,
 	}
+}
+
+// recovery returns the advice for a directory whose missing voters never come back. It is empty while a majority of the
+// voters answers, because the recover command refuses then.
+func recovery(m *clusterv1.Map, alive map[string]bool) string {
+	voters, answering := m.Group(clusterv1.DirectoryGroup).Voters(), 0
+	for _, voter := range voters {
+		if alive[voter.GetNodeId()] {
+			answering++
+		}
+	}
+	if 2*answering > len(voters) {
+		return ""
+	}
+	for _, node := range m.Proto().GetNodes() {
+		if alive[node.GetNodeId()] && !node.Gone() {
+			return "; if they are lost for good: skerry recover -from " + node.GetApiAddress()
+		}
+	}
+	return "; if all nodes are lost for good, start new ones, and restore a backup: skerry init -nodes HOST:PORT,... -restore BACKUP"
 }
 
 // members counts the nodes of a group that live, and says what to do about the others.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
+	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
@@ -63,10 +65,39 @@ func Present(state State) []*clusterv1.Node {
 	return nodes
 }
 
+// admitted lists the nodes that may still run. One that is LOST is never let in again, so its release does not matter.
+func admitted(state State) []*clusterv1.Node {
+	return slices.DeleteFunc(Present(state), (*clusterv1.Node).Gone)
+}
+
+// heldBack returns an error if some nodes keep the cluster from a data format that others work with.
+func heldBack(state State) error {
+	newest := uint32(0)
+	for _, node := range admitted(state) {
+		newest = max(newest, node.GetMaxFormat())
+	}
+	var steps []string
+	for _, node := range admitted(state) {
+		id := node.GetNodeId()
+		switch {
+		case node.GetMaxFormat() == newest:
+		case state.Live(id).GetAlive():
+			steps = append(steps, fmt.Sprintf("node %s runs release %q: restart it with the new one", id, node.GetVersion()))
+		default:
+			steps = append(steps, fmt.Sprintf("node %[1]s is silent, and last ran release %[2]q: start it with the new one; "+
+				"if it will never come back, start a new node in its place, then: skerry replace %[1]s", id, node.GetVersion()))
+		}
+	}
+	if len(steps) == 0 {
+		return nil
+	}
+	return fmt.Errorf("not all nodes work with data format %d: %s", newest, strings.Join(steps, "; "))
+}
+
 // commonFormat is the highest data format that all nodes work with.
 func commonFormat(state State) uint32 {
 	lowest, highest := uint32(0), uint32(math.MaxUint32)
-	nodes := Present(state)
+	nodes := admitted(state)
 	for _, node := range nodes {
 		lowest, highest = max(lowest, node.GetMinFormat()), min(highest, node.GetMaxFormat())
 	}
@@ -86,7 +117,9 @@ func (v upgradeView) write(w io.Writer, state State) error {
 		return err
 	}
 	verdict := "it is the highest that all nodes work with"
-	if v.CommonFormat > v.ActiveFormat {
+	if err := heldBack(state); err != nil {
+		verdict = output.OneLine(err.Error())
+	} else if v.CommonFormat > v.ActiveFormat {
 		verdict = fmt.Sprintf("all nodes work with %d: once nobody wants to go back, run: skerry upgrade finalize", v.CommonFormat)
 	}
 	_, err := fmt.Fprintf(w, "\nformat %d is active; %s\n", v.ActiveFormat, verdict)
@@ -96,8 +129,10 @@ func (v upgradeView) write(w io.Writer, state State) error {
 func upgradeFinalizeCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade finalize", Summary: "use the newest data format that all nodes work with",
-		Detail: "There is no way back: nodes of releases that do not know the format are turned away from then on.\n\n" + ChangeHelp,
-		Setup:  setUpUpgradeFinalize,
+		Detail: "There is no way back: nodes of releases that do not know the format are turned away from then on.\n" +
+			"It fails while some nodes, also silent ones, lack a format that others have. With -force it then uses the newest\n" +
+			"that all have, if that is newer than the active one.\n\n" + ChangeHelp,
+		Setup: setUpUpgradeFinalize,
 	}
 }
 
@@ -113,7 +148,11 @@ func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
 				return nil, err
 			}
 			view := newUpgradeView(state)
-			if view.CommonFormat <= view.ActiveFormat {
+			advances := view.CommonFormat > view.ActiveFormat
+			if err := heldBack(state); err != nil && !(advances && ch.force) {
+				return nil, fmt.Errorf("nothing was changed: %w", err)
+			}
+			if !advances {
 				return &Wish{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes work with", view.ActiveFormat)}, nil
 			}
 			return &Wish{Action: func(request *nodev1.OperateRequest) {

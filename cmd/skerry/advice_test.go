@@ -1,0 +1,86 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// advised returns the command lines in the findings of doctor. Those that change something are dry runs.
+func (s *site) advised() []string {
+	var diagnosis struct{ Findings []struct{ Command string } }
+	_, said := skerry(s.t, "doctor", "-o", "json", "-addr", s.addr)
+	_ = json.NewDecoder(strings.NewReader(said)).Decode(&diagnosis) // the caller asks again if there is no advice
+	var lines []string
+	for _, finding := range diagnosis.Findings {
+		for _, match := range inSentence.FindAllStringSubmatch(finding.Command, -1) {
+			command, rest := cli.Find(commands(), strings.Fields(match[1]))
+			if command == nil {
+				s.t.Fatalf("doctor advises a command that does not exist: %s", finding.Command)
+			}
+			if command.Args == "" && len(rest) > 0 && !strings.HasPrefix(rest[0], "-") {
+				rest = nil // the sentence goes on
+			}
+			if command.FlagSet().Lookup("dry-run") != nil {
+				rest = append(rest, "-dry-run")
+			}
+			lines = append(lines, strings.Join(append([]string{command.Name}, rest...), " "))
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(lines)))
+}
+
+// wantAdviceAccepted waits until doctor advises a certain command, and all commands that it advises succeed.
+func (s *site) wantAdviceAccepted(pattern string) {
+	s.t.Helper()
+	last := ""
+	defer func() { s.t.Log(last) }()
+	soon(s.t, fmt.Sprintf("doctor advises %q, and its advice is accepted", pattern), func() bool {
+		lines := s.advised()
+		last = fmt.Sprintf("doctor advises %q", lines)
+		if !slices.ContainsFunc(lines, regexp.MustCompile(pattern).MatchString) {
+			return false
+		}
+		for _, line := range lines {
+			if code, said := skerry(s.t, append(strings.Fields(line), "-addr", s.addr)...); code != 0 {
+				last += fmt.Sprintf("; skerry %s exits with %d: %s", line, code, said)
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// Nodes are lost one after the other: two with the majorities of several groups, then the directory's majority.
+func TestAdviceIsAccepted(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 5, "-groups", "4")
+	// Four groups have twelve pairs of voters, and five nodes make ten pairs, so some pair shares two groups.
+	var ids []string
+	for _, n := range s.nodes {
+		ids = append(ids, n.nodeID())
+	}
+	groups, first, second := s.layout().GetGroups()[1:], 0, 0
+	for i := range ids {
+		for j := range i {
+			shared := slices.DeleteFunc(slices.Clone(groups), func(g *clusterv1.Group) bool { return g.ReplicaOn(ids[i]) == nil || g.ReplicaOn(ids[j]) == nil })
+			if len(shared) > 1 {
+				first, second = i, j
+			}
+		}
+	}
+	left := slices.DeleteFunc(slices.Clone(s.nodes), func(n *process) bool { return n == s.nodes[first] || n == s.nodes[second] })
+	s.ask(left[0].grpc)
+	s.push(1)
+	s.nodes[first].kill()
+	s.nodes[second].kill()
+	s.wantAdviceAccepted(`^recover \d+ \d+`)
+	left[1].kill()
+	s.wantAdviceAccepted(`^recover -from`)
+}

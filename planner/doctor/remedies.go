@@ -1,0 +1,62 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// beyondQuorum reports whether a group lacks a majority, and would lack it with room on all disks too.
+func beyondQuorum(g placement.GroupHealth) bool { return g.Alive+waitForSpace(g) < g.Quorum }
+
+// recovery returns the command that brings back all groups without a majority, because it refuses to take only some of
+// them. It is empty if there are none.
+func (d *diagnosis) recovery() string {
+	var lost []string
+	for _, g := range d.Groups {
+		switch {
+		case g.Creating || !beyondQuorum(g):
+		case g.ID == clusterv1.DirectoryGroup:
+			return "skerry recover -from HOST:PORT, with the -node.address of a node that is left"
+		default:
+			lost = append(lost, fmt.Sprint(g.ID))
+		}
+	}
+	if len(lost) == 0 {
+		return ""
+	}
+	return "skerry recover " + strings.Join(lost, " ")
+}
+
+// replacement says how to go on without the data of a node that is stopped. The replace command copies from the other
+// replicas, so it is refused, and would lose data if it were forced, while a group needs the node for its majority.
+func (d *diagnosis) replacement(node string) string {
+	remaining := slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.ID != node && !d.row(n.ID).Gone() })
+	if !remaining {
+		return "restore a backup: skerry restore -from BACKUP -data-dir DIR"
+	}
+	var needing []placement.GroupHealth
+	for _, g := range d.Groups {
+		i := slices.IndexFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Node == node })
+		if i >= 0 && g.Alive-one(g.Replicas[i].Voter && g.Replicas[i].Alive) < g.Quorum {
+			needing = append(needing, g)
+		}
+	}
+	begun := slices.ContainsFunc(needing, func(g placement.GroupHealth) bool { return !g.Creating })
+	const start = "start a new node in its place, then: skerry replace "
+	switch {
+	case len(needing) == 0:
+		return start + node
+	case !begun: // these groups hold no data
+		return start + node + " -force"
+	}
+	return "first give its groups a majority without it: start their other nodes, or follow the finding no-quorum"
+}
+
+// decommission says how to take a node out. The command is refused if no other node can take its replicas.
+func decommission(node string) string {
+	return "add a node in its place, then: skerry decommission " + node
+}
