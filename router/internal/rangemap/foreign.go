@@ -4,17 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
 var (
 	// ErrSuperseded means that the router has met the successor of its cluster. It must stop.
 	ErrSuperseded = errors.New("the router's cluster is superseded")
-	// errStranded means that only nodes of another cluster answer at the router's seeds.
+	// errStranded means that only nodes of another cluster answer at the addresses that the router knows.
 	errStranded = errors.New("the router's cluster is gone")
 )
 
@@ -35,33 +38,60 @@ func (w *Watcher) Fault() error {
 	case w.successor != "":
 		return fmt.Errorf("%w: cluster %.64q has taken the place of cluster %s; restart this router", ErrSuperseded, w.successor, own)
 	case time.Since(w.fresh) > strandedAfter:
-		return fmt.Errorf("%w: no node of cluster %s answers, and -join leads to cluster %.64q; if that is the right one, restart this router",
+		return fmt.Errorf("%w: no node of cluster %s answers, and cluster %.64q answers in their place; if that is the right one, restart this router",
 			errStranded, own, w.foreign)
 	}
 	return nil
 }
 
-// identifySeeds asks the seeds in the background which cluster they belong to, unless that is under way.
-func (w *Watcher) identifySeeds() {
+// identifyNodes asks in the background which cluster the seeds and the nodes of the map belong to, unless that is under way.
+func (w *Watcher) identifyNodes() {
 	m := w.source.Map()
 	if m == nil || !w.identifying.CompareAndSwap(false, true) {
 		return
 	}
 	w.source.background.Start(func(ctx context.Context) {
 		defer w.identifying.Store(false)
-		seeds := w.source.seeds()
-		responses := make([]*nodev1.HelloResponse, len(seeds))
+		clients := w.clientsToIdentify(m)
+		responses := make([]*nodev1.HelloResponse, len(clients))
 		var calls sync.WaitGroup
-		for i, seed := range seeds {
+		for i, client := range clients {
 			calls.Go(func() {
 				var err error
 				defer w.recoverWatch(&err)
-				responses[i], _ = w.hello(ctx, seed) // a silent seed says nothing about its cluster
+				responses[i], _ = w.hello(ctx, client) // a silent node says nothing about its cluster
 			})
 		}
 		calls.Wait()
 		w.noteClusters(m.Proto().GetCluster().GetClusterId(), responses)
 	})
+}
+
+// besideNode reports whether a node runs in the router's process. That node looks for a successor by itself.
+func (w *Watcher) besideNode() bool {
+	nodes, ok := w.source.nodes.(nodeclient.WithOwn)
+	if !ok {
+		return false
+	}
+	_, own := nodes.Own()
+	return own != nil
+}
+
+// identifiedNodes bounds how many nodes of the map are asked at a time.
+const identifiedNodes = 8
+
+// clientsToIdentify returns the seeds and some nodes of the map: a node that survived a disaster may be no seed.
+func (w *Watcher) clientsToIdentify(m *clusterv1.Map) []nodev1.NodeServiceClient {
+	clients := slices.Clone(w.source.seeds())
+	nodes := slices.DeleteFunc(slices.Clone(m.Proto().GetNodes()), (*clusterv1.Node).Gone)
+	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	for _, node := range nodes[:min(len(nodes), identifiedNodes)] {
+		// These calls name no cluster, so that the nodes of any cluster answer.
+		if client, err := w.source.nodes.NodeClient(node); err == nil {
+			clients = append(clients, client)
+		}
+	}
+	return clients
 }
 
 func (w *Watcher) noteClusters(own string, responses []*nodev1.HelloResponse) {

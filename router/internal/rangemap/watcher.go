@@ -63,7 +63,7 @@ type Watcher struct {
 	version uint64
 	// When the map was last known to be up to date, as far as a node knew.
 	fresh time.Time
-	// The id of the cluster that has superseded the router's, and of another cluster that answers at its seeds.
+	// The id of the cluster that has superseded the router's, and of another cluster that answers in its place.
 	successor, foreign string
 
 	identifying atomic.Bool
@@ -110,6 +110,10 @@ func (w *Watcher) poll(ctx context.Context) {
 		if turn%watchedPollTurns == 0 || !w.watching() {
 			err = w.source.Refresh(ctx)
 			w.suspectWatch(ctx)
+		}
+		if turn > 0 && !w.besideNode() {
+			// The watched node may be of a superseded cluster, and not know it.
+			w.identifyNodes()
 		}
 		if tidy, ok := w.source.nodes.(nodeclient.Retainer); ok && w.source.Ready() {
 			tidy.Retain(w.source.Map())
@@ -179,7 +183,7 @@ func (w *Watcher) watchNodes(ctx context.Context) {
 		}
 		w.source.metrics.watchEnds.WithLabelValues(watchEnd(err)).Inc()
 		w.source.log.Info("the range map is watched elsewhere", zap.Error(err))
-		w.identifySeeds()
+		w.identifyNodes()
 		failures++
 		if time.Since(start) >= watchStable {
 			failures, candidates = 1, nil
