@@ -220,7 +220,7 @@ func letterFaults(faults []dlq.Fault) []*nodev1.DLQFault {
 func (s service) RetryDLQ(ctx context.Context, request *nodev1.RetryDLQRequest) (*nodev1.RetryDLQResponse, error) {
 	d, err := s.letters()
 	if err == nil {
-		err = checkKeys(request.GetKeys(), request.GetAll())
+		err = cmp.Or(checkKeys(request.GetKeys(), request.GetAll()), s.node.checkBucketOwner())
 	}
 	if err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (s service) RetryDLQ(ctx context.Context, request *nodev1.RetryDLQRequest) 
 func (s service) PurgeDLQ(ctx context.Context, request *nodev1.PurgeDLQRequest) (*nodev1.PurgeDLQResponse, error) {
 	d, err := s.letters()
 	if err == nil {
-		err = checkKeys(request.GetKeys(), request.GetAll())
+		err = cmp.Or(checkKeys(request.GetKeys(), request.GetAll()), s.node.checkBucketOwner())
 	}
 	if err != nil {
 		return nil, err

@@ -146,6 +146,9 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 	if err != nil || !status.GetLeftAlone() || status.GetOldestLeft() == 0 {
 		t.Errorf("the dead letter is not left alone: %v, %v", status, err)
 	}
+	if _, err := service.PurgeDLQ(t.Context(), &nodev1.PurgeDLQRequest{All: true}); err == nil || !strings.Contains(err.Error(), other) {
+		t.Errorf("a purge of another cluster's dead letters: %v", err)
+	}
 
 	request := &nodev1.OperateRequest{RequestId: make([]byte, 16), Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
 	if response := retried(t, func() (*nodev1.OperateResponse, error) { return service.Operate(t.Context(), request) }); !response.GetChanged() {

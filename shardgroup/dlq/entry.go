@@ -50,6 +50,10 @@ func (o outcome) rejects() bool { return o == unmarshalError || o == invalid || 
 // recover takes one entry to its end. An error means that the entry is still there,
 // and says why.
 func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error) {
+	if s.recovery.leftAlone() {
+		// A sweep through a backlog lasts long enough for the bucket to get another owner.
+		return leadership, fmt.Errorf("%w: the bucket is no longer this cluster's", ErrMoved)
+	}
 	block, content, o, err := s.read(e, k)
 	if block == nil {
 		return o, err

@@ -37,8 +37,7 @@ type Cluster interface {
 
 // Sharer is implemented by a Cluster whose bucket may be another metastore's, too.
 type Sharer interface {
-	// TakenOver tells whether the entries are the cluster's; before, the other one's.
-	// Once true it stays true.
+	// TakenOver reports whether the entries are the cluster's. That can change at any time.
 	TakenOver() bool
 }
 
@@ -210,9 +209,15 @@ func (r *Recovery) Run(ctx context.Context) {
 	}
 }
 
+// leftAlone reports whether the entries belong to another metastore or cluster.
+func (r *Recovery) leftAlone() bool {
+	c, shares := r.cluster.(Sharer)
+	return shares && !c.TakenOver()
+}
+
 // sweep lists once and starts the lanes that are due.
 func (r *Recovery) sweep(ctx context.Context) {
-	if c, shares := r.cluster.(Sharer); shares && !c.TakenOver() {
+	if r.leftAlone() {
 		r.metrics.sweeps.WithLabelValues("left_alone").Inc()
 		return
 	}

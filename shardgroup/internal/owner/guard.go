@@ -32,7 +32,8 @@ type Cluster interface {
 	Watch() (*clusterv1.Cluster, <-chan struct{})
 }
 
-// Guard follows the owner record of a node's bucket. A nil guard stands for a node without a bucket, and allows all.
+// Guard follows the owner record of a node's bucket. A nil guard stands for a node without a bucket: it allows all,
+// and reports nothing.
 type Guard struct {
 	bucket  objects.Bucket
 	cluster Cluster
@@ -128,11 +129,11 @@ func (g *Guard) logChange(last string) string {
 	return state
 }
 
-// mayClaim reports whether a cluster becomes the owner of a bucket that has none. A restored cluster never does, because
-// it may be a test copy.
+// mayClaim reports whether a cluster becomes the owner of a bucket that has none. A restored cluster may be a test copy,
+// so it does only if it has superseded the original. Data format 1 does not record whether clients have added blocks.
 func mayClaim(c *clusterv1.Cluster) bool {
 	source := c.GetRestoration().GetClusterId()
-	return c != nil && c.TakenOver() && (source == "" || source == c.GetClusterId())
+	return c.GetTakenOverAt() != 0 && (source == "" || source == c.GetClusterId() || len(c.GetPredecessors()) > 0)
 }
 
 // Check reads the record, and claims a bucket without one if the cluster may.
@@ -173,9 +174,6 @@ func (g *Guard) claim(ctx context.Context, r *record) error {
 // TakeOver makes the cluster the owner, whoever it was before. It returns what it does for the operator, or nothing if
 // the cluster is the owner already.
 func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool) (step string, err error) {
-	if g == nil {
-		return "", nil
-	}
 	if err := g.enter(ctx); err != nil {
 		return "", err
 	}
@@ -220,8 +218,13 @@ func newRecord(c *clusterv1.Cluster, actor, reason string) *record {
 func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	started := time.Now()
 	found, err := read(ctx, g.bucket)
+	cluster, _ := g.cluster.Watch()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if err == nil && found == nil && g.owner != nil && slices.Contains(g.owner.Predecessors, cluster.GetClusterId()) {
+		// A record that was deleted must not hand the bucket back to a superseded cluster. The successor writes it again.
+		found = g.owner
+	}
 	g.err = err
 	switch {
 	case err == nil:

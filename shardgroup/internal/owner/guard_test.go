@@ -59,7 +59,7 @@ func TestWhoClaimsAnUnownedBucket(t *testing.T) {
 		claims bool
 	}{
 		"clients have added blocks": {func(*clusterv1.Cluster) {}, true},
-		"upgraded from format 1":    {func(c *clusterv1.Cluster) { c.ActiveVersion, c.TakenOverAt = 0, 0 }, true},
+		"still in format 1":         {func(c *clusterv1.Cluster) { c.ActiveVersion, c.TakenOverAt = 0, 0 }, false},
 		"a group was recovered":     {func(c *clusterv1.Cluster) { c.Restoration = &clusterv1.Restoration{ClusterId: c.ClusterId} }, true},
 		"no client has come yet":    {func(c *clusterv1.Cluster) { c.TakenOverAt = 0 }, false},
 		"a restored copy with adds": {func(c *clusterv1.Cluster) { c.Restoration = &clusterv1.Restoration{ClusterId: uuid.NewString()} }, false},
@@ -77,6 +77,7 @@ func TestWhoClaimsAnUnownedBucket(t *testing.T) {
 func TestOnlyAnOperatorReplacesTheOwner(t *testing.T) {
 	bucket, old, successor := newBucket(t), serving(), serving()
 	successor.Supersede(old)
+	successor.Restoration = &clusterv1.Restoration{ClusterId: old.ClusterId}
 	first, second := checked(t, bucket, old), checked(t, bucket, successor)
 	step, err := second.TakeOver(t.Context(), "me", "a drill", true)
 	if err != nil || !strings.Contains(step, "in place of cluster "+old.ClusterId) {
@@ -97,6 +98,15 @@ func TestOnlyAnOperatorReplacesTheOwner(t *testing.T) {
 	}
 	if step, err := second.TakeOver(t.Context(), "me", "again", false); step != "" || err != nil {
 		t.Errorf("a repeat: %q, %v", step, err)
+	}
+
+	if err := bucket.Delete(t.Context(), RecordName); err != nil {
+		t.Fatal(err)
+	}
+	first.Check(t.Context())
+	second.Check(t.Context())
+	if found, err := read(t.Context(), bucket); err != nil || found == nil || found.ClusterID != successor.ClusterId || first.Allows() {
+		t.Errorf("after the record was deleted: %v, %v; the old owner is allowed: %t", found, err, first.Allows())
 	}
 }
 

@@ -171,7 +171,7 @@ var faults = []fault{
 		d.write("bucket/"+blockobject.DeadLetterOf("", 1, 0, ulid.Make()).Name(), "no metadata")
 		return d.skerry("dlq purge -all -confirm purge")
 	}},
-	{name: "bucket refuses", fires: "BucketFailing", verdict: degraded, strike: func(d *drill) func() {
+	{name: "bucket refuses", fires: "BucketFailing BucketNotOwned", verdict: degraded, strike: func(d *drill) func() {
 		s3 := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 		d.t.Cleanup(s3.Close)
 		return d.restartWith("-storage.backend s3 -storage.filesystem.dir= -storage.s3.insecure -storage.s3.bucket-name profiles -storage.s3.region r " +

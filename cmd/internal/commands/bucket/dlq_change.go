@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -13,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
@@ -135,7 +137,16 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return ch.Run(ctx, std, func(*cluster.Asker) (*cluster.Wish, error) {
+		return ch.Run(ctx, std, func(ask *cluster.Asker) (*cluster.Wish, error) {
+			state, err := ask.Cluster()
+			if err != nil {
+				return nil, err
+			}
+			// Data format 1 refuses the change, which matters only if the owner record holds the cluster back.
+			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
+			if state.GetMap().GetCluster().FormatOrFirst() < clusterv1.SecondFormat && !held {
+				return &cluster.Wish{Nothing: "the cluster has taken over its bucket already"}, nil
+			}
 			return &cluster.Wish{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil
