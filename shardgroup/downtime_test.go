@@ -51,9 +51,10 @@ func TestDowntimeDoesNotCount(t *testing.T) {
 	clock.advance(48 * time.Hour)
 	node = start()
 	work()
-	listed := tombstones(t, node)
-	if len(listed) != 2 || listed[0].GetJob() != "" || listed[0].GetSince() != clock.now().UnixNano() {
-		t.Fatalf("want two tombstones, of which the first starts to wait now: %v", listed)
+	list, err := node.Service().ListTombstones(t.Context(), &nodev1.ListTombstonesRequest{GroupId: dataGroup})
+	listed := list.GetTombstones()
+	if len(listed) != 2 || listed[0].GetJob() != "" || listed[0].GetSince()+list.GetLag() != clock.now().UnixNano() {
+		t.Fatalf("want two tombstones, of which the first starts to wait now: %v, %v", list, err)
 	}
 	clock.advance(23 * time.Hour)
 	await(t, "the deletion of the segments", func() bool {

@@ -91,9 +91,8 @@ func (s service) ListTombstones(ctx context.Context, request *nodev1.ListTombsto
 		response, err = duties.ListTombstones(v, listLimit(request.GetLimit()))
 		return err
 	})
-	lag := s.node.clock.Lag()
-	for _, t := range response.GetTombstones() {
-		t.Since += int64(lag)
+	if response != nil {
+		response.Lag = int64(s.node.clock.Lag())
 	}
 	return response, err
 }

@@ -6356,9 +6356,11 @@ func (x *ListTombstonesRequest) GetLimit() uint32 {
 }
 
 type ListTombstonesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tombstones    []*TombstoneInfo       `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	Truncated     bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Tombstones []*TombstoneInfo       `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	Truncated  bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// Nanoseconds by which the tombstones' log time is behind the wall clock, since stops do not count.
+	Lag           int64 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6405,6 +6407,13 @@ func (x *ListTombstonesResponse) GetTruncated() bool {
 		return x.Truncated
 	}
 	return false
+}
+
+func (x *ListTombstonesResponse) GetLag() int64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
 }
 
 type TombstoneInfo struct {
@@ -9857,12 +9866,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06reason\x18\f \x01(\tR\x06reason\"H\n" +
 	"\x15ListTombstonesRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"u\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x87\x01\n" +
 	"\x16ListTombstonesResponse\x12=\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x1d.skerry.node.v1.TombstoneInfoR\n" +
 	"tombstones\x12\x1c\n" +
-	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"o\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x10\n" +
+	"\x03lag\x18\x03 \x01(\x03R\x03lag\"o\n" +
 	"\rTombstoneInfo\x126\n" +
 	"\ttombstone\x18\x01 \x01(\v2\x18.metastore.v1.TombstonesR\ttombstone\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x10\n" +

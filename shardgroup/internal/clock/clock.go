@@ -93,7 +93,8 @@ func (c *Clock) Compare(sent time.Time, answer *nodev1.ClockReference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.follow(now) // what was known until now
-	c.learn(now, answer.GetRunning())
+	c.run(now)
+	defer c.learn(now, answer.GetRunning()) // by then the node may know better what time it is
 	if answer == nil {
 		c.reference, c.outcome, c.compared = 0, nobody, reading{at: now}
 		return

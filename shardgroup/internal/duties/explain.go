@@ -2,7 +2,6 @@ package duties
 
 import (
 	"context"
-	"time"
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
@@ -26,28 +25,7 @@ func (d *Duties) CompactionStatus(v statemachine.View, groupID uint64, limit int
 		view: PlanView{v}, config: config, now: of.group.LogTime(v), limit: limit,
 		out: &nodev1.CompactionStatusResponse{Paused: config.Paused},
 	}
-	err = describer.describe()
-	shiftTimes(describer.out, d.options.Clock.Lag())
-	return describer.out, err
-}
-
-// shiftTimes turns the log times of a status into times of the wall clock. 0 means none, and stays.
-func shiftTimes(status *nodev1.CompactionStatusResponse, lag time.Duration) {
-	times := []*int64{&status.Now}
-	for _, level := range status.GetLevels() {
-		times = append(times, &level.Oldest, &level.DueSince)
-	}
-	for _, key := range status.GetKeys() {
-		times = append(times, &key.Oldest)
-	}
-	for _, job := range status.GetJobs() {
-		times = append(times, &job.LeaseExpiresAt, &job.CreatedAt)
-	}
-	for _, at := range times {
-		if *at != 0 {
-			*at += int64(lag)
-		}
-	}
+	return describer.out, describer.describe()
 }
 
 // describer fills the status of a group's compaction.

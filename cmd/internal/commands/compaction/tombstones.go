@@ -22,7 +22,7 @@ func tombstonesCommand() cli.Command {
 		Detail: `Tombstones ride on compaction jobs, some time after they were made. One of blocks
 names objects; one of a shard covers all objects of a shard's folder up to the end
 of a partition. Those of retention begin to wait after 24 hours; until then it can be
-undone.
+undone. Ages leave out the time in which the cluster was stopped.
 
 ` + client.GroupsHelp,
 		Setup: setUpTombstones,
@@ -81,7 +81,11 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 		silent.Heard(group.GetGroupId(), group.GetError())
 		truncated.Note(group.GetGroupId(), group.GetList().GetTruncated())
 		for _, info := range group.GetList().GetTombstones() {
-			views = append(views, newTombstoneView(group.GetGroupId(), info))
+			view := newTombstoneView(group.GetGroupId(), info)
+			if view.since != 0 {
+				view.since += group.GetList().GetLag() // the age is running time
+			}
+			views = append(views, view)
 		}
 	}
 	slices.SortStableFunc(views, func(a, b tombstoneView) int { return cmp.Compare(a.since, b.since) })
