@@ -11,7 +11,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// ErrFull is wrapped by errors of a place that has no room, or whose quota is used up.
+// ErrFull is wrapped by errors of a place that has no room, or whose quota is used up. Doctor recognises its text at the
+// start of a recorded error.
 var ErrFull = errors.New("the place is full")
 
 // fullText matches how object stores report that. They have neither a status nor a code in common.

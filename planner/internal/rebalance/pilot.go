@@ -232,6 +232,9 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 			"skerry groups create -fill; or, if the groups keep up: skerry settings set group-adds=N")
 	}
 	command := func(manual string) string {
+		if c.Map.GetCluster().GetRestoration().Open() { // a rebalance would be refused
+			return "nothing until the restore is complete"
+		}
 		if c.automatic() {
 			return "nothing: the cluster rebalances by itself; see skerry rebalance status"
 		}

@@ -214,3 +214,18 @@ func (s *script) sayStatus() {
 		s.say("  %s: %s", f.Code, f.Cause)
 	}
 }
+
+// The directory refuses a rebalance while a restore is open.
+func TestNoRebalanceIsAdvisedDuringARestore(t *testing.T) {
+	s := &script{}
+	for _, line := range []string{"cluster groups=1", "tenants count=400 load=2 mib=3000", "create", "run 6m"} {
+		s.do(t, strings.Fields(line))
+	}
+	for state, advised := range map[clusterv1.Restoration_State]bool{clusterv1.Restoration_STATE_LOADED: false, clusterv1.Restoration_STATE_DONE: true} {
+		s.Map.Cluster.Restoration = &clusterv1.Restoration{State: state}
+		_, findings := s.pilot.Status(s.cluster())
+		if len(findings) != 1 || strings.Contains(findings[0].GetCommand(), "skerry rebalance start") != advised {
+			t.Errorf("%v: %v", state, findings)
+		}
+	}
+}
