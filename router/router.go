@@ -91,13 +91,19 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 // form that only its codec knows.
 func (r *Router) RegisterPublic(server *grpc.Server) {
 	public := receive.Registrar(server, r.undecodable)
-	metastorev1.RegisterIndexServiceServer(public, &indexService{router: r})
-	metastorev1.RegisterMetadataQueryServiceServer(public, &queryService{router: r})
-	metastorev1.RegisterTenantServiceServer(public, &tenantService{router: r})
-	adminv1.RegisterTenantStatsServiceServer(public, newTenantStatsService(r))
+	r.RegisterIndex(public)
 	metastorev1.RegisterCompactionServiceServer(public, r.compaction)
 	raftnode.RegisterRaftNodeServiceServer(public, &raftNodeService{router: r})
 	healthv1.RegisterHealthServer(public, r.health)
+}
+
+// RegisterIndex adds the part of the public services that adds and reads blocks and tenants.
+// The server may be one of the node API, or another with the usual codec.
+func (r *Router) RegisterIndex(server grpc.ServiceRegistrar) {
+	metastorev1.RegisterIndexServiceServer(server, &indexService{router: r})
+	metastorev1.RegisterMetadataQueryServiceServer(server, &queryService{router: r})
+	metastorev1.RegisterTenantServiceServer(server, &tenantService{router: r})
+	adminv1.RegisterTenantStatsServiceServer(server, newTenantStatsService(r))
 }
 
 // RegisterAdmin adds the operator's service: whoever calls it may change the

@@ -82,11 +82,9 @@ func TestImportIntoCluster(t *testing.T) {
 	}
 	nodes[1].start()
 	nodes[1].awaitReady()
-	// By the other nodes; and a port without operators' API says where to look.
+	// By the other nodes; and the port of a node is enough.
 	mustSkerry(t, "import", "-boltdb", file, "-addr", nodes[1].grpc, "-admin-addr", nodes[2].node, "-verify-only")
-	if code, said := skerry(t, "import", "-boltdb", file, "-addr", nodes[1].node, "-verify-only"); code != exitFailure || !strings.Contains(said, "-admin-addr") {
-		t.Errorf("exit %d: %s", code, said)
-	}
+	mustSkerry(t, "import", "-boltdb", file, "-addr", nodes[1].node, "-verify-only")
 	for _, p := range nodes {
 		p.stop()
 	}

@@ -67,7 +67,7 @@ func (d *diagnosis) restoration() {
 			remedy = "nothing for a test copy beside the live cluster; otherwise: " + remedy
 		}
 		d.find(critical, "rebuild-needed", "cluster", "the index was restored to its state of "+time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339),
-			"younger blocks are missing, queries may name objects that are gone, and compaction is paused", remedy)
+			"results are incomplete: younger blocks are missing, queries may name objects that are gone, and compaction is paused", remedy)
 	}
 }
 

@@ -9,8 +9,9 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
+	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/netfault"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
 	"github.com/skerrydb/skerry/proto/selector"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
@@ -41,24 +43,27 @@ type Client struct {
 	Timeout  time.Duration
 	Format   *flags.Choice
 	Security Security
+
+	incomplete *atomic.Bool
 }
 
 // Flags declares them; more formats may follow table and json.
 func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
-	c := &Client{Format: flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...)}
-	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of a router; or set SKERRY_ADDR")
+	c := &Client{Format: flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...), incomplete: new(atomic.Bool)}
+	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
 	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` how long one call may take")
 	set.Var(c.Format, "o", "`FORMAT` output: "+strings.Join(append([]string{FormatTable, FormatJSON}, moreFormats...), ", "))
 	c.Security.Declare(set)
 	return c
 }
 
-// Dial connects to the router that the flags name.
+// Dial connects to the router or node that the flags name. Calls find services that are at other addresses: see package signpost.
 func (c *Client) Dial() (*grpc.ClientConn, error) {
 	if c.Timeout <= 0 {
 		return nil, flags.Usagef("-timeout is %s: want more than 0", c.Timeout)
 	}
-	if _, port, err := net.SplitHostPort(c.Addr); err != nil || port == "" {
+	address := WithPort(c.Addr, signpost.RouterPort)
+	if _, port, err := net.SplitHostPort(address); err != nil || port == "" {
 		return nil, flags.Usagef("-addr is %q: want HOST:PORT", c.Addr)
 	}
 	options, err := c.Security.DialOptions()
@@ -68,12 +73,13 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 	options = append(options,
 		// Explanations of queries are trailers.
 		grpc.WithMaxHeaderListSize(1<<20),
+		grpc.WithChainUnaryInterceptor(c.noteIncomplete),
 		grpc.WithDefaultCallOptions(
 			grpc.ForceCodecV2(wirecodec.Codec{}),
 			grpc.MaxCallRecvMsgSize(messageBytesMax),
 			grpc.MaxCallSendMsgSize(messageBytesMax),
 		))
-	conn, err := grpc.NewClient("passthrough:///"+c.Addr, append(options, grpc.WithChainUnaryInterceptor(defaultPorts.askNode(c.Addr, slices.Clone(options))))...)
+	conn, err := signpost.Dial(address, options...)
 	if err != nil {
 		return nil, flags.Usagef("-addr is %q: want HOST:PORT (%w)", c.Addr, err)
 	}
@@ -138,8 +144,14 @@ func (e *Error) Hint() string {
 		if strings.HasPrefix(e.Status.Message(), "unknown method") {
 			return fmt.Sprintf("%s is of an older release: upgrade it", e.Addr)
 		}
+		if _, referred := signpost.In(e.Status); referred {
+			return "run the command on a machine that reaches that address; with TLS its certificate must be valid for that host, or for -tls-server-name"
+		}
 		if servesNoOperators(e.Status) {
 			return fmt.Sprintf("%s does not serve operators: if it is a Skerry router, ask at its -admin.address, or else at a node's -node.address, with -addr", e.Addr)
+		}
+		if strings.HasPrefix(e.Status.Message(), "unknown service metastore.") {
+			return fmt.Sprintf("if %s is a node of an older release, give the -grpc.address of a router with -addr", e.Addr)
 		}
 		return fmt.Sprintf("%s serves another API: is it a Skerry router?", e.Addr)
 	case codes.ResourceExhausted:
@@ -214,31 +226,15 @@ func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, 
 	return errors.Join(err, incomplete)
 }
 
-// A router that other machines reach does not serve operators there, unless callers have
-// roles; the node beside it does.
-type usualPorts struct{ clients, nodes string }
-
-var defaultPorts = usualPorts{"9095", "9097"}
-
-// askNode repeats a call at the usual port of the node on the same host, if it is for
-// operators and the usual port of its router does not serve them.
-func (p usualPorts) askNode(addr string, options []grpc.DialOption) grpc.UnaryClientInterceptor {
-	return func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, callOptions ...grpc.CallOption) error {
-		err := invoke(ctx, method, request, response, conn, callOptions...)
-		host, port, _ := net.SplitHostPort(addr)
-		if port != p.clients || !servesNoOperators(status.Convert(err)) {
-			return err
-		}
-		node, fault := grpc.NewClient("passthrough:///"+net.JoinHostPort(host, p.nodes), options...)
-		if fault != nil {
-			return err
-		}
-		defer func() { _ = node.Close() }() // it has answered, or did not
-		if again := invoke(ctx, method, request, response, node, callOptions...); status.Code(again) != codes.Unavailable {
-			return again
-		}
-		return err
+// WithPort adds a port to an address that is only a host. It returns anything else as it is.
+func WithPort(address, port string) string {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		return net.JoinHostPort(ip.String(), port)
 	}
+	if strings.ContainsAny(address, ":/ ") || !strings.ContainsFunc(address, unicode.IsLetter) {
+		return address
+	}
+	return net.JoinHostPort(address, port)
 }
 
 // servesNoOperators tells whether a server answered that it has no API for operators.

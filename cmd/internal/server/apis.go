@@ -11,6 +11,8 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/skerrydb/skerry/cmd/internal/connections"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"
 )
@@ -24,7 +26,8 @@ type api struct {
 
 // serveAPIs starts the gRPC ports. The admin API has a port of its own if that is
 // set; else it is where operators are at home: on the node's port, and on the
-// public one if that tells callers apart or only this machine reaches it.
+// public one if that tells callers apart or only this machine reaches it. A port
+// that lacks the admin API or the node API refers commands to where it is.
 func (s *server) serveAPIs(failed chan<- error) error {
 	if err := s.addPublicAPI(); err != nil {
 		return err
@@ -57,7 +60,10 @@ func (s *server) addPublicAPI() error {
 	s.router.RegisterPublic(a.server)
 	if s.adminIsPublic() {
 		s.router.RegisterAdmin(a.server)
+	} else {
+		signpost.Refer(a.server, &adminv1.AdminService_ServiceDesc, s.whereIsAdmin)
 	}
+	signpost.Refer(a.server, &nodev1.NodeService_ServiceDesc, s.whereIsNode)
 	return nil
 }
 
@@ -82,8 +88,11 @@ func (s *server) addInnerAPIs() error {
 		}
 		nodev1.RegisterNodeServiceServer(a.server, s.node.Service())
 		healthv1.RegisterHealthServer(a.server, s.health)
+		s.router.RegisterIndex(signpost.ForCommands(a.server))
 		if s.ports.admin == nil {
 			s.router.RegisterAdmin(a.server)
+		} else {
+			signpost.Refer(a.server, &adminv1.AdminService_ServiceDesc, s.whereIsAdmin)
 		}
 	}
 	if s.ports.admin != nil {
@@ -92,7 +101,9 @@ func (s *server) addInnerAPIs() error {
 			return err
 		}
 		healthv1.RegisterHealthServer(a.server, s.health)
+		s.router.RegisterIndex(signpost.ForCommands(a.server))
 		s.router.RegisterAdmin(a.server)
+		signpost.Refer(a.server, &nodev1.NodeService_ServiceDesc, s.whereIsNode)
 	}
 	return nil
 }
@@ -102,7 +113,9 @@ func (s *server) addAPI(name string, listener *connections.Listener, options []g
 	if err != nil {
 		return nil, err
 	}
-	answers := []grpc.ServerOption{grpc.ChainUnaryInterceptor(s.answers.Unary), experimental.BufferPool(s.answers.Pool())}
+	answers := []grpc.ServerOption{
+		grpc.ChainUnaryInterceptor(signpost.Identify(s.processIdentity), s.markIncomplete, s.answers.Unary), experimental.BufferPool(s.answers.Pool()),
+	}
 	a := &api{name, listener, grpc.NewServer(slices.Concat(listener.ServerOptions(), secured, answers, options)...)}
 	s.apis = append(s.apis, a)
 	return a, nil

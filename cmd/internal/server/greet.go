@@ -66,13 +66,6 @@ func (s *server) greetReady(w io.Writer) error {
 		return err
 	}
 	api := dialable(s.ports.public.Addr())
-	operators := api
-	if !s.adminIsPublic() {
-		operators = s.ports.nodeAdvertised
-		if s.ports.admin != nil {
-			operators = dialable(s.ports.admin.Addr())
-		}
-	}
 	_, err = fmt.Fprintf(w, `Skerry is ready: %d data groups and the directory on node %s.
 
 %s
@@ -83,7 +76,7 @@ Try next:
   skerry query '{}' --tenant TENANT --from -1h --to now -addr %s
 
 Stop with Ctrl-C; a new start continues with the same data.
-`, len(s.router.Maps().Map().Proto().GetGroups())-1, s.node.ID(), listeners, operators, api, api)
+`, len(s.router.Maps().Map().Proto().GetGroups())-1, s.node.ID(), listeners, api, api, api)
 	return err
 }
 

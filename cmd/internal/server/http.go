@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/build"
+	"github.com/skerrydb/skerry/cmd/internal/client"
 )
 
 // serveHTTP starts the operator's endpoints. They work from the very start on:
@@ -82,6 +83,9 @@ func (s *server) readyz(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	fmt.Fprintln(w, "ready")
+	if s.incomplete() {
+		fmt.Fprintln(w, client.IncompleteText)
+	}
 	if s.node == nil {
 		return
 	}

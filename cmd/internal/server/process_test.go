@@ -129,7 +129,7 @@ func TestRouterOfAnotherProcess(t *testing.T) {
 	}
 }
 
-// The admin API is where operators are, and nowhere else.
+// The admin API is where operators are, and nowhere else. Commands find each service from each port.
 func TestWhereTheAdminAPIIs(t *testing.T) {
 	const admin, public, node = "skerry.admin.v1.AdminService", "metastore.v1.IndexService", "skerry.node.v1.NodeService"
 	for name, test := range map[string]struct {
@@ -144,21 +144,28 @@ func TestWhereTheAdminAPIIs(t *testing.T) {
 			"the public API": public, "the node API": node, "the admin API": admin}},
 		"roles": {func(s *config.Server) {
 			s.GRPCAddress, s.AccessFile = ":0", filepath.Join(t.TempDir(), "access.yaml")
-			if err := os.WriteFile(s.AccessFile, []byte("anonymous: [read]\n"), 0o600); err != nil {
+			if err := os.WriteFile(s.AccessFile, []byte("anonymous: [read, write]\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-		}, map[string]string{"the public API": public + " " + admin, "the node API": node + " " + admin}},
+		}, map[string]string{"the public API": public + " " + admin, "the node API": admin}}, // nobody has the role node
 	} {
 		t.Run(name, func(t *testing.T) {
 			settings := testSettings(t, config.CommandServe)
 			test.change(&settings)
 			s := startProcess(t, settings)
+			eventually(t, "the process to be ready", func() bool { return s.ready() == nil })
 			got := map[string]string{}
 			for _, a := range s.apis {
 				var has []string
+				direct, command := dialTest(t, a.listener.Addr().String(), insecure.NewCredentials()), dialAsCommand(t, a.listener)
 				for _, service := range []string{public, node, admin} {
-					if _, ok := a.server.GetServiceInfo()[service]; ok {
+					switch err := callOf(t, direct, service); {
+					case status.Code(err) == codes.Unauthenticated: // the role is checked first
+					case status.Code(err) != codes.Unimplemented:
 						has = append(has, service)
+					}
+					if err := callOf(t, command, service); err != nil && (settings.AccessFile == "" || status.Code(err) != codes.Unauthenticated) {
+						t.Errorf("a command does not find %s from %s: %v", service, a.name, err)
 					}
 				}
 				if _, ok := a.server.GetServiceInfo()["grpc.health.v1.Health"]; !ok {

@@ -12,6 +12,7 @@ package server
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -50,6 +51,8 @@ type server struct {
 	log       *zap.Logger
 	metrics   *prometheus.Registry
 	readiness prometheus.Gauge
+	// Commands that follow a referral recognise the process by it.
+	processID string
 
 	// How many files each part may open, and what listeners tell of theirs.
 	files       connections.Shares
@@ -139,7 +142,7 @@ func (e *FaultError) Error() string { return "the node gave up: " + e.Err.Error(
 func (e *FaultError) Unwrap() error { return e.Err }
 
 func newServer(settings config.Server, log *zap.Logger) *server {
-	s := &server{settings: settings, log: log, metrics: prometheus.NewRegistry(), health: health.NewServer()}
+	s := &server{settings: settings, log: log, metrics: prometheus.NewRegistry(), health: health.NewServer(), processID: rand.Text()}
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewBuildInfoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.describeProcess()
@@ -244,6 +247,7 @@ func (s *server) startRouter() error {
 		return err
 	}
 	s.router.SetServing(false) // until there is a map
+	s.describeIndex()
 	return nil
 }
 

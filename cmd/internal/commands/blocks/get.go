@@ -48,6 +48,7 @@ func setUpBlockGet(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
+		defer c.WarnIfIncomplete(std.Err)
 		answer, err := client.Call(ctx, c, metastorev1.NewIndexServiceClient(conn).GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{
 			Blocks: &metastorev1.BlockList{Tenant: *tenant, Shard: shard.Value, Blocks: ids},
 		})

@@ -52,7 +52,7 @@ type importFlags struct {
 
 func setUpImport(set *flag.FlagSet) cli.Action {
 	f := &importFlags{client: client.Flags(set)}
-	set.StringVar(&f.adminAddr, "admin-addr", "", "`HOST:PORT` gRPC address of the operators' API, if that has a port of its own")
+	set.StringVar(&f.adminAddr, "admin-addr", "", "`HOST:PORT` gRPC address of the operators' API; not needed where -addr leads to it")
 	set.StringVar(&f.file, "boltdb", "", "`FILE` the metastore's database, metastore.boltdb; it must not be in use")
 	set.StringVar(&f.snapshot, "snapshot", "", "`DIR` one of the metastore's Raft snapshots, with meta.json and state.bin")
 	set.StringVar(&f.unpackDir, "unpack-dir", "", "`DIR` where a compressed snapshot is unpacked; default the system's for temporary files")

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/importer"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
 )
 
 // importProgress shows how far an import is: on a terminal all the time, elsewhere now
@@ -89,8 +90,8 @@ func (f *importFlags) explained(ctx context.Context, err error) error {
 		return err
 	}
 	answer := called.GRPCStatus()
-	if answer.Code() == codes.Unimplemented && strings.Contains(answer.Message(), "unknown service") {
-		return fmt.Errorf("%w; it may be that operators have a port of their own: -addr is that of Pyroscope's API, -admin-addr that of the operators'", err)
+	if _, referred := signpost.In(answer); !referred && answer.Code() == codes.Unimplemented && strings.Contains(answer.Message(), "unknown service") {
+		return fmt.Errorf("%w; a server of an older release may need two addresses: -addr for Pyroscope's API, -admin-addr for the operators'", err)
 	}
 	failed := &client.Error{Addr: f.client.Addr, Timeout: f.client.Timeout, Status: answer}
 	if hint := failed.Hint(); hint != "" {

@@ -50,6 +50,7 @@ func setUpQuery(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
+		defer c.WarnIfIncomplete(std.Err)
 		ctx, options := e.prepare(strict.prepare(ctx))
 		answer, err := client.Call(ctx, c, metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata, &metastorev1.QueryMetadataRequest{
 			TenantId: s.tenants, StartTime: from, EndTime: to, Query: args[0], Labels: labels,
@@ -97,6 +98,7 @@ func setUpLabels(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
+		defer c.WarnIfIncomplete(std.Err)
 		ctx, options := e.prepare(strict.prepare(ctx))
 		answer, err := client.Call(ctx, c, metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadataLabels, &metastorev1.QueryMetadataLabelsRequest{
 			TenantId: s.tenants, StartTime: from, EndTime: to, Query: *selector, Labels: names,

@@ -49,6 +49,7 @@ func setUpTenants(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
+		defer c.WarnIfIncomplete(std.Err)
 		answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
 		if err != nil {
 			return err

@@ -77,6 +77,7 @@ func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Clien
 			return err
 		}
 		defer conn.Close()
+		defer c.WarnIfIncomplete(std.Err)
 		state, err := Ask(ctx, c, conn)
 		if err != nil {
 			return err

@@ -92,6 +92,11 @@ func writeStatus(w io.Writer, view statusView) error {
 	if err != nil {
 		return err
 	}
+	if view.Incomplete {
+		if _, err := fmt.Fprintf(w, "%s\n\n", client.IncompleteText); err != nil {
+			return err
+		}
+	}
 	if view.DirectoryError != "" {
 		if _, err := fmt.Fprintf(w, "the directory does not answer: %s\n\n", output.OneLine(view.DirectoryError)); err != nil {
 			return err
@@ -126,6 +131,8 @@ type statusView struct {
 	Version    string `json:"version"`
 	ClusterID  string `json:"cluster_id"`
 	MapVersion uint64 `json:"map_version"`
+	// Set from a restore until the index has caught up with the bucket.
+	Incomplete bool `json:"incomplete,omitempty"`
 	// Set if the directory did not tell who lives.
 	DirectoryError string        `json:"directory_error,omitempty"`
 	Nodes          []nodeView    `json:"nodes"`
@@ -173,6 +180,7 @@ func newStatusView(status *adminv1.StatusResponse) statusView {
 		Version:    status.GetVersion(),
 		ClusterID:  status.GetMap().GetCluster().GetClusterId(),
 		MapVersion: status.GetMap().GetCluster().GetMapVersion(),
+		Incomplete: status.GetMap().GetCluster().GetRestoration().Open(),
 		Nodes:      []nodeView{},
 		Replicas:   []replicaView{},
 	}

@@ -1,0 +1,121 @@
+package signpost
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+)
+
+// Identify returns an interceptor that adds the identity of the process to responses to health checks.
+func Identify(identity func() Identity) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		if info.FullMethod == healthv1.Health_Check_FullMethodName {
+			_ = grpc.SetHeader(ctx, metadata.Pairs(identityHeader, identity().String())) // fails only if the caller has gone
+		}
+		return handler(ctx, request)
+	}
+}
+
+// Refer registers a stand-in for a service. It refuses every call, with the referral or the error that where returns.
+func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(context.Context) (Referral, error)) {
+	refuse := func(ctx context.Context) error {
+		referral, err := where(ctx)
+		if err != nil {
+			return err
+		}
+		all := referral.Addresses[:min(len(referral.Addresses), maxAddresses)]
+		referral.Addresses = all
+		if !sameMachine(ctx) {
+			// The command would connect to its own machine.
+			referral.Addresses = slices.DeleteFunc(slices.Clone(all), onLoopback)
+		}
+		if len(referral.Addresses) == 0 {
+			return referral.refusal(service.ServiceName, "only the server's own machine reaches it, at "+strings.Join(all, ", "))
+		}
+		return referral.refusal(service.ServiceName, "it is at "+strings.Join(referral.Addresses, ", "))
+	}
+	standIn := grpc.ServiceDesc{ServiceName: service.ServiceName}
+	for _, method := range service.Methods {
+		method.Handler = func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+			return nil, refuse(ctx)
+		}
+		standIn.Methods = append(standIn.Methods, method)
+	}
+	for _, stream := range service.Streams {
+		stream.Handler = func(_ any, stream grpc.ServerStream) error { return refuse(stream.Context()) }
+		standIn.Streams = append(standIn.Streams, stream)
+	}
+	server.RegisterService(&standIn, nil)
+}
+
+// AddressesOf returns the ways in which the caller may reach another port of this process. The host that the caller
+// has used is among them if the port listens there: its name fits the certificate, and an IP address may not.
+// advertised may be empty.
+func AddressesOf(ctx context.Context, port net.Addr, advertised string) []string {
+	listening := addrPort(port)
+	_, number, _ := net.SplitHostPort(port.String())
+	var addresses []string
+	if caller, ok := peer.FromContext(ctx); ok && (listening.Addr().IsUnspecified() || listening.Addr() == addrPort(caller.LocalAddr).Addr()) {
+		addresses = append(addresses, ":"+number)
+	}
+	if advertised != "" {
+		addresses = append(addresses, advertised)
+	}
+	if !listening.Addr().IsUnspecified() && advertised != port.String() {
+		addresses = append(addresses, port.String())
+	}
+	return addresses
+}
+
+func addrPort(address net.Addr) netip.AddrPort {
+	tcp, ok := address.(*net.TCPAddr)
+	if !ok {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
+}
+
+func sameMachine(ctx context.Context) bool {
+	caller, ok := peer.FromContext(ctx)
+	if !ok {
+		return false
+	}
+	from := addrPort(caller.Addr).Addr()
+	return from.IsLoopback() || from == addrPort(caller.LocalAddr).Addr()
+}
+
+func onLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// ForCommands returns a registrar whose services refuse all callers but commands. This is a guard against a mistake,
+// and no protection: a Pyroscope that is given a port for nodes would add blocks there, and never get a compaction job.
+func ForCommands(server grpc.ServiceRegistrar) grpc.ServiceRegistrar { return forCommands{server} }
+
+type forCommands struct{ server grpc.ServiceRegistrar }
+
+// RegisterService leaves the description unchanged, because it belongs to generated code.
+func (f forCommands) RegisterService(service *grpc.ServiceDesc, implementation any) {
+	guarded := *service
+	guarded.Methods = slices.Clone(service.Methods)
+	for i, method := range service.Methods {
+		guarded.Methods[i].Handler = func(implementation any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+			if len(metadata.ValueFromIncomingContext(ctx, commandHeader)) == 0 {
+				return nil, status.Errorf(codes.Unimplemented,
+					"unknown service %s: this port is for nodes and operators; Pyroscope needs the -grpc.address of a router", service.ServiceName)
+			}
+			return method.Handler(implementation, ctx, decode, interceptor)
+		}
+	}
+	f.server.RegisterService(&guarded, implementation)
+}

@@ -1,0 +1,93 @@
+// Package signpost makes one address enough for every command.
+//
+// A process has up to three gRPC ports, and each has only some of the services. A port that lacks the operators' API or
+// the node API refuses the call with UNIMPLEMENTED, and attaches a referral: the addresses that do have the service.
+//
+//	command ── call ──► -grpc.address ── referral ──► command ── health check, then the call ──► -node.address
+//
+// The command connects there itself, with the same TLS settings and credentials. No server passes a call on, so a
+// referral gives nobody access to a port that they could not reach before.
+//
+// The opposite direction needs no referral, because every process has a router: the ports for nodes and operators serve
+// the index to commands. See ForCommands.
+package signpost
+
+import (
+	"strings"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// commandHeader marks the calls of commands.
+	commandHeader = "skerry-command"
+	// identityHeader has the Identity of a process, in its response to a health check.
+	identityHeader = "skerry-process"
+
+	detailDomain = "skerry"
+	detailReason = "SERVED_ELSEWHERE"
+
+	// maxAddresses bounds the addresses of a referral. A command tries all of them at once.
+	maxAddresses = 16
+)
+
+// Identity lets a command check that an address leads where a referral meant. Behind a load balancer or a forwarded
+// port it may lead to another process, or to another cluster.
+type Identity struct {
+	// Cluster is empty while the process has none.
+	Cluster string
+	// Process is different for each start.
+	Process string
+}
+
+func (i Identity) String() string { return i.Cluster + "/" + i.Process }
+
+func parseIdentity(text string) Identity {
+	cluster, process, _ := strings.Cut(text, "/")
+	return Identity{cluster, process}
+}
+
+// Referral says where a service is.
+type Referral struct {
+	// From is the process that refers.
+	From Identity
+	// Addresses are HOST:PORT. An empty host stands for the host that the command has called.
+	Addresses []string
+	// ToNodes is set by a router without a node: the addresses are those of other processes.
+	ToNodes bool
+}
+
+// refusal begins like gRPC's own message for an unknown service, which commands of older releases look for.
+func (r Referral) refusal(service, explanation string) error {
+	detail := &errdetails.ErrorInfo{Domain: detailDomain, Reason: detailReason, Metadata: map[string]string{
+		"from": r.From.String(), "addresses": strings.Join(r.Addresses, ","),
+	}}
+	if r.ToNodes {
+		detail.Metadata["to"] = "nodes"
+	}
+	plain := status.Newf(codes.Unimplemented, "unknown service %s: %s", service, explanation)
+	detailed, err := plain.WithDetails(detail)
+	if err != nil {
+		return plain.Err()
+	}
+	return detailed.Err()
+}
+
+// In returns the referral of a refused call, if it has one.
+func In(refused *status.Status) (Referral, bool) {
+	if refused.Code() != codes.Unimplemented {
+		return Referral{}, false
+	}
+	for _, detail := range refused.Details() {
+		info, ok := detail.(*errdetails.ErrorInfo)
+		if !ok || info.GetDomain() != detailDomain || info.GetReason() != detailReason {
+			continue
+		}
+		fields := info.GetMetadata()
+		addresses := strings.FieldsFunc(fields["addresses"], func(r rune) bool { return r == ',' })
+		return Referral{From: parseIdentity(fields["from"]), Addresses: addresses[:min(len(addresses), maxAddresses)], ToNodes: fields["to"] == "nodes"}, true
+	}
+	return Referral{}, false
+}
