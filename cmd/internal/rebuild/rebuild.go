@@ -66,6 +66,9 @@ type Options struct {
 	// Doubled is called for what can be removed, see Repeat; nil if nobody wants to know.
 	// One call at a time.
 	Doubled func(Repeat)
+	// Leftover is called by Check for each object that can be deleted; nil leaves out that
+	// search, which reads much. One call at a time.
+	Leftover func(Leftover)
 	// Progress is called now and then, one call at a time; it may be nil.
 	Progress func(Counts)
 	// Now is the time that ages are told from.
@@ -124,6 +127,8 @@ const (
 	// Doubled ones are indexed, and so are all of their profiles in other blocks: they
 	// count twice.
 	Doubled Verdict = "doubled"
+	// Superfluous ones were Compacted, Unfinished or Repeated, and are proved to be leftovers.
+	Superfluous Verdict = "leftover"
 	// Removed ones were doubled.
 	Removed Verdict = "removed"
 

@@ -42,6 +42,11 @@ func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error 
 			return err
 		}
 	}
+	if r.options.Leftover != nil {
+		if err := r.findLeftovers(ctx, all, found); err != nil {
+			return err
+		}
+	}
 	var lacking []*object
 	for _, j := range found {
 		if j.verdict == Missing && !r.options.DryRun {
