@@ -54,7 +54,7 @@ func (b *lockedBuffer) String() string {
 
 // newNode prepares a node on an address of its own.
 func newNode(t *testing.T, dir string, host int, more ...string) *process {
-	ip := fmt.Sprintf("127.0.0.%d", host)
+	ip := hostIP(host)
 	p := &process{t: t, node: addresstest.Free(t, ip), grpc: addresstest.Free(t, ip), http: addresstest.Free(t, ip)}
 	p.args = append([]string{"node", "-data-dir", dir, "-node.address", p.node, "-grpc.address", p.grpc, "-http.address", p.http,
 		"-raft.address", addresstest.Free(t, ip), "-dial.local-ip", ip, "-zone", fmt.Sprintf("zone-%d", host),
@@ -63,7 +63,7 @@ func newNode(t *testing.T, dir string, host int, more ...string) *process {
 }
 
 func newRouter(t *testing.T, host int, join ...string) *process {
-	ip := fmt.Sprintf("127.0.0.%d", host)
+	ip := hostIP(host)
 	p := &process{t: t, grpc: addresstest.Free(t, ip), http: addresstest.Free(t, ip)}
 	p.args = []string{"router", "-grpc.address", p.grpc, "-http.address", p.http, "-join", strings.Join(join, ","), "-dial.local-ip", ip}
 	return p

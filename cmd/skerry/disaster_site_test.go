@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/client"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -59,10 +61,11 @@ func (s *site) addresses() string {
 	return strings.Join(all, ",")
 }
 
-func (s *site) found(more ...string) {
+func (s *site) found(more ...string) string {
 	s.t.Helper()
-	mustSkerry(s.t, append([]string{"init", "-nodes", s.addresses(), "-timeout", "1m"}, more...)...)
+	said := mustSkerry(s.t, append([]string{"init", "-nodes", s.addresses(), "-timeout", "1m"}, more...)...)
 	s.ask(s.nodes[0].grpc)
+	return said
 }
 
 func (s *site) ask(address string) {
@@ -70,8 +73,12 @@ func (s *site) ask(address string) {
 	if err := s.s.dial(address); err != nil {
 		s.t.Fatal(err)
 	}
-	conn := s.s.conn
-	s.t.Cleanup(func() { conn.Close() })
+	conn, operators := s.s.conn, must((&client.Client{Addr: address, Timeout: time.Minute}).Dial())
+	s.s.admin = adminv1.NewAdminServiceClient(operators)
+	s.t.Cleanup(func() {
+		conn.Close()
+		operators.Close()
+	})
 }
 
 // lose kills nodes, and takes their disks.
@@ -196,17 +203,29 @@ func (s *site) wantAll() {
 	}
 }
 
-// catchUp rebuilds as the commands say, and has the cluster work on.
-func (s *site) catchUp() string {
+// catchUp runs a command that ends a restore, and has the cluster work on. Without a command it runs skerry rebuild.
+func (s *site) catchUp(command ...string) string {
 	s.t.Helper()
 	s.says(1, "rebuild-needed", "doctor", "-o", "json")
-	said := mustSkerry(s.t, "rebuild", "-addr", s.addr, "-storage.filesystem.dir", s.path("bucket"))
+	if command == nil {
+		command = append([]string{"rebuild", "-addr", s.addr}, s.storage()...)
+	}
+	said := mustSkerry(s.t, command...)
+	if !s.layout().GetCluster().TakenOver() {
+		s.t.Error("the cluster has caught up, and has not taken over its bucket")
+	}
+	s.workOn()
+	return said
+}
+
+// workOn checks that the index is whole, and stays so while adds and compaction go on.
+func (s *site) workOn() {
+	s.t.Helper()
 	s.wantAll()
 	s.push(40)
 	s.compactAll()
 	s.awaitTransfers()
 	s.wantAll()
-	return said
 }
 
 func (s *site) awaitTransfers() {

@@ -12,6 +12,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/kv"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 func wantExit(t *testing.T, code int, pattern string, args ...string) {
@@ -38,6 +39,10 @@ func (s *site) moveOn() (late []*metastorev1.CompactionJobStatusUpdate) {
 
 func TestDisasterOfAllDisks(t *testing.T) {
 	t.Parallel()
+	offLoopback(t, disasterOfAllDisks)
+}
+
+func disasterOfAllDisks(t *testing.T) {
 	s := newSite(t, 3, "-groups", "2")
 	s.push(45)
 	s.compactAll()
@@ -50,10 +55,20 @@ func TestDisasterOfAllDisks(t *testing.T) {
 	for _, n := range s.nodes {
 		n.start()
 	}
-	s.found("-restore", s.path("backups"), "-groups", "3")
-	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetGroups()) != 1+3 {
-		t.Fatalf("want a new cluster of 3 groups: %v", m)
+	s.wantOneServerToTakeOver(old)
+	foreign := objectWorker{t: t, bucket: must(objects.OpenFolder(s.path("foreign")))}
+	foreign.segment(10_000)
+	for folder, want := range map[string]string{"backups": "has no blocks", "foreign": "does not seem to be the bucket"} {
+		wantExit(t, 1, want+".*nothing was changed", "init", "-nodes", s.addresses(), "-restore", s.path("backups"), "-take-over", "-storage.filesystem.dir", s.path(folder))
 	}
+	rebuild := s.printedRebuild(s.found("-restore", s.path("backups"), "-groups", "3"))
+	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetGroups()) != 1+3 || m.GetCluster().Supersedes(old) || m.GetCluster().TakenOver() {
+		t.Fatalf("want a new cluster of 3 groups that supersedes nothing, and leaves the bucket alone: %v", m)
+	}
+	router := s.startRouter()
+	s.wantIncomplete(router, true)
+	s.wantRebuildToFail(rebuild)
+	s.says(1, "run skerry rebuild first", append([]string{"check", "objects", "-delete-leftovers", "-confirm", "remove"}, s.storage()...)...)
 	s.says(1, "skerry rebuild resumes", "compaction", "resume")
 	s.says(1, "being restored", "ranges", "split", "1")
 	for range 3 {
@@ -62,24 +77,43 @@ func TestDisasterOfAllDisks(t *testing.T) {
 		}
 	}
 	wantExit(t, 1, "compaction stays paused", "rebuild", "-addr", s.addr, "-storage.filesystem.dir", s.path("backups"))
-	if said := s.catchUp(); !strings.Contains(said, "replaced") || s.token < 1<<40 {
+	if said := s.catchUp(append(rebuild, "-addr", router.grpc)...); !strings.Contains(said, "replaced") || s.token < 1<<40 {
 		t.Errorf("want sources replaced, and tokens far beyond the old ones, got %d:\n%s", s.token, said)
 	}
 	s.poll(late, 0)
 	s.wantAll()
 	s.says(0, `(?s)(agree.*){4}`, "check", "replicas", "-last")
 	wantExit(t, 0, "loaded already", "init", "-nodes", s.addresses(), "-restore", s.path("backups"))
+	s.wantIncomplete(router, false)
+	wantExit(t, 0, "(?s)does not supersede .* created without -take-over.*compaction goes on", s.takingOver("init", "-nodes", s.addresses(), "-restore", s.path("backups"))...)
+
+	// All is lost once more. This time one command does everything, and is given the node's other port.
+	router.kill()
+	s.lose(0, 1, 2)
+	s.nodes[0].start()
+	wantExit(t, 0, "(?s)replaced.*compaction goes on", s.takingOver("init", "-nodes", s.nodes[0].grpc, "-restore", s.path("backups"), "-timeout", "1m")...)
+	s.ask(s.nodes[0].grpc)
+	s.wantAll()
+	s.wantSuccessorOf(old)
+	s.compactAll()
+	s.awaitTransfers()
+	s.wantLeftoversDeleted()
 }
 
 // The node that is left was away while the others went on.
 func TestDisasterOfTwoNodes(t *testing.T) {
 	t.Parallel()
+	offLoopback(t, disasterOfTwoNodes)
+}
+
+func disasterOfTwoNodes(t *testing.T) {
 	s := newSite(t, 3, "-groups", "2")
 	s.push(45)
 	s.compactAll()
 	s.push(22)
 	left, old := s.nodes[2], s.layout().GetCluster().GetClusterId()
-	recovery := []string{"recover", "-from", left.node, "-to", s.path("recovered"), "-reason", "a flood"}
+	router := s.startRouter()
+	recovery := []string{"recover", "-from", left.grpc, "-to", s.path("recovered"), "-reason", "a flood"}
 	wantExit(t, 1, "the directory has a majority", append(recovery, "-confirm", old)...)
 	left.kill()
 	s.moveOn()
@@ -88,12 +122,16 @@ func TestDisasterOfTwoNodes(t *testing.T) {
 	left.start()
 	s.nodes[1].start()
 	s.says(2, `(?s)does not answer.*May be missing.*add -confirm `+old, recovery...)
-	wantExit(t, 2, "and this cluster is "+old, append(recovery, "-confirm", "another")...)
+	wantExit(t, 2, "and this cluster is "+old, append(recovery, "-from", router.grpc, "-confirm", "another")...)
+	router.kill()
 	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
 	wantExit(t, 0, "loaded already", append(recovery, "-confirm", old)...)
 	s.nodes[0].start() // of the old cluster
 	s.ask(left.grpc)
-	s.catchUp()
+	if cluster := s.layout().GetCluster(); !cluster.Supersedes(old) || !cluster.TakenOver() {
+		t.Errorf("want a successor that has taken over the bucket: %v", cluster)
+	}
+	s.catchUp(s.takingOver(append(recovery, "-confirm", old)...)...)
 	s.nodes[1].awaitReady()
 	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetNodes()) != 2 {
 		t.Errorf("want a new cluster of the node that was left, and the empty one: %v", m)
@@ -112,39 +150,50 @@ func TestDisasterOfAGroup(t *testing.T) {
 	for side, tenant := range map[string]string{"stream": "", "tenant": "a"} {
 		t.Run(side, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, 5, "-groups", "2")
-			m, _ := clusterv1.NewMap(s.layout())
-			if m.Lookup(clusterv1.BlockPoint("", objectShard)).GetGroupId() == m.Lookup(clusterv1.BlockPoint("a", objectShard)).GetGroupId() {
-				t.Fatal("stream and tenant are in one group")
-			}
-			group := m.Lookup(clusterv1.BlockPoint(tenant, objectShard)).GetGroupId()
-			var lost []int
-			var left *process
-			for i, n := range s.nodes {
-				switch here, other := m.Group(group).ReplicaOn(n.nodeID()), m.Group(5-group).ReplicaOn(n.nodeID()); {
-				case here == nil:
-					s.ask(n.grpc)
-				case other == nil:
-					lost = append(lost, i)
-				default:
-					left = n
-				}
-			}
-			s.push(45)
-			s.compactAll()
-			s.push(22)
-			recovery := []string{"recover", fmt.Sprint(group), "-to", s.path("recovered")}
-			s.says(1, "has a majority", recovery...)
-			left.kill()
-			s.poll(s.moveOn(), 0)
-			s.awaitTransfers()
-			s.lose(lost...)
-			left.start()
-			s.says(2, `(?s)May be missing.*(is LOST.*){2}add -confirm`, recovery...)
-			s.says(0, "new: group 4", append(recovery, "-confirm", m.Proto().GetCluster().GetClusterId())...)
-			s.catchUp()
+			offLoopback(t, func(t *testing.T) { disasterOfAGroup(t, tenant, side == "tenant") })
 		})
 	}
+}
+
+func disasterOfAGroup(t *testing.T, tenant string, takeOver bool) {
+	s := newSite(t, 5, "-groups", "2")
+	m, _ := clusterv1.NewMap(s.layout())
+	if m.Lookup(clusterv1.BlockPoint("", objectShard)).GetGroupId() == m.Lookup(clusterv1.BlockPoint("a", objectShard)).GetGroupId() {
+		t.Fatal("stream and tenant are in one group")
+	}
+	group := m.Lookup(clusterv1.BlockPoint(tenant, objectShard)).GetGroupId()
+	var lost []int
+	var left *process
+	for i, n := range s.nodes {
+		switch here, other := m.Group(group).ReplicaOn(n.nodeID()), m.Group(5-group).ReplicaOn(n.nodeID()); {
+		case here == nil:
+			s.ask(n.grpc)
+		case other == nil:
+			lost = append(lost, i)
+		default:
+			left = n
+		}
+	}
+	s.push(45)
+	s.compactAll()
+	s.push(22)
+	recovery := []string{"recover", fmt.Sprint(group), "-to", s.path("recovered")}
+	s.says(1, "has a majority", recovery...)
+	left.kill()
+	s.poll(s.moveOn(), 0)
+	s.awaitTransfers()
+	s.lose(lost...)
+	left.start()
+	s.says(2, `(?s)May be missing.*(is LOST.*){2}add -confirm`, recovery...)
+	recovery = append(recovery, "-confirm", m.Proto().GetCluster().GetClusterId())
+	if !takeOver {
+		s.says(0, "new: group 4", recovery...)
+		s.catchUp()
+		return
+	}
+	s.says(0, "(?s)(new: group 4|recovered already).*compaction goes on", s.takingOver(recovery...)...)
+	s.says(0, "(?s)recovered already.*compaction goes on", s.takingOver(recovery...)...)
+	s.workOn()
 }
 
 func TestReplicaThatDiffersIsReplaced(t *testing.T) {

@@ -196,7 +196,11 @@ func TestInitUsage(t *testing.T) {
 		"-nodes a:1,b:2":                         "a cluster is founded with 1, 3 or 5 nodes",
 		"-nodes a:1,b:2,c:3,d,e,f":               "a cluster is founded with 1, 3 or 5 nodes",
 		"-nodes a:1,b:2,a:1":                     "a:1 was given twice",
-		"-nodes a":                               `"a": want HOST:PORT`,
+		"-nodes a:":                              `"a:": want HOST:PORT`,
+		"-nodes a,b,a:9097":                      "a:9097 was given twice",
+		"-nodes a -take-over":                    "-take-over needs -restore",
+		"-nodes a -restore b -take-over":         "-take-over needs the bucket: say where the objects are",
+		"-nodes a -restore b -drop-absent":       "-drop-absent needs -take-over",
 		"-nodes a:1 -groups 0":                   "-groups is 0",
 		"-nodes a:1 -streams.groups -1":          "-streams.groups is -1: want 0 to 1024",
 		"-nodes a:1 -groups 4 -streams.groups 9": "-streams.groups is 9: want 0 to 4",
@@ -244,6 +248,14 @@ func TestInitOfABusyNode(t *testing.T) {
 	slow := routertest.StartWaitingNode(t, nil)
 	slow.Slow = 700 * time.Millisecond
 	if code, out, errs := runInit(t, "-nodes", slow.Address, "-timeout", "500ms", "-wait=false"); code != 0 {
+		t.Errorf("exit %d, %s%s", code, out, errs)
+	}
+}
+
+func TestInitOfANodeThatJoinsMeanwhile(t *testing.T) {
+	nodes := startWaitingNodes(t, 3)
+	nodes[2].Joins = true
+	if code, out, errs := runInit(t, "-nodes", addressesOf(nodes)); code != 0 {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 }

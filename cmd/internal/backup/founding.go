@@ -5,11 +5,14 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/cmd/internal/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Whole refuses a backup of which no cluster can be made.
@@ -51,11 +54,38 @@ func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	return b.Whole()
 }
 
+// Loaded is the line that tells a command's user what there is after Load.
+func (b Backup) Loaded() string {
+	blocks, _ := Sum(b.Tables())
+	return fmt.Sprintf("restored %s from backup %s\n", output.Plural(blocks, "block"), b.GetId())
+}
+
+// Restored is Loaded, and what is left to do.
+func (b Backup) Restored() string {
+	r := b.Restoration(nil, "")
+	since := ""
+	if r.GetSince() > 0 {
+		since = " -since " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
+	}
+	return fmt.Sprintf(`%s
+Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
+that, and makes this cluster the bucket's owner: do not run it for a copy beside a live cluster. Add -addr, and the
+nodes' -storage settings:
+
+  skerry rebuild%s
+`, b.Loaded(), since)
+}
+
 // Advance asks for the next state of the restoration from a backup.
 func Advance(id string, to clusterv1.Restoration_State) *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_AdvanceRestoration{
 		AdvanceRestoration: &clusterv1.Restoration{BackupId: id, State: to},
 	}}
+}
+
+// TakingOver asks the cluster to make itself the owner of its bucket.
+func TakingOver(reason string) *nodev1.OperateRequest {
+	return &nodev1.OperateRequest{RequestId: requestID(), Reason: reason, Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
 }
 
 // Recording asks the directory to keep a record.

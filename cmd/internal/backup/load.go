@@ -40,7 +40,8 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 	for _, t := range b.Tables() {
 		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
 	}
-	if len(b.GetMissing()) == 0 {
+	// A backup of some groups does not have the queues of the others. What those compact, and send to a lost group, may be of any age.
+	if len(b.GetMissing()) == 0 && b.GetKind() != nodev1.Manifest_KIND_GROUPS {
 		r.Since = max(0, time.UnixMilli(since).Add(-idMargin).UnixNano())
 	}
 	if last := b.GetMap().GetCluster().GetRestoration(); last.Open() { // what that left to do is still to be done

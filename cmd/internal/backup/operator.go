@@ -40,6 +40,27 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 	return answer.GetOutcome(), err
 }
 
+// insist is Operate for a request that may be repeated. It outlasts an election.
+func (o Operator) insist(ctx context.Context, request *nodev1.OperateRequest) error {
+	var last error
+	_ = Insist(ctx, 3*o.Client.Timeout, func() error { // last has the same error, worded for people
+		_, last = o.Operate(ctx, request)
+		if failed := (*client.Error)(nil); errors.As(last, &failed) {
+			return failed.Status.Err()
+		}
+		return last
+	})
+	return last
+}
+
+// TakeOver makes the cluster the owner of the bucket that its nodes have.
+func (o Operator) TakeOver(ctx context.Context, reason string) error {
+	if err := o.insist(ctx, TakingOver(reason)); err != nil {
+		return fmt.Errorf("take over the bucket: %w", err)
+	}
+	return nil
+}
+
 // Compaction pauses or resumes that of all groups but some.
 func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
 	m, err := o.Map(ctx)
@@ -81,9 +102,16 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	case !r.Open():
 		return "nothing to do: no restore is under way", nil
 	}
-	if _, err := o.Operate(ctx, Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
+	// An interruption between the two steps would leave compaction paused, with no restore open that explains it.
+	ctx = context.WithoutCancel(ctx)
+	if err := o.insist(ctx, Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
 	}
+	return o.Resume(ctx, r)
+}
+
+// Resume is the last step of Finish.
+func (o Operator) Resume(ctx context.Context, r *clusterv1.Restoration) (string, error) {
 	if r.GetPaused() {
 		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
 	}

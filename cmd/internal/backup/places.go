@@ -59,19 +59,3 @@ func Shown(std cli.Streams, work func(Progress) error) error {
 		line.Write(what)
 	})
 }
-
-// Restored tells a command's user what there is, and what is left to do.
-func (b Backup) Restored() string {
-	r := b.Restoration(nil, "")
-	blocks, _ := Sum(b.Tables())
-	since := ""
-	if r.GetSince() > 0 {
-		since = " -since " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
-	}
-	return fmt.Sprintf(`restored %s from backup %s
-
-Compaction is paused until the index has caught up with the bucket. With -addr and the nodes' -storage settings, run:
-
-  skerry rebuild%s
-`, output.Plural(blocks, "block"), b.GetId(), since)
-}

@@ -60,7 +60,12 @@ func (n Node) Place(place string) (objects.Options, error) {
 
 // PlaceFlags is ObjectFlags for a command that opens a place.
 func PlaceFlags(set *flag.FlagSet) func(place string) (objects.Options, error) {
-	store := ObjectFlags(set)
+	return PlacesOf(set, ObjectFlags(set))
+}
+
+// PlacesOf is PlaceFlags for a command that has called ObjectFlags itself. After a place in a bucket has been opened,
+// store describes that place.
+func PlacesOf(set *flag.FlagSet, store func() (objects.Options, error)) func(place string) (objects.Options, error) {
 	return func(place string) (objects.Options, error) {
 		remote, err := placeSettings(place)
 		if err == nil {

@@ -30,6 +30,8 @@ type WaitingNode struct {
 	Refuse error         // of Found
 	Slow   time.Duration // of Found
 	Founds int
+	// Joins has the node enter the cluster by itself, just before Found arrives.
+	Joins bool
 }
 
 func (n *WaitingNode) Hello(context.Context, *nodev1.HelloRequest) (*nodev1.HelloResponse, error) {
@@ -46,6 +48,9 @@ func (n *WaitingNode) Found(ctx context.Context, request *nodev1.FoundRequest) (
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.Joins {
+		n.Says.ClusterId = request.GetMap().GetCluster().GetClusterId()
+	}
 	if n.Refuse != nil {
 		return nil, n.Refuse
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
-	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -33,21 +33,24 @@ is missing. Make sure that they do not run.
 
 Without -confirm it only tells what is left, how old that is, and what would happen. With it,
 it first saves the furthest replica of each group as a backup in -to, and then restores that.
-If it is interrupted, repeat it. Afterwards run skerry rebuild.
-`
+If it is interrupted, repeat it. Afterwards run skerry rebuild, unless you gave -take-over.
+
+` + bucket.TakeOverHelp
 
 // recovery is one run of the command.
 type recovery struct {
 	client              *client.Client
 	places              backup.Places
+	takeOver            *bucket.TakeOver
 	std                 cli.Streams
 	to, confirm, reason string
 	dryRun, force       bool
 }
 
 func setUpRecover(set *flag.FlagSet) cli.Action {
-	r := &recovery{client: client.Flags(set), places: config.PlaceFlags(set)}
-	from := set.String("from", "", "`HOST:PORT,...` -node.address of a node that is left; others are found through it")
+	r := &recovery{client: client.Flags(set)}
+	r.takeOver, r.places = bucket.TakeOverFlags(set)
+	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a node that is left, or of a router; others are found through it; a HOST alone has port 9097")
 	set.StringVar(&r.to, "to", "./recovered", "`PLACE` where what is left is saved first, as with skerry backup")
 	set.StringVar(&r.confirm, "confirm", "", "`ID` of the cluster, to show that it is meant")
 	set.StringVar(&r.reason, "reason", "", "`TEXT` why, for the audit log and for colleagues")
@@ -59,7 +62,11 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("want either -from NODE, for the whole cluster, or groups")
 		case r.client.Format.Value != client.FormatTable:
 			return flags.Usagef("-o: this command writes only text")
-		case *from != "":
+		}
+		if err := r.takeOver.Open(ctx); err != nil {
+			return err
+		}
+		if *from != "" {
 			return r.cluster(ctx, strings.Split(*from, ","))
 		}
 		var groups []uint64
@@ -108,6 +115,9 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	r.say("what is left is saved in %s", r.to)
 	for _, step := range steps {
 		r.say("%s", step)
+	}
+	if r.takeOver.Wanted() {
+		r.say("the cluster takes over %s, catches up with it, and resumes compaction", r.takeOver.Bucket())
 	}
 	r.say("")
 	switch id := m.GetCluster().GetClusterId(); {
@@ -169,7 +179,14 @@ func (r *recovery) describe(cut *backup.Cut) error {
 
 // groups puts new groups in the place of lost ones, or goes on with that.
 func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.RangeMap, lost []uint64) error {
+	if err := r.takeOver.CheckAccess(ctx, r.client); err != nil {
+		return err
+	}
 	begun := m.GetCluster().GetRestoration()
+	if r.takeOver.Wanted() && !r.dryRun && r.confirm == m.GetCluster().GetClusterId() && replaced(m, lost) {
+		r.say("%s: recovered already", nodev1.GroupNames(lost))
+		return r.takeOver.Catch(ctx, r.std, r.client)
+	}
 	givesUp := r.force && slices.ContainsFunc(lost, func(id uint64) bool { return slices.Contains(begun.GetGroupIds(), id) })
 	if begun.Loading() && !givesUp && !r.dryRun {
 		b, err := r.places.Backup(ctx, r.to+"/"+begun.GetBackupId())
@@ -204,6 +221,16 @@ func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.R
 	return r.fill(ctx, o, b)
 }
 
+// replaced reports whether a recovery of groups has loaded its backup, and these groups are gone.
+func replaced(m *clusterv1.RangeMap, lost []uint64) bool {
+	last := m.GetCluster().GetRestoration()
+	if last.GetClusterId() != m.GetCluster().GetClusterId() || last.Loading() || len(last.GetGroupIds()) != len(lost) {
+		return false
+	}
+	return slices.Max(lost) < slices.Min(last.GetGroupIds()) &&
+		!slices.ContainsFunc(m.GetGroups(), func(g *clusterv1.Group) bool { return slices.Contains(lost, g.GetGroupId()) })
+}
+
 func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup) error {
 	m, err := o.Map(ctx)
 	restored := m.GetCluster().GetRestoration()
@@ -223,6 +250,11 @@ func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup)
 	if err != nil {
 		return fmt.Errorf("%w; the recovery is not complete: repeat this command", interrupted(ctx, err))
 	}
-	_, err = fmt.Fprintf(r.std.Out, "new: %s\n%s", nodev1.GroupNames(restored.GetGroupIds()), b.Restored())
+	r.say("new: %s", nodev1.GroupNames(restored.GetGroupIds()))
+	if r.takeOver.Wanted() {
+		fmt.Fprint(r.std.Out, b.Loaded())
+		return r.takeOver.Catch(ctx, r.std, r.client)
+	}
+	_, err = fmt.Fprint(r.std.Out, b.Restored())
 	return err
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
-	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -29,10 +29,11 @@ import (
 const restoreHelp = `The directory must be new or empty. It gets a cluster of one node, with a new id. No server
 starts on it before it is complete. For several nodes: skerry init -restore
 
+` + bucket.TakeOverHelp + `
 `
 
 func setUpRestore(set *flag.FlagSet) cli.Action {
-	places := backup.Places(config.PlaceFlags(set))
+	takeOver, places := bucket.TakeOverFlags(set)
 	from := set.String("from", "", "`BACKUP` what to restore")
 	dir := set.String("data-dir", "./data", "`DIR` the data directory to make")
 	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 is as many as the backup's cluster had")
@@ -43,29 +44,50 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		if *groups < 0 || *groups > 1024 {
 			return flags.Usagef("-groups is %d: want 1 to 1024", *groups)
 		}
+		if err := takeOver.Open(ctx); err != nil {
+			return err
+		}
 		b, err := places.Backup(ctx, *from)
 		if err = cmp.Or(err, b.Whole()); err != nil {
 			return err
 		}
-		if err := staged(*dir, func(stage string) error {
-			return backup.Shown(std, func(progress backup.Progress) error { return restoreAlone(ctx, b, stage, *groups, progress) })
-		}); err != nil {
+		if err := takeOver.CheckBackup(ctx, b); err != nil {
+			return err
+		}
+		r := &soleRestore{std: std, backup: b, groups: *groups, takeOver: takeOver}
+		if err := staged(*dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
 			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))
 		}
-		_, err = fmt.Fprintf(std.Out, "%s is ready for skerry serve -data-dir\n%s", output.OneLine(*dir), b.Restored())
-		return err
+		next := b.Restored()
+		if takeOver.Wanted() {
+			next = ""
+		}
+		_, err = fmt.Fprintf(std.Out, "%s is ready for skerry serve -data-dir\n%s", output.OneLine(*dir), next)
+		return errors.Join(err, r.leftOut)
 	}
 }
 
-// restoreAlone runs a node that serves nobody, until it is filled.
-func restoreAlone(ctx context.Context, b backup.Backup, dir string, groups int, progress backup.Progress) error {
+// soleRestore makes the data directory of one server.
+type soleRestore struct {
+	std      cli.Streams
+	backup   backup.Backup
+	groups   int
+	takeOver *bucket.TakeOver
+
+	// Objects that the catch-up could not add. They fail the command, but the directory is kept.
+	leftOut error
+}
+
+// run runs a node that serves nobody, until it is filled.
+func (r *soleRestore) run(ctx context.Context, dir string) error {
+	b := r.backup
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // Raft wants a port
 	if err != nil {
 		return err
 	}
 	self := &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: listener.Addr().String(), MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat}
 	had, streams := b.Groups()
-	groups = cmp.Or(groups, had)
+	groups := cmp.Or(r.groups, had)
 	first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
 		ClusterID: uuid.NewString(), Nodes: []*clusterv1.Node{self}, Groups: groups, StreamGroups: min(streams, groups), CreatedAt: time.Now().UnixNano(),
 	})
@@ -75,6 +97,9 @@ func restoreAlone(ctx context.Context, b backup.Backup, dir string, groups int, 
 	if err := b.Prepare(first, client.Actor()); err != nil {
 		return err
 	}
+	if r.takeOver.Wanted() && !first.GetCluster().Supersede(b.GetMap().GetCluster()) {
+		fmt.Fprintln(r.std.Err, "warning: the data format cannot record that the old cluster is superseded: make sure that its nodes and routers do not run")
+	}
 	node, err := shardgroup.Open(ctx, shardgroup.Options{
 		DataDir: dir, RaftAddress: self.GetRaftAddress(), Founding: first, NodeID: self.GetNodeId(),
 		RetentionInterval: -1, Disk: disk.Options{Interval: 200 * time.Millisecond, StallAfter: time.Minute},
@@ -82,13 +107,33 @@ func restoreAlone(ctx context.Context, b backup.Backup, dir string, groups int, 
 	if err != nil {
 		return err
 	}
-	err = b.Fill(ctx, map[string]nodev1.NodeServiceClient{self.GetNodeId(): router.Direct(node.Service())}, first, progress)
-	return errors.Join(err, node.Close())
+	return errors.Join(r.fill(ctx, node, first), node.Close())
+}
+
+func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *clusterv1.RangeMap) error {
+	founders := map[string]nodev1.NodeServiceClient{node.ID(): router.Direct(node.Service())}
+	err := backup.Shown(r.std, func(progress backup.Progress) error { return r.backup.Fill(ctx, founders, first, progress) })
+	if err != nil || !r.takeOver.Wanted() {
+		return err
+	}
+	fmt.Fprint(r.std.Out, r.backup.Loaded())
+	// The node needs the bucket for the owner record. Dead letters wait for the server, since this directory may yet be discarded.
+	if err := node.RecoverDeadLetters(r.takeOver.Bucket(), 0); err != nil {
+		return err
+	}
+	complete, err := takeOverInProcess(ctx, r.std, r.takeOver, node)
+	if !complete {
+		return fmt.Errorf("%w; repeat this command", err)
+	}
+	r.leftOut = err
+	return nil
 }
 
 const finishHelp = `skerry rebuild ends a restore by itself. This is for when there is nothing to catch up with:
 the old cluster took no blocks and compacted none after the backup. Otherwise compaction
 meets sources whose objects are gone, and younger blocks stay missing.
+
+It does not make the cluster the owner of the bucket: skerry dlq take-over does.
 `
 
 func setUpFinish(set *flag.FlagSet) cli.Action {
@@ -101,6 +146,9 @@ func setUpFinish(set *flag.FlagSet) cli.Action {
 			outcome, err := o.Finish(ctx, m.GetCluster().GetRestoration())
 			if err != nil {
 				return err
+			}
+			if m.GetCluster().GetRestoration().Open() {
+				fmt.Fprintln(std.Err, "note: if this cluster takes the place of the old one, make it the owner of the bucket: skerry dlq take-over")
 			}
 			return look{std: std, format: c.Format}.say(map[string]string{"outcome": outcome}, "%s", outcome)
 		})

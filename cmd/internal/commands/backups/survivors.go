@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -31,21 +32,50 @@ type peer struct {
 	hello            *nodev1.HelloResponse
 }
 
-// greet connects to a node, until the context ends.
+// greet connects to a node, until the context ends. The peer has the address of the node API, whichever port was given.
 func (r *recovery) greet(ctx context.Context, address string) (*peer, error) {
 	c := *r.client
-	c.Addr = strings.TrimSpace(address)
+	c.Addr = client.WithPort(strings.TrimSpace(address), signpost.NodePort)
 	conn, err := c.Dial()
 	if err != nil {
 		return nil, err
 	}
-	hello, err := client.Call(ctx, &c, nodev1.NamedClient(conn, nodev1.Names{}, false).Hello, &nodev1.HelloRequest{})
+	var reached string
+	hello, err := client.Call(ctx, &c, nodev1.NamedClient(conn, nodev1.Names{}, false).Hello, &nodev1.HelloRequest{}, signpost.Reached(&reached))
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	names := nodev1.Names{ClusterID: hello.GetClusterId(), NodeID: hello.GetNode().GetNodeId()}
-	return &peer{nodev1.NamedClient(conn, names, false), c.Addr, names.ClusterID, hello}, nil
+	return &peer{nodev1.NamedClient(conn, names, false), reached, names.ClusterID, hello}, nil
+}
+
+// greetAny is greet, but for the address of a router it returns one of the router's nodes that has a cluster.
+func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) {
+	p, err := r.greet(ctx, address)
+	var failed *client.Error
+	if !errors.As(err, &failed) {
+		return p, err
+	}
+	referral, _ := signpost.In(failed.Status)
+	if !referral.ToNodes {
+		return nil, err
+	}
+	greeted := make(chan *peer, len(referral.Addresses))
+	for _, node := range referral.Addresses {
+		go func() {
+			p, _ := r.greet(ctx, node) // most nodes are lost
+			greeted <- p
+		}()
+	}
+	for range referral.Addresses {
+		p := <-greeted
+		if p != nil && p.cluster != "" && (referral.From.Cluster == "" || referral.From.Cluster == p.cluster) {
+			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // a name of -join may stand for several nodes
+		}
+	}
+	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start one that is left; to go on with a recovery, give its -to and -confirm",
+		address, strings.Join(referral.Addresses, ", "))
 }
 
 // cluster makes a new cluster of the nodes that are left, or goes on with that.
@@ -57,6 +87,9 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 		var err error
 		if b, err = r.saveRemains(ctx, from); err != nil {
 			return unlessDryRun(err)
+		}
+		if err := r.takeOver.CheckBackup(ctx, b); err != nil {
+			return err
 		}
 	}
 	why := strings.TrimSuffix(client.Actor()+": "+r.reason, ": ")
@@ -70,7 +103,7 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s", interrupted(ctx, err), b.Name())
 	}
 	// Further ones find the cluster by their -join.
-	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why)
+	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why, r.takeOver)
 }
 
 // begun returns the remains that were saved last, if a node has left the cluster since: it may have had the best replicas.
@@ -122,6 +155,11 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 			return backup.Backup{}, fmt.Errorf("the node at %s runs release %s: start it with this one; nothing was changed", p.address, p.hello.GetNode().GetVersion())
 		default:
 			r.say("node %s at %s is left", node.GetNodeId(), p.address)
+			c := *r.client
+			c.Addr = p.address
+			if err := r.takeOver.CheckAccess(ctx, &c); err != nil {
+				return backup.Backup{}, err
+			}
 			options.Survivors = append(options.Survivors, &clusterv1.Node{NodeId: node.GetNodeId(), ApiAddress: p.address})
 		}
 	}
@@ -136,7 +174,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*peer, error) {
 	left, others, cluster := map[string]*peer{}, map[string]bool{}, ""
 	for _, address := range from {
-		p, err := r.greet(ctx, address)
+		p, err := r.greetAny(ctx, address)
 		var failed *client.Error
 		switch {
 		case errors.As(err, &failed):

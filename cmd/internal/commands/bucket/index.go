@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -192,13 +193,14 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 		warnings = append(warnings, "objects that are to be deleted may be taken for missing: "+fmt.Sprintf(format, args...))
 	}
 	answer, err := ask(ctx, i.operator, i.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
-	var failed *client.Error
-	if errors.As(err, &failed) {
-		switch failed.Status.Code() {
-		case codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated:
-			warn("%s does not say what is (%s); say with -admin-addr who does", i.operator.Addr, failed.Short())
-			return all, warnings, nil
+	if noOperatorAccess(err) {
+		warn("%s does not list them (%v)", i.operator.Addr, err)
+		var failed *client.Error
+		errors.As(err, &failed)
+		if _, referred := signpost.In(failed.Status); !referred && failed.Status.Code() == codes.Unimplemented {
+			warnings = append(warnings, "if this is a Skerry of an older release that was just restored, the restore stays unfinished: give -admin-addr")
 		}
+		return all, warnings, nil
 	}
 	if err != nil {
 		return all, nil, err

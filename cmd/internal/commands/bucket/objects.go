@@ -43,6 +43,8 @@ and gives each object of a block a verdict:
   absent      the index has it, the bucket does not (check, and after a restore)
   doubled     the index has it, and all of its profiles in other blocks: they count twice
               (check only)
+  leftover    the index lacks it, and each of its profiles is in an indexed block
+              (check with -delete-leftovers only)
 
 No block names its sources, so compacted and unfinished are drawn from times: a block that
 compaction left out between others that it took is taken for compacted. Blocks that overlap
@@ -74,7 +76,8 @@ After skerry restore, init -restore or recover the index also has blocks that we
 in the meantime. They are replaced: what was made of them is added, and they are taken out.
 What cannot be taken out yet is busy.
 -since then reaches back as far as that needs, and -min-age does not count. No object is
-deleted. At the end compaction goes on. This takes the role operate.
+deleted. The cluster becomes the owner of its bucket, and at the end compaction goes on.
+This takes the role operate, and fails without it.
 `,
 			Setup: setUpRebuild,
 		},
@@ -85,15 +88,26 @@ It exits with 1 if anything is missing, damaged, resized, absent, doubled or ove
 keeps some 100 bytes for each object in memory. Blocks without data of any tenant are
 looked for among the objects only.
 
-It changes nothing, unless -repair: this removes doubled blocks from the index, one after the
+It changes nothing by default. -repair removes doubled blocks from the index, one after the
 other, as long as those that hold their profiles are there. Queries that found one can go on
 reading its object, which is deleted after the usual delay. Sources of compaction jobs stay:
 repeat the command, or skerry compaction pause before it. It takes the role operate.
+
+-delete-leftovers has objects deleted that nobody needs, such as those that a lost cluster had
+compacted and not yet deleted. It reads the ids of all profiles of what is compacted,
+unfinished or repeated. An object is a leftover only if each of them is in an indexed block,
+and no job can make it again. Leftovers get tombstones, and compaction-workers delete them
+after the usual delay. The report says why others stay. It takes the role operate.
 `,
 			Setup: setUpCheckObjects,
 		},
 	}
 }
+
+const defaultConcurrency, defaultListed = 32, 20
+
+// notRebuilt are the verdicts with which a rebuild fails.
+var notRebuilt = []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
 
 // objectScan holds the flags that both commands have.
 type objectScan struct {
@@ -110,13 +124,13 @@ type objectScan struct {
 
 func objectScanFlags(set *flag.FlagSet) *objectScan {
 	s := &objectScan{client: client.Flags(set), store: config.ObjectFlags(set)}
-	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address that serves operators, if -addr does not: it knows what is to be deleted")
+	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the operators' API; not needed where -addr leads to it")
 	set.StringVar(&s.since, "since", "", "`TIME` leave out blocks made before, such as -24h or 2026-01-31T00:00:00Z")
 	set.StringVar(&s.tenant, "tenant", "", "`TENANT` only its blocks, and segments with data of it")
 	set.DurationVar(&s.minAge, "min-age", time.Minute, "`DURATION` leave objects alone that are younger")
-	set.IntVar(&s.concurrency, "concurrency", 32, "`N` footers to read, and blocks to add, at a time, 1 to 1024")
+	set.IntVar(&s.concurrency, "concurrency", defaultConcurrency, "`N` footers to read, and blocks to add, at a time, 1 to 1024")
 	set.Float64Var(&s.rate, "rate", 0, "`N` footers, and datasets to compare, to read in a second at most; 0 is no bound")
-	set.UintVar(&s.limit, "limit", 20, "`N` objects of each verdict to list; all are counted")
+	set.UintVar(&s.limit, "limit", defaultListed, "`N` objects of each verdict to list; all are counted")
 	return s
 }
 
@@ -210,11 +224,14 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 				}
 			}
 			if restored != nil && !*dryRun {
+				if report.Counts.Objects == 0 && report.Resumed == 0 && report.Verdicts[rebuild.Absent] == 0 {
+					return errors.New("the bucket has no blocks of that time; compaction stays paused: check the -storage settings, or run: skerry restore finish")
+				}
 				if err := index.endRestore(ctx, restored, report); err != nil {
 					return err
 				}
 			}
-			return report.failure(rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping)
+			return report.failure(notRebuilt...)
 		})
 	}
 }
@@ -222,18 +239,34 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	s := objectScanFlags(set)
 	repair := set.Bool("repair", false, "remove doubled blocks from the index")
-	dryRun := set.Bool("dry-run", false, "with -repair: only say what would be removed")
-	sure := set.String("confirm", "", "`WORD` with -repair: the word remove, to show that it is meant")
+	leftovers := set.Bool("delete-leftovers", false, "have objects deleted that the index lacks, if all their profiles are in indexed blocks")
+	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only say what would be removed")
+	sure := set.String("confirm", "", "`WORD` with -repair or -delete-leftovers: the word remove, to show that it is meant")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if *repair && *sure != "remove" && !*dryRun {
+		if (*repair || *leftovers) && *sure != "remove" && !*dryRun {
 			return flags.Usagef("this cannot be undone: look with -dry-run first, then add -confirm remove")
 		}
 		return s.start(ctx, std, args, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 			var repeats []rebuild.Repeat
 			options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
+			if *leftovers {
+				if err := index.checkWhole(ctx); err != nil {
+					return err
+				}
+				report.Leftovers = &LeftoverReport{}
+				options.Leftover = report.Leftovers.note
+			}
 			var err error
 			if report.Counts, err = rebuild.Check(ctx, bucket, index, options); err != nil {
 				return err
+			}
+			if index.client.Incomplete() {
+				report.Warnings = append(report.Warnings, client.IncompleteText)
+			}
+			if *leftovers && !*dryRun {
+				if err := report.Leftovers.bury(ctx, index); err != nil {
+					return err
+				}
 			}
 			report.Removable = len(repeats)
 			if *repair && !*dryRun {

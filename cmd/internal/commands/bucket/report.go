@@ -23,6 +23,8 @@ type ScanReport struct {
 	rebuild.Counts
 	// Doubled blocks that -repair removes, or has removed.
 	Removable int `json:"removable"`
+	// Set with -delete-leftovers.
+	Leftovers *LeftoverReport `json:"leftovers,omitempty"`
 	// What became of a restore that waited for the command.
 	Restore string `json:"restore,omitempty"`
 	// What the command could not find out.
@@ -114,7 +116,7 @@ func (r *ScanReport) write(w io.Writer) error {
 	for _, verdict := range []rebuild.Verdict{
 		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
 		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
-		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy,
+		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous,
 	} {
 		if n := r.Verdicts[verdict]; n > 0 {
 			counts.Row(string(verdict), n)
@@ -135,6 +137,26 @@ func (r *ScanReport) write(w io.Writer) error {
 	}
 	if err == nil && r.Restore != "" {
 		_, err = fmt.Fprintf(w, "\n%s\n", r.Restore)
+	}
+	if err != nil {
+		return err
+	}
+	return r.writeLeftovers(w)
+}
+
+func (r *ScanReport) writeLeftovers(w io.Writer) (err error) {
+	unneeded := r.Verdicts[rebuild.Compacted] + r.Verdicts[rebuild.Unfinished] + r.Verdicts[rebuild.Repeated] + r.Verdicts[rebuild.Replaced]
+	switch l := r.Leftovers; {
+	case l == nil && r.Restore != "" && unneeded > 0:
+		_, err = fmt.Fprintln(w, "objects that are no longer needed stay in the bucket; see: skerry check objects -delete-leftovers -dry-run")
+	case l == nil:
+	case l.Tombstoned > 0:
+		_, err = fmt.Fprintf(w, "\n%s of %s (%s) got tombstones: compaction-workers delete them after the usual delay; see: skerry tombstones list\n",
+			output.Thousands(l.Tombstoned), output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
+	case l.Objects > 0:
+		_, err = fmt.Fprintf(w, "\n%s (%s) can be deleted: use -confirm remove in place of -dry-run\n", output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
+	default:
+		_, err = fmt.Fprintln(w, "\nthere are no leftovers that can be deleted")
 	}
 	return err
 }

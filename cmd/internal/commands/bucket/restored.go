@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc/codes"
 
 	"github.com/skerrydb/skerry/cmd/internal/backup"
@@ -31,12 +33,8 @@ func (i *clusterIndex) restorer() backup.Operator {
 // afterRestore has a rebuild catch up, if the cluster waits for that. It returns the restoration then.
 func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
 	m, err := i.restorer().Map(ctx)
-	var failed *client.Error
-	if errors.As(err, &failed) {
-		switch failed.Status.Code() {
-		case codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated:
-			err = nil // the warning about tombstones names -admin-addr, and doctor goes on asking for a rebuild
-		}
+	if noOperatorAccess(err) {
+		err = i.checkNoRestore(ctx, err)
 	}
 	r := m.GetCluster().GetRestoration()
 	switch {
@@ -59,16 +57,34 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	if options.DryRun {
 		return r, nil
 	}
+	if err := i.restorer().TakeOver(ctx, "the index catches up after a restore"); err != nil {
+		return nil, err
+	}
 	return r, i.restorer().Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may not have reached all groups
 }
 
-// endRestore lets compaction go on, unless the index has entries that must go, or the bucket seems to be another one.
+// noOperatorAccess reports whether a call failed because the operators' API is not there, or not for this caller.
+func noOperatorAccess(err error) bool {
+	var failed *client.Error
+	return errors.As(err, &failed) && slices.Contains([]codes.Code{codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated}, failed.Status.Code())
+}
+
+// checkNoRestore is for a rebuild without the operators' API, which only adds blocks. That is enough for Pyroscope's own
+// metastore, and for a cluster that was not restored. Any response of the index shows whether a restore is open.
+func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error {
+	if _, err := i.Lookup(ctx, "", 0, []string{ulid.Zero.String()}); err != nil {
+		return err
+	}
+	if i.client.Incomplete() {
+		return fmt.Errorf("the cluster was restored, and catching up needs the operators' API; nothing was changed: %w", noAccess)
+	}
+	return nil
+}
+
+// endRestore lets compaction go on, unless the index has entries that must go.
 func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration, report *ScanReport) (err error) {
 	if err := report.failure(rebuild.Absent, rebuild.Busy); err != nil {
 		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see above", err)
-	}
-	if report.Counts.Objects == 0 && report.Resumed == 0 {
-		return errors.New("the bucket has no blocks of that time; compaction stays paused: check the -storage settings, or run: skerry restore finish")
 	}
 	report.Restore, err = i.restorer().Finish(ctx, r)
 	return err

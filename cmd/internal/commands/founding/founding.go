@@ -20,9 +20,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
-	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -41,7 +42,8 @@ themselves: skerry node -join.
 With -restore the cluster begins with what a backup holds, and with its settings. It has
 the old cluster's number of groups and replicas, unless flags say otherwise. The -storage
 flags are for a backup in a bucket; see: skerry backup -help
-`
+
+` + bucket.TakeOverHelp
 
 // Command is skerry init.
 func Command() cli.Command {
@@ -50,7 +52,7 @@ func Command() cli.Command {
 		Setup: func(set *flag.FlagSet) cli.Action {
 			i := &initialization{now: time.Now, pause: pollPause, look: net.DefaultResolver.LookupNetIP}
 			i.client.Timeout = 10 * time.Second
-			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all founding nodes (-node.address of each, as the others reach it)")
+			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all founding nodes (any gRPC address of each; a HOST alone has port 9097)")
 			set.IntVar(&i.groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
 			set.IntVar(&i.streamGroups, "streams.groups", 0,
 				"`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
@@ -59,7 +61,8 @@ func Command() cli.Command {
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for that, and for each node to take its part")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
 			set.StringVar(&i.restore, "restore", "", "`BACKUP` fill the cluster from it: PLACE/ID, or a PLACE for its newest")
-			i.flags, i.places = set, config.PlaceFlags(set)
+			i.flags = set
+			i.takeOver, i.places = bucket.TakeOverFlags(set)
 			i.client.Security.Declare(set)
 			return i.run
 		},
@@ -79,6 +82,9 @@ type initialization struct {
 	flags           *flag.FlagSet
 	places          backup.Places
 	backup          *backup.Backup
+	takeOver        *bucket.TakeOver
+	// Whether the new cluster takes the place of the backup's, rather than being a copy beside it.
+	supersedes bool
 
 	now   func() time.Time
 	pause func(context.Context) error
@@ -91,6 +97,9 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 		return err
 	}
 	if err := i.checkNames(ctx, addresses); err != nil {
+		return err
+	}
+	if err := i.takeOver.Open(ctx); err != nil {
 		return err
 	}
 	if i.restore != "" {
@@ -118,6 +127,10 @@ func (i *initialization) establish(ctx context.Context, std cli.Streams, address
 	if err := i.checkRestore(plan); err != nil {
 		return err
 	}
+	if err := i.takeOver.CheckAccess(ctx, i.clientOf(nodes[0])); err != nil {
+		return err
+	}
+	i.warnUnlessSuperseding(std, plan)
 	if plan.again && len(plan.rest) == 0 && i.backup == nil {
 		_, err := fmt.Fprintf(std.Out, "\nThese nodes are already cluster %s: nothing to do.\n", plan.clusterID)
 		return err
@@ -150,12 +163,15 @@ func (i *initialization) check(args []string) ([]string, error) {
 	if len(args) > 0 {
 		return nil, flags.Usagef("unexpected argument %q: give all addresses to -nodes, with commas between them", args[0])
 	}
+	if i.takeOver.Wanted() && i.restore == "" {
+		return nil, flags.Usagef("-take-over needs -restore")
+	}
 	if i.nodes == "" {
 		return nil, flags.Usagef("-nodes is missing: want the addresses of the founding nodes, HOST:PORT,...")
 	}
 	addresses := strings.Split(i.nodes, ",")
 	for at := range addresses {
-		addresses[at] = strings.TrimSpace(addresses[at])
+		addresses[at] = client.WithPort(strings.TrimSpace(addresses[at]), signpost.NodePort)
 	}
 	if err := checkAddresses(addresses); err != nil {
 		return nil, flags.Usagef("-nodes: %w", err)
@@ -215,6 +231,9 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 	if err == nil && i.backup != nil {
 		err = i.backup.Prepare(m, i.reason)
 	}
+	if err == nil && i.supersedes {
+		m.GetCluster().Supersede(i.backup.GetMap().GetCluster()) // warnUnlessSuperseding reports a failure
+	}
 	return m, err
 }
 
@@ -235,6 +254,13 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 		// make long.
 		err := i.persist(ctx, peer, "Found", i.waitTimeout, func(ctx context.Context) error {
 			_, err := peer.node.Found(ctx, &nodev1.FoundRequest{Map: m, NodeId: node.id()})
+			if status.Code(err) != codes.FailedPrecondition {
+				return err
+			}
+			// Once a majority of the founders runs, a node with -join may enter the cluster before this call reaches it.
+			if hello, _ := peer.node.Hello(ctx, &nodev1.HelloRequest{}); hello.GetClusterId() == plan.clusterID {
+				return nil
+			}
 			return err
 		})
 		var failed *peerError

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/netfault"
+	"github.com/skerrydb/skerry/cmd/internal/signpost"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -108,7 +109,12 @@ func (e *peerError) Error() string {
 	if remedy := client.OtherProtocol(e.status.Message()); remedy != "" && failed.Unreachable() {
 		return fmt.Sprintf("%s: %s: %s", e.address, netfault.Plain(e.status.Message()), remedy)
 	}
+	referral, referred := signpost.In(e.status)
 	switch {
+	case referral.ToNodes:
+		return fmt.Sprintf("%s is a router without a node: give the address of each node; the router knows of %s", e.address, strings.Join(referral.Addresses, ", "))
+	case referred:
+		return fmt.Sprintf("%s: %s", e.address, failed.Error())
 	case e.what != "Hello" && e.status.Code() == codes.DeadlineExceeded:
 		return fmt.Sprintf("%s has answered, but not yet to %s after %s: it is busy, see its log", e.address, e.what, e.patience)
 	case e.status.Code() == codes.Unavailable && failed.Unreachable(), e.status.Code() == codes.DeadlineExceeded:

@@ -6,15 +6,20 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/status"
+
 	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Restore founds a cluster of waiting nodes that is laid out like the backup's, and fills it; or goes on with that.
-func Restore(ctx context.Context, std cli.Streams, c client.Client, addresses []string, b backup.Backup, reason string) error {
-	i := &initialization{client: c, wait: true, waitTimeout: 2 * time.Minute, now: time.Now, pause: pollPause}
+// Restore creates the successor of the backup's cluster from waiting nodes, and fills it; or goes on with that.
+// The successor has the same layout, and becomes the owner of the bucket.
+func Restore(ctx context.Context, std cli.Streams, c client.Client, addresses []string, b backup.Backup, reason string, takeOver *bucket.TakeOver) error {
+	i := &initialization{client: c, wait: true, waitTimeout: 2 * time.Minute, now: time.Now, pause: pollPause, takeOver: takeOver, supersedes: true}
 	i.restores(b, reason, nil)
 	return i.establish(ctx, std, addresses)
 }
@@ -29,7 +34,8 @@ func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	i.restores(b, client.Actor(), i.given())
-	return nil
+	i.supersedes = i.takeOver.Wanted()
+	return i.takeOver.CheckBackup(ctx, b)
 }
 
 // restores takes from the backup what flags do not say.
@@ -59,20 +65,57 @@ func (i *initialization) checkRestore(plan founding) error {
 	}
 }
 
-// fill loads the backup, unless that is done.
-func (i *initialization) fill(ctx context.Context, std cli.Streams, peers *peers, nodes []greeted, plan founding) error {
-	founders := map[string]nodev1.NodeServiceClient{}
-	for _, node := range nodes {
-		founders[node.id()] = nodev1.NamedClient(peers.at(node.address).conn, nodev1.Names{ClusterID: plan.clusterID, NodeID: node.id()}, true)
+// warnUnlessSuperseding warns if the old cluster will not be stopped although that was asked for. Only a cluster's first map can record it.
+func (i *initialization) warnUnlessSuperseding(std cli.Streams, plan founding) {
+	cluster := plan.layout.GetCluster()
+	if !i.supersedes || cluster.Supersedes(i.backup.Cluster()) {
+		return
 	}
-	answer, err := client.Call(ctx, &i.client, founders[nodes[0].id()].RangeMap, &nodev1.RangeMapRequest{})
-	if err == nil && !answer.GetMap().GetCluster().GetRestoration().Loading() {
-		_, err := fmt.Fprintln(std.Out, "the backup is loaded already: skerry doctor tells what is left to do")
+	why := "it was created without -take-over"
+	if cluster.FormatOrFirst() < clusterv1.EighthFormat {
+		why = "its nodes run an older release"
+	}
+	fmt.Fprintf(std.Err, "warning: cluster %s does not supersede the old cluster %s, because %s: the old nodes and routers do not stop by themselves, "+
+		"so make sure that they do not run\n", plan.clusterID, i.backup.Cluster(), why)
+}
+
+func (i *initialization) clientOf(node greeted) *client.Client {
+	c := i.client
+	c.Addr = node.address
+	return &c
+}
+
+// fill loads the backup, unless that is done, and then takes over as far as was asked for.
+func (i *initialization) fill(ctx context.Context, std cli.Streams, peers *peers, nodes []greeted, plan founding) error {
+	d := directory{i, plan.clusterID, map[string]nodev1.NodeServiceClient{}}
+	for _, node := range nodes {
+		d.founders[node.id()] = nodev1.NamedClient(peers.at(node.address).conn, nodev1.Names{ClusterID: plan.clusterID, NodeID: node.id()}, true)
+	}
+	outcome := "the backup is loaded already: skerry doctor tells what is left to do\n"
+	answer, err := client.Call(ctx, &i.client, d.founders[nodes[0].id()].RangeMap, &nodev1.RangeMapRequest{})
+	if err != nil || answer.GetMap().GetCluster().GetRestoration().Loading() {
+		if err := d.load(ctx, std, plan.layout); err != nil {
+			return fmt.Errorf("%w; the restore is not complete: repeat this command, it goes on where it was", err)
+		}
+		outcome = i.backup.Restored()
+	}
+	if i.takeOver.Wanted() {
+		fmt.Fprint(std.Out, i.backup.Loaded())
+		return i.takeOver.Catch(ctx, std, i.clientOf(nodes[0]))
+	}
+	if i.supersedes {
+		if err := d.operate(ctx, backup.TakingOver(i.reason)); err != nil {
+			return fmt.Errorf("the backup is loaded, but the cluster has not taken over its bucket: %s; repeat this command", status.Convert(err).Message())
+		}
+	}
+	_, err = fmt.Fprint(std.Out, outcome)
+	return err
+}
+
+func (d directory) load(ctx context.Context, std cli.Streams, first *clusterv1.RangeMap) error {
+	reach := func(id string) (backup.Node, error) { return d.founders[id], nil }
+	if err := backup.Shown(std, func(progress backup.Progress) error { return d.backup.Load(ctx, reach, first, progress) }); err != nil {
 		return err
 	}
-	if err := backup.Shown(std, func(progress backup.Progress) error { return i.backup.Fill(ctx, founders, plan.layout, progress) }); err != nil {
-		return fmt.Errorf("%w; the restore is not complete: repeat this command, it goes on where it was", err)
-	}
-	_, err = fmt.Fprint(std.Out, i.backup.Restored())
-	return err
+	return d.operate(ctx, backup.Advance(d.backup.GetId(), clusterv1.Restoration_STATE_LOADED))
 }

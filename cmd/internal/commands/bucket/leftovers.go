@@ -1,0 +1,75 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// leftoversPerTombstone keeps the deletions that a worker gets with one job short.
+const leftoversPerTombstone = 100
+
+// LeftoverReport is the outcome of -delete-leftovers.
+type LeftoverReport struct {
+	Objects uint64 `json:"objects"`
+	Bytes   uint64 `json:"bytes"`
+	// Those of the objects that have a tombstone now; none in a dry run.
+	Tombstoned uint64 `json:"tombstoned"`
+
+	found []rebuild.Leftover
+}
+
+func (r *LeftoverReport) note(leftover rebuild.Leftover) {
+	r.Objects++
+	r.Bytes += leftover.Bytes
+	r.found = append(r.found, leftover)
+}
+
+// checkWhole refuses an index that has not caught up: its blocks may yet be taken out, and so prove nothing.
+func (i *clusterIndex) checkWhole(ctx context.Context) error {
+	m, err := i.restorer().Map(ctx)
+	if err == nil && m.GetCluster().GetRestoration().Open() {
+		return errors.New("the cluster was restored, and has not caught up with the bucket: run skerry rebuild first; nothing was deleted")
+	}
+	return err
+}
+
+// bury gives the leftovers tombstones. The cluster refuses a tombstone that names a block of its index.
+func (r *LeftoverReport) bury(ctx context.Context, index *clusterIndex) error {
+	if err := index.checkWhole(ctx); err != nil { // a recovery may have begun during the scan
+		return err
+	}
+	type owner struct {
+		tenant       string
+		shard, level uint32
+	}
+	byOwner := map[owner][]string{}
+	for _, l := range r.found {
+		of := owner{l.Tenant, l.Shard, l.Level}
+		byOwner[of] = append(byOwner[of], l.ID)
+	}
+	for of, all := range byOwner {
+		for ids := range slices.Chunk(all, leftoversPerTombstone) {
+			tombstone := &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
+				Name: "leftovers " + metastorev1.JobName(ids, of.tenant, of.shard, of.level), Tenant: of.tenant, Shard: of.shard, CompactionLevel: of.level, Blocks: ids,
+			}}
+			answer, err := ask(ctx, index.operator, index.admin.ImportTombstones, &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}})
+			if err != nil {
+				return fmt.Errorf("not all leftovers have a tombstone, repeat the command: %w", err)
+			}
+			if !slices.Contains(answer.GetOutcomes(), raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE) {
+				r.Tombstoned += uint64(len(ids))
+			}
+		}
+	}
+	if r.Tombstoned < r.Objects {
+		return fmt.Errorf("%d leftovers got no tombstone, because the index has gained some of them meanwhile: repeat the command", r.Objects-r.Tombstoned)
+	}
+	return nil
+}

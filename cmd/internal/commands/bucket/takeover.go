@@ -1,0 +1,229 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// TakeOverHelp follows in the help of commands that have -take-over.
+const TakeOverHelp = `With -take-over the cluster takes the place of the lost one: it becomes the owner of the
+bucket, catches up with it as skerry rebuild does, and resumes compaction. That needs the
+nodes' -storage settings or -config.file, and the roles operate and write. The bucket and
+the roles are checked before anything is changed.
+`
+
+const (
+	// Blocks that are in a transfer cannot be taken out. The catch-up is made this often while it meets some, with this pause.
+	busyAttempts, busyPause = 5, 2 * time.Second
+	// loadedTimeout is how long the cluster may take to report that the backup is loaded.
+	loadedTimeout = time.Minute
+)
+
+// TakeOver is the flag -take-over: the steps that follow the loading of a backup.
+type TakeOver struct {
+	wanted, dropAbsent bool
+	settings           func() (objects.Options, error)
+	bucket             objects.Bucket
+}
+
+// TakeOverFlags declares the flags, with those of the bucket. The places of backups share the latter.
+func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
+	t := &TakeOver{settings: config.ObjectFlags(set)}
+	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; not for a copy beside a live cluster")
+	set.BoolVar(&t.dropAbsent, "drop-absent", false, "with -take-over: take out all blocks whose objects are gone, such as those that expired")
+	return t, config.PlacesOf(set, t.settings)
+}
+
+// Wanted reports whether the flag is given. It is false for nil. All other methods do nothing unless it is true.
+func (t *TakeOver) Wanted() bool { return t != nil && t.wanted }
+
+// Bucket is the one that Open has opened.
+func (t *TakeOver) Bucket() objects.Bucket { return t.bucket }
+
+// Open opens the bucket, and checks that it can be listed. It must come before a place of backups is opened, because
+// that overwrites the bucket's name in the flags.
+func (t *TakeOver) Open(ctx context.Context) error {
+	if !t.Wanted() {
+		if t != nil && t.dropAbsent {
+			return flags.Usagef("-drop-absent needs -take-over")
+		}
+		return nil
+	}
+	options, err := t.settings()
+	if err != nil {
+		return fmt.Errorf("-take-over needs the bucket: %w", err)
+	}
+	if t.bucket, err = objects.Open(options, prometheus.NewRegistry()); err != nil {
+		return fmt.Errorf("-take-over needs the bucket: %w; nothing was changed", err)
+	}
+	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {
+		found, err := rebuild.HasAny(ctx, t.bucket, prefix)
+		if err != nil {
+			return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
+		}
+		if found {
+			return nil
+		}
+	}
+	return t.wrongBucket("has no blocks")
+}
+
+func (t *TakeOver) wrongBucket(why string) error {
+	if t.dropAbsent {
+		return nil
+	}
+	return fmt.Errorf("%s %s; nothing was changed: check the -storage settings; if they are right and the blocks have expired, add -drop-absent", t.bucket, why)
+}
+
+// CheckBackup refuses a bucket that is not the one of the backup's cluster. The catch-up would add another cluster's blocks.
+func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
+	if !t.Wanted() {
+		return nil
+	}
+	samples, err := b.OldestWaiting(ctx)
+	if err != nil || len(samples) == 0 {
+		return err
+	}
+	known, err := rebuild.Recognises(ctx, t.bucket, samples)
+	if err != nil {
+		return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
+	}
+	if !known {
+		return t.wrongBucket("does not seem to be the bucket of backup " + b.GetId() + ": it has neither its blocks nor blocks that were made of them")
+	}
+	return nil
+}
+
+// CheckAccess checks that the caller reaches the services that Run needs, and has their roles. It sends empty requests,
+// which change nothing, and which a node without a cluster answers too.
+func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
+	if !t.Wanted() {
+		return nil
+	}
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	index := newClusterIndex(c, conn, "")
+	_, err = ask(ctx, c, index.admin.ImportTombstones, &adminv1.ImportTombstonesRequest{})
+	if err == nil {
+		err = index.Add(ctx, nil)
+	}
+	var empty *rebuild.RefusedError
+	if err == nil || errors.As(err, &empty) {
+		return nil
+	}
+	return fmt.Errorf("-take-over needs the roles operate and write, and nodes of this release; nothing was changed: %w", err)
+}
+
+// Catch is Run at the address of the client. If the restore stays open, its error says how to go on.
+func (t *TakeOver) Catch(ctx context.Context, std cli.Streams, c *client.Client) error {
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	complete, err := t.Run(ctx, std, c, conn)
+	if !complete {
+		return fmt.Errorf("%w; the backup is loaded, but the take-over is not complete: repeat this command, it goes on where it was", err)
+	}
+	return err
+}
+
+// Run takes over the bucket, catches up with it, and resumes compaction. It can be repeated. If the restore is complete,
+// an error is about single objects that could not be added.
+func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, conn *grpc.ClientConn) (complete bool, err error) {
+	index := newClusterIndex(c, conn, "")
+	restoration, err := index.awaitLoaded(ctx)
+	if err != nil {
+		return false, err
+	}
+	if !restoration.Open() {
+		if err := index.restorer().TakeOver(ctx, "-take-over was repeated"); err != nil {
+			return false, err
+		}
+		outcome, err := index.restorer().Resume(ctx, restoration)
+		if err != nil {
+			return false, err
+		}
+		_, err = fmt.Fprintln(std.Out, outcome)
+		return true, err
+	}
+	fmt.Fprintf(std.Out, "taking over %s, and catching up with it\n", output.OneLine(t.bucket.String()))
+	report, err := t.catchUp(ctx, std, index)
+	for attempt := 1; err == nil && report.Verdicts[rebuild.Busy] > 0 && attempt < busyAttempts; attempt++ {
+		fmt.Fprintf(std.Out, "%s in a transfer: looking again\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
+		select {
+		case <-ctx.Done():
+			return false, client.ErrInterrupted
+		case <-time.After(busyPause):
+		}
+		report, err = t.catchUp(ctx, std, index)
+	}
+	if ctx.Err() != nil {
+		return false, client.ErrInterrupted
+	}
+	if err != nil {
+		return false, err
+	}
+	if err := index.endRestore(ctx, restoration, report); err != nil {
+		return false, errors.Join(report.write(std.Out), err)
+	}
+	return true, errors.Join(report.write(std.Out), report.failure(notRebuilt...))
+}
+
+// awaitLoaded returns the cluster's restoration. Without a leader of the directory, a router reports its own map, which may be late.
+func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
+	_ = backup.Insist(ctx, loadedTimeout, func() error { // err has the same error, worded for people
+		var m *clusterv1.RangeMap
+		m, err = i.restorer().Map(ctx)
+		restoration = m.GetCluster().GetRestoration()
+		if restoration.Loading() {
+			err = backup.ErrLoading
+		}
+		if err == nil || noOperatorAccess(err) {
+			return nil
+		}
+		return status.Error(codes.Unavailable, err.Error())
+	})
+	return restoration, err
+}
+
+// catchUp is one pass of skerry rebuild -since.
+func (t *TakeOver) catchUp(ctx context.Context, std cli.Streams, index *clusterIndex) (*ScanReport, error) {
+	now := time.Now()
+	report := newScanReport(std, t.bucket.String(), defaultListed, now)
+	defer report.clear()
+	// afterRestore moves Since back as far as is needed.
+	options := rebuild.Options{Since: now, Concurrency: defaultConcurrency, Now: now, Found: report.found, Progress: report.progress}
+	_, err := index.afterRestore(ctx, &options, t.dropAbsent)
+	if err != nil {
+		return nil, err
+	}
+	if options.Tombstones, report.Warnings, err = index.tombstones(ctx); err != nil {
+		return nil, err
+	}
+	report.Counts, err = rebuild.Run(ctx, t.bucket, index, options)
+	return report, err
+}

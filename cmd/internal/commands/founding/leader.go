@@ -1,0 +1,78 @@
+package founding
+
+import (
+	"context"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// directory sends requests to the leader of a new cluster's directory. It uses the node API, so the role node is enough.
+type directory struct {
+	*initialization
+	clusterID string
+	founders  map[string]nodev1.NodeServiceClient
+}
+
+// operate repeats a request while leaders change.
+func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) error {
+	request.Actor = client.Actor()
+	return backup.Insist(ctx, d.waitTimeout, func() (err error) {
+		for _, founder := range d.founders {
+			err = d.operateAt(ctx, founder, request)
+			if leader := leaderIn(err); leader != "" {
+				err = d.operateAtLeader(ctx, founder, leader, request)
+			}
+			if err == nil {
+				break
+			}
+		}
+		return err
+	})
+}
+
+func (d directory) operateAt(ctx context.Context, node nodev1.NodeServiceClient, request *nodev1.OperateRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, d.client.Timeout)
+	defer cancel()
+	_, err := node.Operate(ctx, request)
+	return err
+}
+
+// operateAtLeader also finds a leader that is no founder: nodes join while a backup is loaded.
+func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServiceClient, leader string, request *nodev1.OperateRequest) error {
+	if known := d.founders[leader]; known != nil {
+		return d.operateAt(ctx, known, request)
+	}
+	limited, cancel := context.WithTimeout(ctx, d.client.Timeout)
+	defer cancel()
+	hello, err := founder.Hello(limited, &nodev1.HelloRequest{})
+	if err != nil {
+		return err
+	}
+	for _, node := range hello.GetNodes() {
+		if node.GetNodeId() != leader {
+			continue
+		}
+		other, err := dialPeers(d.client, []string{node.GetApiAddress()})
+		if err != nil {
+			return err
+		}
+		defer other.close()
+		return d.operateAt(ctx, nodev1.NamedClient(other.all[0].conn, nodev1.Names{ClusterID: d.clusterID, NodeID: leader}, true), request)
+	}
+	return d.operateAt(ctx, founder, request)
+}
+
+// leaderIn returns the leader that a refusal names, if any.
+func leaderIn(err error) string {
+	for _, detail := range status.Convert(err).Details() {
+		if route, ok := detail.(*clusterv1.RouteError); ok {
+			return route.GetLeaderNodeId()
+		}
+	}
+	return ""
+}
