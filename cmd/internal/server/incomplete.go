@@ -27,7 +27,8 @@ func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryS
 // describeIndex needs the router.
 func (s *server) describeIndex() {
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_index_incomplete", Help: "1 from a restore or recovery until the index has caught up with the bucket. Results of queries are incomplete meanwhile.",
+		Name: "skerry_index_incomplete",
+		Help: "1 from a restore or recovery until the index has caught up with the bucket. Results of queries are incomplete meanwhile.",
 	}, func() float64 {
 		if s.incomplete() {
 			return 1

@@ -91,7 +91,9 @@ func serviceOf(method string) string {
 	return service
 }
 
-func (f *follower) unary(ctx context.Context, method string, request, response any, first *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+func (f *follower) unary(ctx context.Context, method string, request, response any, first *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
+) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, commandHeader, "1")
 	service := serviceOf(method)
 	at := f.placeOf(service, first)

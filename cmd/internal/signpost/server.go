@@ -109,12 +109,12 @@ func (f forCommands) RegisterService(service *grpc.ServiceDesc, implementation a
 	guarded := *service
 	guarded.Methods = slices.Clone(service.Methods)
 	for i, method := range service.Methods {
-		guarded.Methods[i].Handler = func(implementation any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+		guarded.Methods[i].Handler = func(server any, ctx context.Context, decode func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
 			if len(metadata.ValueFromIncomingContext(ctx, commandHeader)) == 0 {
 				return nil, status.Errorf(codes.Unimplemented,
 					"unknown service %s: this port is for nodes and operators; Pyroscope needs the -grpc.address of a router", service.ServiceName)
 			}
-			return method.Handler(implementation, ctx, decode, interceptor)
+			return method.Handler(server, ctx, decode, next)
 		}
 	}
 	f.server.RegisterService(&guarded, implementation)
