@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/storage/compactions"
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
 // Engine is one store directory shared by many namespaces, each a database of its own. All methods
@@ -212,6 +213,9 @@ func (e *Engine) Drop(namespace uint64) error {
 		return ErrDatabaseReadOnly
 	}
 	ns, err := e.namespace(namespace)
+	if paced.IsDamage(err) {
+		return e.dropUnreadable(namespace)
+	}
 	if err != nil {
 		return err
 	}
@@ -222,6 +226,17 @@ func (e *Engine) Drop(namespace uint64) error {
 	}
 	e.durable.written.Add(1)
 	ns.txID = firstTxID
+	return e.syncer.sync()
+}
+
+// dropUnreadable drops a namespace whose meta row is damaged. Nobody can have a handle on it.
+func (e *Engine) dropUnreadable(id uint64) error {
+	span := rowstore.Namespace{ID: id}
+	span.Lower, span.Upper = namespaceSpan(id)
+	if err := e.store.Drop(span); err != nil {
+		return fmt.Errorf("kv: drop namespace %d: %w", id, err)
+	}
+	e.durable.written.Add(1)
 	return e.syncer.sync()
 }
 

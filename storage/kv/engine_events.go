@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
 // flushDelayDeleteRange is how long a range deletion waits in memory for company. Compaction
@@ -26,6 +28,7 @@ type engineEvents struct {
 	diskSlow   atomic.Uint64
 	failures   atomic.Uint64
 	health     health
+	damage     paced.Damage
 
 	mu         sync.Mutex
 	flushEnded error                   // of the latest flush
@@ -60,6 +63,7 @@ func (e *engineEvents) listener() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: e.backgroundError,
 		CompactionEnd: func(i pebble.CompactionInfo) {
+			e.damage.CompactionEnded(i)
 			if i.Err == nil {
 				e.health.succeeded(&e.health.compaction)
 			}
@@ -111,6 +115,7 @@ func (e *engineEvents) flushFailures() (failed <-chan error, end func()) {
 
 func (e *engineEvents) dataCorruption(i pebble.DataCorruptionInfo) {
 	e.failures.Add(1)
+	e.damage.Found(i)
 	e.log.Error("corrupt data found", zap.String("path", i.Path), zap.Error(i.Details))
 }
 
@@ -135,6 +140,7 @@ func (e *engineEvents) stallBegin(i pebble.WriteStallBeginInfo) {
 	e.stalls.Add(1)
 	e.stalledAt.Store(time.Now().UnixNano())
 	e.health.stalled(i.Reason)
+	e.damage.Stalled(i.Reason)
 	e.log.Warn("writes stalled", zap.String("reason", i.Reason))
 }
 
@@ -143,4 +149,5 @@ func (e *engineEvents) stallEnd() {
 		e.stallNanos.Add(time.Now().UnixNano() - at)
 	}
 	e.health.stalled("")
+	e.damage.Stalled("")
 }

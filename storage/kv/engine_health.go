@@ -86,3 +86,6 @@ func (h *health) reason() string {
 // return meanwhile, and reads are not held up; but until it passes nothing more becomes durable with
 // NoWAL, and in the end commits wait. It passes by itself when the cause does.
 func (e *Engine) Stalled() (reason string) { return e.events.health.reason() }
+
+// Damage returns an error that names a damaged file of the store, if a read or a compaction has met one. See paced.Damage.
+func (e *Engine) Damage() (blocksWrites bool, err error) { return e.events.damage.Check(e.opts.FS) }

@@ -132,7 +132,8 @@ func (tx *Tx) Copy(w io.Writer) error {
 	return err
 }
 
-func (tx *Tx) writeStream(s *streamWriter) error {
+func (tx *Tx) writeStream(s *streamWriter) (err error) {
+	defer Unreadable(&err)
 	s.header(uint64(tx.ID()), tx.root.Sequence())
 	it := tx.newIterator(tx.root.lower, tx.root.upper)
 	defer tx.freeIterator(it)

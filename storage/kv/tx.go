@@ -106,7 +106,7 @@ func (tx *Tx) ID() int {
 	if tx.id == 0 && tx.db != nil {
 		meta, err := readMeta(tx.rows, tx.db.ns)
 		if err != nil {
-			panic(err)
+			panic(fmt.Errorf("%w: %w", ErrRead, err))
 		}
 		tx.id = meta.txID
 	}

@@ -1,8 +1,10 @@
-// Package paced keeps Pebble from hammering a full or broken disk: it tries a flush or a
-// compaction that failed again at once, for ever.
+// Package paced holds what both Pebbles of a node do about a failing disk. It keeps Pebble from hammering a full or broken
+// disk: Pebble repeats a failed flush or compaction at once, for ever. It also makes a start safe against a loss of power,
+// and remembers damaged files.
 package paced
 
 import (
+	"errors"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -53,7 +55,15 @@ func New(inner vfs.FS, pace *Pace) *FS {
 func (f *FS) Hurry() { close(f.closed) }
 
 // Create makes a file, after a while if it is a table and background work fails.
+//
+// Before a marker file it syncs the directory. Pebble names its new MANIFEST in a marker without that sync, so after a loss
+// of power the marker could be there and the MANIFEST missing (cockroachdb/pebble issue 5825).
 func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.HasPrefix(f.PathBase(name), "marker.") {
+		if err := f.syncDir(f.PathDir(name)); err != nil {
+			return nil, err
+		}
+	}
 	if delay := f.pace.Delay(); delay > 0 && strings.HasSuffix(name, ".sst") {
 		timer := time.NewTimer(delay)
 		defer timer.Stop()
@@ -63,6 +73,14 @@ func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 		}
 	}
 	return f.FS.Create(name, category)
+}
+
+func (f *FS) syncDir(path string) error {
+	dir, err := f.OpenDir(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // Unwrap returns the file system below.
