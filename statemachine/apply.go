@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// handler applies one command. A refusal is a result; an error stops the node.
+// handler applies one command. A refusal is a result; an error stops the replica.
 // A handler changes nothing before it knows that it will not refuse.
 type handler func(*update, *raftlogv1.Command) (*raftlogv1.Result, error)
 

@@ -96,6 +96,12 @@ func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, []*raftlogv1.Move, 
 func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 	known := m.group
 	m.group = nil
+	committed := false
+	defer func() {
+		if !committed { // also after a panic
+			m.forget()
+		}
+	}()
 	err := m.db.Update(func(tx *kv.Tx) error {
 		if known == nil {
 			var err error
@@ -105,9 +111,9 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 		}
 		return fn(tx, known)
 	})
+	committed = err == nil
 	switch {
-	case err != nil:
-		m.forget()
+	case !committed:
 	case m.off:
 		m.blocks = &metastorev1.BlockDecoder{}
 	default:

@@ -1,0 +1,54 @@
+package statemachine
+
+import (
+	"errors"
+	"sort"
+
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// Culprit returns the first command with which the next entry fails or panics, and nil if no command is to blame.
+// It changes nothing. Tables write part of their rows only at the end of a transaction, so the command that was running
+// at the time of an error may be innocent: Culprit tries prefixes of the entry instead.
+func (m *Machine) Culprit(next sm.Entry) *raftlogv1.Command {
+	m.applying.Lock()
+	defer m.applying.Unlock()
+	entry, err := raftlogv1.DecodeEntry(next.Cmd)
+	if err != nil {
+		return nil
+	}
+	commands := entry.GetCommands()
+	length := sort.Search(len(commands)+1, func(length int) bool {
+		entry.Commands = commands[:length]
+		return !m.wouldApply(next.Index, entry)
+	})
+	if length == 0 || length > len(commands) {
+		return nil
+	}
+	return commands[length-1]
+}
+
+var errRollBack = errors.New("the transaction was only a trial")
+
+// wouldApply applies an entry in a transaction that is rolled back.
+func (m *Machine) wouldApply(index uint64, entry *raftlogv1.Entry) (applies bool) {
+	encoded, err := entry.MarshalVT()
+	if err != nil {
+		return false
+	}
+	defer func() { _ = recover() }() // a panic is a failure like any other here
+	err = m.memory.update(func(tx *kv.Tx, known *groupState) error {
+		u := m.newUpdate(tx, known)
+		if _, err := u.entry(sm.Entry{Index: index, Cmd: encoded}); err != nil {
+			return err
+		}
+		if err := u.finish(); err != nil {
+			return err
+		}
+		return errRollBack
+	})
+	return errors.Is(err, errRollBack)
+}
