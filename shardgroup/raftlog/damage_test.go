@@ -7,14 +7,18 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
 func tryOpen(fs vfs.FS) (*Log, error) {
@@ -71,9 +75,12 @@ func TestDamageIsTold(t *testing.T) {
 		opened, err := tryOpen(fs)
 		if err == nil {
 			_, _, err = opened.IterateEntries(nil, 0, of.ShardID, of.ReplicaID, 1, want.last()+1, noLimit)
+			if checked := opened.Check(of.ShardID, of.ReplicaID, 0); !errors.Is(checked, ErrDamaged) {
+				t.Errorf("%s: the check finds %v", name, checked)
+			}
 			must(t, opened.Close())
 		}
-		if !errors.Is(err, errDamaged) || !strings.Contains(err.Error(), segmentSuffix) {
+		if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), segmentSuffix) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -122,7 +129,7 @@ func TestLostSealIsTold(t *testing.T) {
 			must(t, vfs.CopyAcrossFS(disk, file.path, old, file.path))
 		}
 		must(t, l.Close())
-		if _, err := tryOpen(old); !errors.Is(err, errDamaged) {
+		if _, err := tryOpen(old); !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -270,10 +277,57 @@ func TestOldEntriesAreTold(t *testing.T) {
 	rewrite(t, fs, path, func(b []byte) []byte { return append(b[:pageBytes/2], r.firstUse[pageBytes/2:]...) })
 	crashed := openIn(t, fs)
 	defer crashed.Close()
-	if got, _, err := crashed.IterateEntries(nil, 0, 1, 1, index, index+1, noLimit); !errors.Is(err, errDamaged) {
+	if got, _, err := crashed.IterateEntries(nil, 0, 1, 1, index, index+1, noLimit); !errors.Is(err, ErrDamaged) {
 		t.Errorf("entry %d: %d entries, %v", index, len(got), err)
 	}
-	if err := crashed.empty(crashed.journal.active()); !errors.Is(err, errDamaged) {
+	if err := crashed.empty(crashed.journal.active()); !errors.Is(err, ErrDamaged) {
 		t.Errorf("it became a row: %v", err)
+	}
+}
+
+// Damage in the rows of a new log is reported if many saves follow it, and does not pass for the log's end.
+func TestDamagedRowsOfANewLog(t *testing.T) {
+	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
+	l, want := openIn(t, disk), &expected{}
+	defer l.Close()
+	for range 150 {
+		must(t, grow(l, of, want, 1<<10))
+	}
+	fs := disk.CrashClone(vfs.CrashCloneCfg{})
+	names, err := fs.List("log")
+	must(t, err)
+	newest := slices.Max(slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") }))
+	rewrite(t, fs, "log/"+newest, func(b []byte) []byte { b[10<<10] ^= 1; return b })
+	if opened, err := tryOpen(fs); err == nil {
+		last, _ := opened.Last(of.ShardID, of.ReplicaID)
+		t.Errorf("the log opens, and ends at entry %d of 150", last)
+		must(t, opened.Close())
+	}
+}
+
+// A wrong checksum in a table is an error for the replica that it hits, and no panic.
+func TestDamagedTable(t *testing.T) {
+	one, two, disk := id{ShardID: 1, ReplicaID: 1}, id{ShardID: 2, ReplicaID: 1}, vfs.NewMem()
+	l, first, second := openIn(t, disk), &expected{}, &expected{}
+	for range 40 {
+		must(t, errors.Join(grow(l, one, first, 1<<10), grow(l, two, second, 1<<10)))
+	}
+	must(t, l.db.Flush())
+	levels, err := l.db.SSTables()
+	must(t, errors.Join(err, l.Close()))
+	rewrite(t, disk, fmt.Sprintf("log/%s.sst", levels[0][0].BackingSSTNum), func(b []byte) []byte { b[10] ^= 1; return b })
+	l, err = open(disk, "log", time.Hour, zap.NewNop(), prometheus.NewRegistry())
+	must(t, err)
+	defer l.Close()
+	if err := l.Check(one.ShardID, one.ReplicaID, 1); !paced.IsDamage(err) {
+		t.Errorf("the check finds %v", err)
+	}
+	if _, err := l.Damage(); err == nil {
+		t.Error("the file is not reported")
+	}
+	must(t, grow(l, two, second, 10))
+	got, _, err := l.IterateEntries(nil, 0, two.ShardID, two.ReplicaID, 1, 42, noLimit)
+	if err != nil || len(got) != 41 {
+		t.Errorf("the other replica has %d entries: %v", len(got), err)
 	}
 }

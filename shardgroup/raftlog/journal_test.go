@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -357,15 +358,28 @@ func TestJournalWaitsUntilAllowed(t *testing.T) {
 	}
 }
 
-// Who asks a closed log gets an error.
+// Every call on a closed log returns an error.
 func TestCallsAfterClose(t *testing.T) {
 	l := openJournaled(t, vfs.NewMem())
 	must(t, l.Close())
-	_, last := l.Last(1, 1)
-	for _, err := range []error{last, l.RemoveEntriesTo(1, 1, 1), grow(l, id{ShardID: 1, ReplicaID: 1}, &expected{}, 10)} {
-		if !errors.Is(err, errClosed) {
-			t.Error(err)
+	// By reflection, so that no later method is forgotten.
+	log := reflect.ValueOf(l)
+	for i := range log.NumMethod() {
+		name, method := log.Type().Method(i).Name, log.Method(i)
+		if name == "Name" || name == "BinaryFormat" || name == "Damage" { // these do not use the disk's contents
+			continue
 		}
+		var arguments []reflect.Value
+		for n := range method.Type().NumIn() {
+			arguments = append(arguments, reflect.Zero(method.Type().In(n)))
+		}
+		results := method.Call(arguments)
+		if err, _ := results[len(results)-1].Interface().(error); !errors.Is(err, errClosed) {
+			t.Errorf("%s returns %v", name, err)
+		}
+	}
+	if err := grow(l, id{ShardID: 1, ReplicaID: 1}, &expected{}, 10); !errors.Is(err, errClosed) {
+		t.Error(err)
 	}
 }
 

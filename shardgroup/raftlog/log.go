@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -86,6 +87,7 @@ type Log struct {
 	fs      *paced.FS
 	log     *zap.Logger
 	metrics *metrics
+	events  *events
 	// Bytes of entries; tests have less.
 	maxBatch int
 	// Told how long each sync took; may be nil.
@@ -107,6 +109,13 @@ type Log struct {
 	journal  journal
 	record   []byte // the last one, for its room
 	failed   error
+
+	// Held for reading by the calls that use Pebble without the locks above. It is taken last.
+	using  sync.RWMutex
+	closed bool
+	// Only the first Close does anything.
+	closing  atomic.Bool
+	readOnly bool
 }
 
 var _ raftio.ILogDB = (*Log)(nil)
@@ -116,16 +125,27 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 	metrics := newMetrics(registerer)
 	events := newEvents(log, metrics)
 	pacedFS := paced.New(fs, &events.pace)
-	db, err := compactions.Open(dir, pebbleOptions(pacedFS, events), compactAfter)
+	options := pebbleOptions(pacedFS, events)
+	_, options.ReadOnly = fs.(readOnlyFS)
+	_, absent := fs.Stat(dir)
+	db, err := compactions.Open(dir, options, compactAfter)
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft log in %s: %w", dir, err)
 	}
 	l := &Log{
-		db: db, fs: pacedFS, log: log, metrics: metrics, maxBatch: maxBatchBytes,
+		db: db, fs: pacedFS, log: log, metrics: metrics, events: events, maxBatch: maxBatchBytes, readOnly: options.ReadOnly,
 		journaling: func() bool { return false }, spareWanted: make(chan struct{}, 1), stop: func() {}, rest: func() {},
 		replicas: map[id]*replica{}, journal: journal{fs: fs, dir: fs.PathJoin(dir, "journal"), sizes: defaultSizes},
 	}
-	if err = l.openJournal(); err == nil {
+	if absent != nil {
+		// Pebble starts a new store's first write-ahead log in an old format, in which any damage passes for the end.
+		// A flush starts the next one.
+		err = db.Flush()
+	}
+	if err == nil {
+		err = l.openJournal()
+	}
+	if err == nil {
 		err = metrics.register(db)
 	}
 	if err != nil {
@@ -171,9 +191,22 @@ func (*Log) BinaryFormat() uint32 { return binaryFormat }
 
 var errClosed = errors.New("the Raft log is closed")
 
+// whileOpen runs a function that uses Pebble, unless the log is closed: Pebble would panic then.
+func (l *Log) whileOpen(use func() error) error {
+	l.using.RLock()
+	defer l.using.RUnlock()
+	if l.closed {
+		return errClosed
+	}
+	return use()
+}
+
 // Close implements raftio.ILogDB. Commit indexes that were not worth a sync are
-// stored, so that the next start knows all that was committed.
+// stored, so that the next start knows all that was committed. All later calls return an error.
 func (l *Log) Close() error {
+	if l.closing.Swap(true) {
+		return errClosed
+	}
 	l.stop()
 	l.fs.Hurry()
 	l.working.Wait()
@@ -181,8 +214,13 @@ func (l *Log) Close() error {
 	for _, r := range l.replicas {
 		r.keepState()
 	}
-	err := l.sealWith(nil)
-	l.failed = errClosed
+	var err error
+	if !l.readOnly {
+		err = l.sealWith(nil)
+	}
+	l.using.Lock()
+	defer l.using.Unlock()
+	l.failed, l.closed = errClosed, true
 	l.metrics.unregister()
 	return errors.Join(err, l.journal.close(), l.db.Close())
 }

@@ -25,9 +25,11 @@ func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 		Logger:             events,
 		EventListener: &pebble.EventListener{
 			BackgroundError: events.background,
-			CompactionEnd:   func(i pebble.CompactionInfo) { events.ended(i.Err) },
+			CompactionEnd:   events.compacted,
+			DataCorruption:  events.corrupted,
 			FlushEnd:        func(i pebble.FlushInfo) { events.ended(i.Err) },
-			WriteStallBegin: func(pebble.WriteStallBeginInfo) { events.metrics.stalls.Inc() },
+			WriteStallBegin: events.stalled,
+			WriteStallEnd:   func() { events.damage.Stalled("") },
 		},
 		CacheSize:                   8 << 20,
 		MaxOpenFiles:                256,
@@ -51,6 +53,7 @@ type events struct {
 	log     *zap.Logger
 	metrics *metrics
 	pace    paced.Pace
+	damage  paced.Damage
 }
 
 func newEvents(log *zap.Logger, metrics *metrics) *events {
@@ -79,6 +82,21 @@ func (e *events) ended(err error) {
 	if err == nil {
 		e.pace.Succeeded()
 	}
+}
+
+func (e *events) compacted(info pebble.CompactionInfo) {
+	e.damage.CompactionEnded(info)
+	e.ended(info.Err)
+}
+
+func (e *events) corrupted(info pebble.DataCorruptionInfo) {
+	e.damage.Found(info)
+	e.log.Error("a file of the Raft log is damaged", zap.String("path", info.Path), zap.Error(info.Details))
+}
+
+func (e *events) stalled(info pebble.WriteStallBeginInfo) {
+	e.metrics.stalls.Inc()
+	e.damage.Stalled(info.Reason)
 }
 
 func (e *events) background(err error) {

@@ -28,24 +28,13 @@ func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.Ra
 	if r.last <= snapshotIndex {
 		return state, nil
 	}
-	iterator, err := l.entries(r.id, snapshotIndex, 0)
+	first, err := l.firstFrom(r, snapshotIndex)
 	if err != nil {
 		return raftio.RaftState{}, err
 	}
-	first := r.last + 1
-	if iterator.First() {
-		first = min(first, indexOf(iterator.Key()))
-	}
-	if placed := r.places[r.places.from(snapshotIndex):]; len(placed) > 0 {
-		first = min(first, placed[0].index)
-	}
 	state.FirstIndex, state.EntryCount = first, r.last+1-first
-	if err := iterator.Close(); err != nil {
-		return raftio.RaftState{}, err
-	}
 	if state.EntryCount == 0 || state.FirstIndex > snapshotIndex+1 {
-		return raftio.RaftState{}, fmt.Errorf("the Raft log of group %d: entries begin at %d, the snapshot ends at %d; %s",
-			groupID, state.FirstIndex, snapshotIndex, damageRemedy)
+		return raftio.RaftState{}, fmt.Errorf("%w: group %d: entries begin at %d, the snapshot ends at %d", ErrDamaged, groupID, state.FirstIndex, snapshotIndex)
 	}
 	return state, nil
 }
@@ -174,7 +163,13 @@ func (l *Log) GetBootstrapInfo(groupID, replicaID uint64) (raftpb.Bootstrap, err
 }
 
 // ListNodeInfo implements raftio.ILogDB.
-func (l *Log) ListNodeInfo() ([]raftio.NodeInfo, error) { return l.list(kindBootstrap) }
+func (l *Log) ListNodeInfo() (all []raftio.NodeInfo, err error) {
+	err = l.whileOpen(func() error {
+		all, err = l.list(kindBootstrap)
+		return err
+	})
+	return all, err
+}
 
 // list returns the replicas that have a row of a kind.
 func (l *Log) list(kind byte) ([]id, error) {
@@ -186,7 +181,7 @@ func (l *Log) list(kind byte) ([]id, error) {
 	for ok := iterator.First(); ok; ok = iterator.Next() {
 		of, known := decodeRow(iterator.Key())
 		if !known {
-			return nil, errors.Join(fmt.Errorf("the Raft log has a bad key %x; %s", iterator.Key(), damageRemedy), iterator.Close())
+			return nil, errors.Join(fmt.Errorf("%w: it has the bad key %x", ErrDamaged, iterator.Key()), iterator.Close())
 		}
 		all = append(all, of)
 	}
@@ -196,14 +191,18 @@ func (l *Log) list(kind byte) ([]id, error) {
 type unmarshaller interface{ Unmarshal([]byte) error }
 
 func (l *Log) get(kind byte, of id, row unmarshaller) (exists bool, err error) {
-	stored, closer, err := l.db.Get(rowKey(kind, of))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("read the Raft log of group %d: %w", of.ShardID, err)
-	}
-	return true, errors.Join(row.Unmarshal(stored), closer.Close())
+	err = l.whileOpen(func() error {
+		stored, closer, err := l.db.Get(rowKey(kind, of))
+		if errors.Is(err, pebble.ErrNotFound) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("read the Raft log of group %d: %w", of.ShardID, err)
+		}
+		exists = true
+		return errors.Join(row.Unmarshal(stored), closer.Close())
+	})
+	return exists, err
 }
 
 // row returns a copy, nil if there is none.

@@ -13,7 +13,8 @@ func (l *Log) SaveBootstrapInfo(groupID, replicaID uint64, bootstrap raftpb.Boot
 	if err != nil {
 		return err
 	}
-	return l.db.Set(rowKey(kindBootstrap, id{ShardID: groupID, ReplicaID: replicaID}), encoded, pebble.Sync)
+	key := rowKey(kindBootstrap, id{ShardID: groupID, ReplicaID: replicaID})
+	return l.whileOpen(func() error { return l.db.Set(key, encoded, pebble.Sync) })
 }
 
 // RemoveEntriesTo implements raftio.ILogDB: it removes the entries before an index.
@@ -34,7 +35,7 @@ func (l *Log) RemoveEntriesTo(groupID, replicaID, index uint64) error {
 func (l *Log) CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error) {
 	done := make(chan struct{})
 	close(done)
-	return done, nil
+	return done, l.whileOpen(func() error { return nil })
 }
 
 // RemoveNodeData implements raftio.ILogDB: nothing of the replica is left when it

@@ -141,6 +141,9 @@ func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
 
 func (l *Log) putSnapshots(updates []raftpb.Update) error {
 	defer l.lockForWriting()()
+	if l.failed != nil {
+		return l.failed
+	}
 	batch := l.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for i := range updates {

@@ -35,18 +35,15 @@ const (
 var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-	errDamaged = errors.New("the Raft log is damaged")
+	// ErrDamaged is wrapped by errors about a journal that does not hold what was written.
+	ErrDamaged = errors.New("the Raft log is damaged")
 )
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// damageRemedy ends the errors about a damaged log.
-const damageRemedy = "check the disk, and keep the data directory; in a cluster, start a node with an empty one, then run: skerry replace NODE; " +
-	"for a single server, make a new one: skerry restore -from BACKUP -data-dir DIR"
-
-// damaged words what is wrong with a file of the journal.
+// damaged words what is wrong with a file of the journal. The node adds the way out, which depends on who has read it.
 func damaged(path, format string, args ...any) error {
-	return fmt.Errorf("%w: %s: %s; %s", errDamaged, path, fmt.Sprintf(format, args...), damageRemedy)
+	return fmt.Errorf("%w: %s: %s", ErrDamaged, path, fmt.Sprintf(format, args...))
 }
 
 // write fills in the header of a record, and writes it without a sync. It uses what the slice

@@ -38,8 +38,8 @@ func (l *Log) keepSpare(ctx context.Context) {
 			continue
 		}
 		l.metrics.unmade.Inc()
-		if errors.Is(err, errDamaged) {
-			l.log.Error("an entry of the Raft log cannot be read: the node ends if Raft needs it", zap.Error(err))
+		if errors.Is(err, ErrDamaged) {
+			l.log.Error("an entry of the Raft log cannot be read, so its journal file cannot be used again: check the disk", zap.Error(err))
 		} else {
 			l.log.Warn("the Raft log's journal gets no new file: writes go on, but slower: check the disk", zap.Error(err))
 		}

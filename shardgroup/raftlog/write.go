@@ -30,7 +30,9 @@ func (l *Log) commit(batch *pebble.Batch, options *pebble.WriteOptions) error {
 }
 
 // syncRows makes all rows durable that were written.
-func (l *Log) syncRows() error { return l.db.LogData(nil, pebble.Sync) }
+func (l *Log) syncRows() error {
+	return l.whileOpen(func() error { return l.db.LogData(nil, pebble.Sync) })
+}
 
 // unlessFailed takes the outcome of a write. After a failure nobody knows what the disk holds, and
 // the log refuses all.
