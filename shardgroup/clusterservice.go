@@ -232,7 +232,9 @@ func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) 
 func (s service) GroupStatus(context.Context, *nodev1.GroupStatusRequest) (*nodev1.GroupStatusResponse, error) {
 	response := &nodev1.GroupStatusResponse{NodeId: s.node.ID(), Disk: s.node.disk.report()}
 	for _, g := range s.node.host.Replicas() {
-		response.Replicas = append(response.Replicas, g.Describe())
+		replica := g.Describe()
+		s.node.host.DescribeFailure(replica)
+		response.Replicas = append(response.Replicas, replica)
 	}
 	response.Replicas = append(response.Replicas, s.node.member.Absent()...)
 	return response, nil

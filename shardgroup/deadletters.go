@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/dlq"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
@@ -89,6 +91,35 @@ func (n *Node) recoverLetters(ctx context.Context, group uint64) {
 	if d := n.letters.Load(); d.recovery != nil {
 		d.recovery.Lead(ctx, group)
 	}
+}
+
+// Bounds of one attempt to put a block in quarantine, and the pause before the next one.
+const quarantineTimeout, quarantinePause = 30 * time.Second, 2 * time.Second
+
+// quarantine records in the bucket that adding a block has stopped a replica, so that the block does not stop the group's
+// successor too. It tries in the background until the node closes.
+func (n *Node) quarantine(block *metastorev1.BlockMeta, reason error) {
+	go func() { // it uses only the bucket, so Close need not wait for it
+		select {
+		case <-n.life.Done():
+			return
+		case <-n.lettersKnown:
+		}
+		log := n.log.With(zap.String("block", block.GetId()))
+		for attempt := 0; n.life.Err() == nil; attempt++ {
+			ctx, cancel := context.WithTimeout(n.life, quarantineTimeout)
+			err := n.letters.Load().folders.Quarantine(ctx, block, reason.Error())
+			cancel()
+			if err == nil {
+				log.Warn("the block is in quarantine, so dead letters and rebuilds leave it out; see: skerry dlq list -rejected")
+				return
+			}
+			if attempt == 0 {
+				log.Error("the block is not in quarantine yet: repair the bucket before you recover the group", zap.Error(err))
+			}
+			loops.Pause(n.life, quarantinePause)
+		}
+	}()
 }
 
 // deadLetterCluster is the node as the recovery sees it.

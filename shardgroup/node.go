@@ -111,7 +111,7 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 	n.metrics.add(owner.Collectors(n.bucketGuard.Load)...)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
 	if err := n.start(id); err != nil {
-		return nil, errors.Join(err, n.Close())
+		return nil, errors.Join(raft.Unusable(err, options.DataDir, id.NodeID), n.Close())
 	}
 	return n, nil
 }
@@ -235,7 +235,7 @@ func (n *Node) newHost(nodeID string) *raft.Host {
 			n.duties.End(groupID)
 			n.metrics.dropGroup(groupID)
 		},
-		Fail: n.fail, AtRemoval: o.removal,
+		Quarantine: n.quarantine, Fail: n.fail, AtRemoval: o.removal,
 	}, n.log)
 }
 

@@ -23,6 +23,9 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		MoveRest:        n.moveRest(),
 		Bucket:          n.bucketGuard.Load().Report(),
 	}
+	if damage := n.host.DiskDamage(); report.Disk != nil {
+		report.Disk.Damage = damage
+	}
 	if n.options.Certificates != nil {
 		report.Certificates = n.options.Certificates()
 	}

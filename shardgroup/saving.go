@@ -42,6 +42,7 @@ func (s service) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.P
 		pinning.Go(func() error {
 			pinned, err := s.pin(ctx, request, id, recorded[id])
 			if err != nil {
+				s.reportDamage(id, err)
 				pinned = &nodev1.PinnedGroup{Error: fault.Reportable(err.Error())}
 			}
 			pinned.GroupId, pinned.NodeId, response.Groups[i] = id, s.node.ID(), pinned
@@ -82,7 +83,15 @@ func (s service) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
 	response, err := s.node.scans.Read(ctx, request)
+	s.reportDamage(request.GetGroupId(), err)
 	return response, fault.ToStatus(err, request.GetGroupId())
+}
+
+// reportDamage marks a running replica as damaged if a scan of it has failed on damage.
+func (s service) reportDamage(group uint64, err error) {
+	if g := s.node.host.Replica(group); g != nil {
+		_ = g.CheckRead(err) // the scan keeps its own error: a backup must not ask this replica again
+	}
 }
 
 func (s service) DigestReplica(ctx context.Context, request *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {

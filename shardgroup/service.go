@@ -212,6 +212,9 @@ func (s service) group(id uint64) (*raft.Replica, error) {
 	if g := s.node.host.Replica(id); g != nil {
 		return g, nil
 	}
+	if err := s.node.member.Stopped(id); err != nil {
+		return nil, err
+	}
 	return nil, fmt.Errorf("group %d: %w", id, fault.ErrNotHere)
 }
 

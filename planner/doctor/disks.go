@@ -21,6 +21,10 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	case nodev1.DiskReport_LEVEL_FULL:
 		d.findings = append(d.findings, disk.FullFinding(n.ID, d.halted(n.ID)))
 	}
+	if damage := disk.GetDamage(); damage != "" {
+		d.find(warning, "disk-damaged", "node "+n.ID, damage, "the file cannot be compacted, so the node's writes may stop in the end",
+			"skerry check replicas finds the groups that it hits; afterwards stop the node, and "+d.replacement(n.ID))
+	}
 	switch disk.GetHealth() {
 	case nodev1.DiskReport_HEALTH_SLOW:
 		d.slowDisk(n)

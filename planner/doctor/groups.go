@@ -12,6 +12,9 @@ import (
 
 func (d *diagnosis) groups() {
 	for _, g := range d.Groups {
+		if d.groupStopped(g) {
+			continue
+		}
 		d.replicas(g)
 		if !d.Settled {
 			continue
@@ -133,6 +136,8 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 	for _, r := range g.Replicas {
 		subject := fmt.Sprintf("group %d, replica %d on node %s", g.ID, r.ID, r.Node)
 		switch {
+		case r.Report.GetFailure() != nil:
+			d.replicaFailure(g, r, subject)
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
 			d.find(critical, "replica-failed", subject, text(r.Report.GetError(), "it cannot be started"),
 				"the group does without it; it is replaced if there is another node",

@@ -197,7 +197,15 @@ func (g *group) leadsLess(a, b *node) int {
 }
 
 func (w *world) mayLead(g *group, r *replica) bool {
-	return r.role == voterRole && r.voter && r.alive() && r.node.noLeader() == "" && g.caughtUp(r, w.c.GapMax)
+	return r.role == voterRole && r.voter && r.alive() && r.noLeader() == "" && g.caughtUp(r, w.c.GapMax)
+}
+
+// noLeader says why a replica must not lead; empty if it may. A leader copies its data to new replicas and other groups.
+func (r *replica) noLeader() string {
+	if r.report.GetFailure() != nil {
+		return fmt.Sprintf("the data of replica %d is damaged", r.id)
+	}
+	return r.node.noLeader()
 }
 
 func (w *world) transfer(g *group, to *replica, format string, args ...any) {
@@ -216,17 +224,17 @@ func (w balancer) evacuate() {
 	slices.SortStableFunc(order, func(a, b *group) int { return yes(a.id == DirectoryGroup) - yes(b.id == DirectoryGroup) })
 	for _, g := range order {
 		from := g.leading()
-		if from == nil || w.transferred(g) || from.node.noLeader() == "" {
+		if from == nil || w.transferred(g) || from.noLeader() == "" {
 			continue
 		}
 		to := w.heir(g, from)
 		switch {
 		case to == nil:
-			w.note("group %d is led by replica %d though %s: nobody else has caught up and may lead", g.id, from.id, from.node.noLeader())
+			w.note("group %d is led by replica %d though %s: nobody else has caught up and may lead", g.id, from.id, from.noLeader())
 		case moved == w.c.EvacuationsMax:
-			w.note("group %d is led by replica %d though %s: waits, %d leaders move already", g.id, from.id, from.node.noLeader(), moved)
+			w.note("group %d is led by replica %d though %s: waits, %d leaders move already", g.id, from.id, from.noLeader(), moved)
 		default:
-			w.transfer(g, to, "%s", from.node.noLeader())
+			w.transfer(g, to, "%s", from.noLeader())
 			moved++
 		}
 	}
@@ -255,7 +263,7 @@ func (w balancer) balanceLeaders() {
 			from := g.leading()
 			// A move of the directory's leader ends this controller's work.
 			if from == nil || g.id == DirectoryGroup || g.moving || g.state == clusterv1.GroupState_GROUP_STATE_CREATING ||
-				w.stepped(g) || from.node.noLeader() != "" {
+				w.stepped(g) || from.noLeader() != "" {
 				continue
 			}
 			heir := w.seasonedHeir(g, from)

@@ -213,9 +213,13 @@ func (w stepper) dismiss(g *group) bool {
 	voters, alive := g.count()
 	now, kept, goal := slack(voters, alive), g.kept(), w.goal(g, true)
 	voting := votersOf(kept)
+	if w.dismissFailed(g) {
+		return true
+	}
 	for _, r := range g.troubled() {
 		after := g.slackWithout(r)
 		switch {
+		case r.report.GetFailure() != nil && !r.gone() && !g.outlives(r): // its data may be the best that is left
 		case !r.voter:
 			// One that cannot be started, and is not needed any more.
 			if voting >= goal {
@@ -251,6 +255,29 @@ func (w stepper) dismiss(g *group) bool {
 		return true
 	}
 	return false
+}
+
+// dismissFailed begins to remove a replica that has stopped for good or is damaged, so that the group gets a new one, if need be
+// on the same node. It does so only once for a group and a process: a bad disk or release would fail the next replica, too.
+func (w stepper) dismissFailed(g *group) bool {
+	for _, r := range g.rows {
+		failure := r.report.GetFailure()
+		if failure != nil && !failure.GetRepeated() && r.node != nil && r.node.alive && g.otherVoterRow(r) && g.outlives(r) {
+			w.setRole(g, r, leavingRole, "it has failed alone: %s", failure.GetError())
+			return true
+		}
+	}
+	return false
+}
+
+// outlives reports whether a majority of the voters is whole, and has applied the entry at which a replica has failed.
+// Until then the others may be about to fail at the same entry.
+func (g *group) outlives(failed *replica) bool {
+	voters, whole := g.voters(), 0
+	for _, r := range voters {
+		whole += yes(r.alive() && r.report.GetFailure() == nil && r.report.GetAppliedIndex() >= failed.report.GetFailure().GetEntry())
+	}
+	return whole >= quorum(len(voters))
 }
 
 // decideMove counts a surplus replica as gone, so that the next group of the same plan decides on what remains.

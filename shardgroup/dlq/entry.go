@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/oklog/ulid/v2"
@@ -34,18 +35,22 @@ const (
 	objectMissing outcome = "object_missing"
 	// It is larger than metadata may be, and stays where it is.
 	tooLarge outcome = "too_large"
+	// Adding its block has stopped a replica before.
+	quarantined outcome = "quarantined"
 )
 
 // outcomes are all there are.
 var outcomes = []outcome{
-	success, stray, notFound, empty, readError, unmarshalError, invalid, metastoreError, canceled, leadership, objectMissing, tooLarge,
+	success, stray, notFound, empty, readError, unmarshalError, invalid, metastoreError, canceled, leadership, objectMissing, tooLarge, quarantined,
 }
 
 // stops tells whether the sweep ends with it.
 func (o outcome) stops() bool { return o == canceled || o == leadership }
 
 // rejects tells whether the entry was moved aside.
-func (o outcome) rejects() bool { return o == unmarshalError || o == invalid || o == objectMissing }
+func (o outcome) rejects() bool {
+	return o == unmarshalError || o == invalid || o == objectMissing || o == quarantined
+}
 
 // recover takes one entry to its end. An error means that the entry is still there,
 // and says why.
@@ -57,6 +62,13 @@ func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error
 	block, content, o, err := s.read(e, k)
 	if block == nil {
 		return o, err
+	}
+	inQuarantine, err := s.quarantine()
+	if err != nil {
+		return s.failed(readError, err)
+	}
+	if inQuarantine[strings.ToUpper(block.GetId())] {
+		return quarantined, s.moveAside(e.Name, content, quarantined, errQuarantined)
 	}
 	switch err := s.add(k, block, content); {
 	case err == nil:

@@ -71,6 +71,11 @@ func TestOutcomes(t *testing.T) {
 		"refused": {good, nil, func(b *bench) {
 			b.cluster.fault = func(context.Context, *metastorev1.BlockMeta) error { return fmt.Errorf("%w: no", dlq.ErrInvalid) }
 		}, "invalid_metadata", end{aside: true}},
+		"in quarantine": {good, nil, func(b *bench) {
+			if err := (dlq.Folders{Bucket: b.bucket}).Quarantine(b.Context(), good, "a bug"); err != nil {
+				b.Fatal(err)
+			}
+		}, "quarantined", end{aside: true}},
 		"overloaded": {good, nil, func(b *bench) {
 			b.cluster.fault = func(context.Context, *metastorev1.BlockMeta) error { return errors.New("overloaded") }
 		}, "metastore_error", end{kept: true}},
@@ -425,8 +430,8 @@ func TestWhatListsCost(t *testing.T) {
 	b.start(2) // leads shards 1, 3, 5
 	b.await("recovery", func() bool { return b.attempts("success") == 30 })
 	b.stop()
-	if got, want := b.bucket.count("list"), 1+6+3; got != want {
-		t.Errorf("%d lists, want %d: the queue, six shards, three folders", got, want)
+	if got, want := b.bucket.count("list"), 1+6+3+1; got != want {
+		t.Errorf("%d lists, want %d: the queue, six shards, three folders, the quarantine", got, want)
 	}
 	if got := b.bucket.count("get"); got != 30 {
 		t.Errorf("%d reads", got)

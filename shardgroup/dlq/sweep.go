@@ -26,6 +26,8 @@ type sweep struct {
 	slots  chan struct{} // of entries
 	access chan struct{} // of operations on objects
 	budget *budget
+	// Lists the blocks in quarantine, once, before the first add.
+	quarantine func() (map[string]bool, error)
 
 	working sync.WaitGroup
 	mu      sync.Mutex
@@ -43,6 +45,7 @@ func newSweep(l *lane, workers int, bytes int64) *sweep {
 		slots: make(chan struct{}, entriesPerWorker*workers), access: make(chan struct{}, workers), budget: newBudget(bytes), result: Result{Started: l.recovery.options.Now()},
 	}
 	s.ctx, s.stop = context.WithCancelCause(l.ctx)
+	s.quarantine = sync.OnceValues(s.listQuarantine)
 	return s
 }
 

@@ -54,6 +54,8 @@ func (r *run) judge(all []*object) []*judged {
 			j.verdict = Indexed
 		case byTimes && cover.covers(o):
 			j.verdict = Compacted
+		case slices.Contains(r.quarantined, o.location.ID.String()):
+			j.verdict, j.detail = Quarantined, "adding it has stopped a replica; see: skerry dlq list -rejected"
 		case r.young(o):
 			j.verdict = Young
 		default:

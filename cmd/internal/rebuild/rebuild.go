@@ -110,6 +110,8 @@ const (
 	Gone Verdict = "gone"
 	// Tombstoned ones are to be deleted: the cluster says so, or did not take them.
 	Tombstoned Verdict = "tombstoned"
+	// Quarantined ones are left out, because adding them has stopped a replica.
+	Quarantined Verdict = "quarantined"
 
 	// Missing ones are not indexed. A dry run leaves them so.
 	Missing Verdict = "missing"
@@ -191,6 +193,9 @@ func (r *run) all(ctx context.Context) error {
 	}
 	shards, err := r.shards(ctx)
 	if err != nil {
+		return err
+	}
+	if r.quarantined, err = r.directories(ctx, blockobject.QuarantinePrefix); err != nil {
 		return err
 	}
 	r.update(func(c *Counts) { c.ShardsAll = len(shards) })

@@ -23,6 +23,8 @@ type run struct {
 	pace    *pace
 	// Of a restored index, by shard.
 	entries map[uint32]map[blockobject.Location]string
+	// Ids of blocks that must not be added.
+	quarantined []string
 
 	mu sync.Mutex
 	// What was listed, if that is asked for.

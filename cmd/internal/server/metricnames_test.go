@@ -95,7 +95,7 @@ func TestMetricConventions(t *testing.T) {
 	few := strings.Fields(`address call cause code command direction directory group kind level limit method node_id node_zone object of
 		operation outcome phase port reason result route severity state status status_code what ws`)
 	// Their collectors have a bound, which docs/metrics.md states.
-	bounded := regexp.MustCompile(`^(skerry_node_busiest_reads_processors|pyroscope_adaptive_placement_dataset_shard_.*)$`)
+	bounded := regexp.MustCompile(`^(skerry_node_busiest_reads_processors|skerry_group_replica_stopped|pyroscope_adaptive_placement_dataset_shard_.*)$`)
 	for name, all := range labels {
 		for _, label := range all {
 			if !slices.Contains(few, label) && !bounded.MatchString(name) {

@@ -145,6 +145,8 @@ func (d *Drawing) node(id string, words []string) error {
 			disk.FreeBytes = 3 << 30
 		case "health":
 			disk.Health = nodev1.DiskReport_Health(nodev1.DiskReport_Health_value["HEALTH_"+upper])
+		case "damage": // a file of the store
+			disk.Damage = "the file " + value + " is damaged"
 		case "sync": // how long syncs take
 			disk.Sync = int64(span(value))
 		case "clock":

@@ -103,6 +103,18 @@ func (d *Drawing) group(id string, words []string) error {
 			of(number(replica)).AppliedIndex = applied - number(by)
 		case "failed":
 			of(number(value)).State, of(number(value)).Error = nodev1.ReplicaState_REPLICA_STATE_FAILED, "its log is damaged"
+		case "stopped": // replica:entry, with entry 0 after damage
+			replica, entry, _ := strings.Cut(value, ":")
+			r := of(number(replica))
+			r.State, r.AppliedIndex = nodev1.ReplicaState_REPLICA_STATE_FAILED, 0
+			r.Failure = &nodev1.ReplicaFailure{Error: "its log is damaged", Entry: number(entry)}
+			if number(entry) > 0 {
+				r.Failure.Error = "entry " + entry + " cannot be applied"
+			}
+		case "damaged":
+			of(number(value)).Failure = &nodev1.ReplicaFailure{Error: "a wrong checksum"}
+		case "again": // after stopped or damaged
+			of(number(value)).Failure.Repeated = true
 		case "suspended": // for want of space
 			of(number(value)).State = nodev1.ReplicaState_REPLICA_STATE_SUSPENDED
 		case "unread":

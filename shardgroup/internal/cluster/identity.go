@@ -94,6 +94,14 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	return id, nil
 }
 
+// ReadIdentity is LoadIdentity for a directory that must not change.
+func ReadIdentity(dir string) (Identity, error) {
+	if _, err := os.Stat(filepath.Join(dir, identityFile)); err != nil {
+		return Identity{}, fmt.Errorf("%s is not the data directory of a node: %w", dir, err)
+	}
+	return LoadIdentity(dir, Identity{})
+}
+
 func newIdentity(dir string, id Identity) (Identity, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -39,3 +39,18 @@ func saveMapFile(dir, name string, m *clusterv1.RangeMap) error {
 	}
 	return durable.Write(dir, name, content)
 }
+
+// LastMap returns the newest map of a stopped node, or nil: the one in its store, or that of a file in its data directory.
+func LastMap(dir string, stored *clusterv1.RangeMap) (*clusterv1.RangeMap, error) {
+	newest := stored
+	for _, name := range []string{mapFile, foundingFile} {
+		m, err := loadMapFile(dir, name)
+		if err != nil && newest == nil {
+			return nil, err
+		}
+		if m.GetCluster().GetMapVersion() > newest.GetCluster().GetMapVersion() {
+			newest = m
+		}
+	}
+	return newest, nil
+}

@@ -21,6 +21,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
 )
 
 // Group is one side of a move.
@@ -147,7 +148,8 @@ func (c *Copier) Run(ctx context.Context) (Outcome, error) {
 	}
 }
 
-func (c *Copier) run(ctx context.Context) (Outcome, error) {
+func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
+	defer kv.Unreadable(&err)
 	if !c.begun {
 		if outcome, err := c.begin(ctx); err != nil || outcome != (Outcome{}) {
 			return outcome, err

@@ -151,6 +151,7 @@ func (d *Duties) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest
 	}
 	one.copier.SetPace(pace)
 	outcome, err := one.copier.Run(ctx)
+	err = of.copies.group.CheckRead(err) // a damaged replica loses the lead, and the next leader copies
 	d.options.Metrics.copies.went(before, one.copier.Progress())
 	response := &nodev1.CopyRangeResponse{Progress: one.copier.Progress(), Sealed: outcome.Sealed, Refusal: outcome.Refusal, Obstacle: outcome.Obstacle}
 	if err != nil && ctx.Err() == nil {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
@@ -40,7 +41,8 @@ func (m *Member) Phase() string {
 // Ready returns nil if the node serves: it has a map, and its replicas have caught
 // up since its start. Afterwards one replica that has no leader does not count,
 // nor do nodes that are away: only a node that hears of no leader at all is cut
-// off. The error says what is missing, for people.
+// off. Replicas that have stopped for good do not count either, since the node's other groups serve.
+// The error says what is missing, for people.
 func (m *Member) Ready() error {
 	switch {
 	case m.closed.Load() || m.stopping.Load():
@@ -53,6 +55,15 @@ func (m *Member) Ready() error {
 		return fmt.Errorf("%w: no map yet: no other node of the cluster answers", fault.ErrNotReady)
 	}
 	return m.judge()
+}
+
+// Stopped returns why the replica of a group that the map gives to this node has stopped for good, and nil if it has not.
+func (m *Member) Stopped(groupID uint64) error {
+	known := m.cluster.Map()
+	if known == nil {
+		return nil
+	}
+	return m.host.Stopped(groupID, known.Group(groupID).ReplicaOn(m.cluster.ID()).GetReplicaId())
 }
 
 // waiting says what a node without a cluster waits for. Where there is one nobody must
@@ -78,11 +89,13 @@ func (m *Member) judge() error {
 		}
 	}
 	if !r.once {
-		if !m.registered.Load() {
+		if !m.registered.Load() && m.Stopped(clusterv1.DirectoryGroup) == nil {
 			return fmt.Errorf("%w: the cluster does not know yet that the node is back%s", fault.ErrNotReady, because(m.joiner.attempts.last()))
 		}
 		for _, absent := range m.reconciler.absent() {
-			return fmt.Errorf("%w: the replica of group %d does not run: %s", fault.ErrNotReady, absent.GetGroupId(), absent.GetError())
+			if absent.GetFailure() == nil {
+				return fmt.Errorf("%w: the replica of group %d does not run: %s", fault.ErrNotReady, absent.GetGroupId(), absent.GetError())
+			}
 		}
 		for _, g := range groups {
 			if reason, behind := g.Behind(); behind {

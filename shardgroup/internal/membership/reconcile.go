@@ -95,6 +95,8 @@ func (r *reconciler) ensure(record *clusterv1.Group) bool {
 	}
 	changed := r.note(id, err)
 	switch {
+	case errors.Is(err, raft.ErrStopped):
+		return true // it was logged, and there is nothing to try again
 	case started && err == nil:
 		r.log.Info("a replica starts", zap.Uint64("group", id), zap.Uint64("replica", record.ReplicaOn(r.cluster.ID()).GetReplicaId()))
 	case started && changed && !errors.Is(err, raft.ErrReplaced) && r.life.Err() == nil:
@@ -139,6 +141,7 @@ func (r *reconciler) absent() []*nodev1.GroupReplica {
 		default:
 			replica.Error = "not started yet"
 		}
+		r.host.DescribeFailure(replica)
 		absent = append(absent, replica)
 	}
 	return absent

@@ -49,6 +49,7 @@ func (m *Member) startKnown(known *clusterv1.Map) error {
 		_, err := m.host.Place(record)
 		switch {
 		case errors.Is(err, raft.ErrSuspended): // the reconciler starts them
+		case errors.Is(err, raft.ErrStopped): // the node runs without it
 		case errors.Is(err, raft.ErrReplaced):
 			m.log.Info("the replica on disk is not the one that the map names; it is removed first", zap.Uint64("group", record.GetGroupId()))
 		case errors.Is(err, raft.ErrRemoved):

@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
 // The Raft log and the store hold one replica together: the log has what is
@@ -134,12 +135,22 @@ func (i *inventory) admit(groupID, replicaID uint64, logged bool) error {
 }
 
 // DirectoryMap returns the map as the node's replica of the directory has applied it, nil if it has none.
-func (i *inventory) DirectoryMap() (*clusterv1.RangeMap, error) {
-	db, err := i.engine.DB(clusterv1.DirectoryGroup)
-	if err != nil {
-		return nil, err
+func (i *inventory) DirectoryMap() (*clusterv1.RangeMap, error) { return StoredMap(i.engine) }
+
+// StoredMap returns the map in a store's replica of the directory, and nil if there is none or it is damaged:
+// the node's copy of the map takes its place then.
+func StoredMap(engine *kv.Engine) (*clusterv1.RangeMap, error) {
+	var answer any
+	err := catch(func() error {
+		db, err := engine.DB(clusterv1.DirectoryGroup)
+		if err == nil {
+			answer, err = statemachine.NewDirectory(db, statemachine.NewCache(0)).Lookup(statemachine.ReadMap{})
+		}
+		return err
+	})
+	if paced.IsDamage(err) {
+		return nil, nil
 	}
-	answer, err := statemachine.NewDirectory(db, i.cache).Lookup(statemachine.ReadMap{})
 	if err != nil {
 		return nil, fmt.Errorf("directory: %w", err)
 	}
@@ -160,21 +171,30 @@ func (i *inventory) admitLogs(removing map[uint64]uint64) error {
 		if removing[groupID] != 0 {
 			continue // one of the two may be gone already
 		}
-		db, err := i.engine.DB(groupID)
-		if err != nil {
+		// A damaged replica fails when it starts, and the others run.
+		if err := i.admitLog(groupID, recorded[groupID]); err != nil && !paced.IsDamage(err) {
 			return err
 		}
-		applied, err := statemachine.NewData(db, i.cache).Open(nil)
-		if err != nil {
-			return err
-		}
-		last, err := i.raftLog.last(groupID, recorded[groupID])
-		if err != nil {
-			return err
-		}
-		if applied > last {
-			return i.mismatch(groupID, fmt.Errorf("the Raft log is older than the store: it ends at entry %d, the store holds data up to entry %d", last, applied))
-		}
+	}
+	return nil
+}
+
+func (i *inventory) admitLog(groupID, replicaID uint64) (err error) {
+	defer kv.Unreadable(&err)
+	db, err := i.engine.DB(groupID)
+	if err != nil {
+		return err
+	}
+	applied, err := statemachine.NewData(db, i.cache).Open(nil)
+	if err != nil {
+		return err
+	}
+	last, err := i.raftLog.last(groupID, replicaID)
+	if err != nil {
+		return err
+	}
+	if applied > last {
+		return i.mismatch(groupID, fmt.Errorf("the Raft log is older than the store: it ends at entry %d, the store holds data up to entry %d", last, applied))
 	}
 	return nil
 }
@@ -273,7 +293,8 @@ func writeSynced(raftDir string, groupID, applied uint64) error {
 // Recorded returns the replicas of the node, group id to replica id.
 func (i *inventory) Recorded() (map[uint64]uint64, error) { return i.readIDs(replicasBucket) }
 
-func (i *inventory) readIDs(name []byte) (map[uint64]uint64, error) {
+func (i *inventory) readIDs(name []byte) (_ map[uint64]uint64, err error) {
+	defer kv.Unreadable(&err)
 	local, err := i.engine.DB(nodeNamespace)
 	if err != nil {
 		return nil, err

@@ -30,6 +30,7 @@ func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 		if fault := h.refusals.givenUp(g.GroupID); fault != nil {
 			answers[i].State, answers[i].Error = nodev1.ReplicaState_REPLICA_STATE_FAILED, fault.Error()
 		}
+		h.DescribeFailure(answers[i])
 		// The leader tells who is a member: what a follower knows may be old.
 		if shard := shards[g.GroupID]; answers[i].GetLeaderReplicaId() == g.ID && !shard.Pending {
 			asking.Go(func() { answers[i].Membership = h.recentMembership(ctx, g, shard.ConfigChangeIndex) })

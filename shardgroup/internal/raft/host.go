@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -72,6 +74,8 @@ type Options struct {
 	Changed func()
 	// Ended is told of groups whose replica was stopped.
 	Ended func(groupID uint64)
+	// Quarantine is given a block whose add has stopped a replica, and why. It must not wait.
+	Quarantine func(block *metastorev1.BlockMeta, reason error)
 	// Fail is told why the process must end.
 	Fail func(error)
 	// AtRemoval is called between the steps of a removal, by tests; an error ends it there.
@@ -86,6 +90,7 @@ type Host struct {
 	registry *registry
 	mailbox  *mailbox // nil with dragonboat's own transport
 	refusals *refusals
+	failures failures
 	records  *records
 	// Ends when the node closes.
 	life       context.Context
@@ -201,6 +206,7 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	// format of the data directory.
 	logDB.Shards = 1
 	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Synced).Journaling(h.options.Journaling)
+	h.raftLog.host = h
 	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog, applied: h.applied}
 	c := config.NodeHostConfig{
 		NodeHostDir:       h.raftDir(),
@@ -350,10 +356,11 @@ func (h *Host) Place(record *clusterv1.Group) (started bool, err error) {
 	if own.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_LEAVING && gone == own.GetReplicaId() {
 		return false, nil // it has left, and only its record is still there
 	}
-	if err := h.refusals.waits(id); err != nil {
+	if err := cmp.Or(h.Stopped(id, own.GetReplicaId()), h.refusals.waits(id)); err != nil {
 		return false, err
 	}
-	return true, h.start(record)
+	err = h.start(record)
+	return true, cmp.Or(h.Stopped(id, own.GetReplicaId()), err)
 }
 
 // Suspended tells whether replicas are stopped until the disk has space.

@@ -7,6 +7,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+	dbsm "github.com/lni/dragonboat/v4/statemachine"
+	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/shardgroup/raftlog"
 )
@@ -14,6 +16,7 @@ import (
 // raftLogKeeper keeps the log that it opens for dragonboat, which shows it only once a replica runs.
 type raftLogKeeper struct {
 	raftlog.Factory
+	host  *Host
 	store *writeOuts
 	log   atomic.Pointer[raftlog.Log]
 }
@@ -25,9 +28,50 @@ func (k *raftLogKeeper) Create(host config.NodeHostConfig, told config.LogDBCall
 	log, err := k.Factory.Create(host, told, dirs, walDirs)
 	if opened, ok := log.(*raftlog.Log); ok && err == nil {
 		k.log.Store(opened)
-		log = guardedLog{opened, k.store}
+		log = guardedLog{opened, k.host}
 	}
 	return log, err
+}
+
+// guardedLog is the log as dragonboat gets it. It saves no snapshot record before its data, and turns the errors that
+// dragonboat would panic over into an orderly end of the process.
+type guardedLog struct {
+	*raftlog.Log
+	host *Host
+}
+
+// SaveSnapshots is called for the records that a replica makes itself. A replica that has stopped gets none: the record
+// could stand after an entry that was not applied, and the log would be truncated up to it.
+func (l guardedLog) SaveSnapshots(updates []raftpb.Update) error {
+	for i := range updates {
+		u := &updates[i]
+		if l.host.Stopped(u.ShardID, u.ReplicaID) != nil {
+			return dbsm.ErrSnapshotStopped
+		}
+		if err := l.host.raftLog.store.upTo(u.ShardID, u.ReplicaID, u.Snapshot.OnDiskIndex); err != nil {
+			return l.host.fatal(err)
+		}
+	}
+	return l.host.fatal(l.Log.SaveSnapshots(updates))
+}
+
+// SaveRaftState implements raftio.ILogDB.
+func (l guardedLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
+	return l.host.fatal(l.Log.SaveRaftState(updates, worker))
+}
+
+// IterateEntries implements raftio.ILogDB. Dragonboat survives an error in one case: when it reads entries from before the
+// snapshot record for a follower. It then sends the follower a snapshot.
+func (l guardedLog) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
+	entries, size, err := l.Log.IterateEntries(entries, size, groupID, replicaID, low, high, maxSize)
+	if err == nil {
+		return entries, size, nil
+	}
+	if record, recordErr := l.GetSnapshot(groupID, replicaID); recordErr == nil && low <= record.Index && high > low+1 {
+		l.host.log.Error("old entries of the Raft log cannot be read, so a follower gets a snapshot: check the disk", zap.Uint64("group", groupID), zap.Error(err))
+		return nil, 0, err
+	}
+	return nil, 0, l.host.fatal(err)
 }
 
 // record returns a replica's last snapshot record, an empty one for none.

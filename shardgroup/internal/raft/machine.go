@@ -1,84 +1,241 @@
 package raft
 
 import (
+	"errors"
+	"fmt"
 	"io"
-	"sync/atomic"
+	"runtime/debug"
 	"time"
 
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
+	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// machine is the state machine as dragonboat drives it, and measured.
+// machine is the state machine as dragonboat drives it. It measures, and keeps errors and panics from dragonboat.
+//
+// Update can only report success, so after a failure dragonboat counts entries as applied that are not. From then on the
+// machine refuses all that would rely on that: lookups, snapshots, and (in guardedLog) snapshot records.
 type machine struct {
 	*statemachine.Machine
-	groupID   uint64
-	replicaID uint64
-	raftDir   string
-	metrics   *Metrics
-	// Goes on from log time as it is here.
-	clock *clock.Group
-	// Told how much of the log was applied.
-	applied func(entries, bytes int)
-	updated *atomic.Uint64
-	store   *writeOuts
-	// See refusals.go.
-	room      func() (free, kept uint64)
-	recovered func(error) error
+	host    *Host
+	replica *Replica
 }
 
 var _ dbsm.IOnDiskStateMachine = (*machine)(nil)
 
-// Open tells log time before anything is proposed: the wall clock may be wrong.
-func (r *machine) Open(stop <-chan struct{}) (uint64, error) {
-	applied, err := r.Machine.Open(stop)
-	if err != nil {
-		return applied, err
+// panicError is a panic that was caught.
+type panicError struct {
+	value any
+	stack []byte
+}
+
+func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }
+
+// catch runs a function, and returns its panic as an error. The store's panic over a failed read becomes the read's error.
+func catch(do func() error) (err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = &panicError{value, debug.Stack()}
+		}
+	}()
+	defer kv.Unreadable(&err)
+	return do()
+}
+
+// stopped returns why the replica has stopped for good, or nil.
+func (r *machine) stopped() error { return r.host.Stopped(r.replica.GroupID, r.replica.ID) }
+
+// stop stops the replica for good.
+func (r *machine) stop(f failure) {
+	f.groupID, f.replicaID = r.replica.GroupID, r.replica.ID
+	var details []zap.Field
+	var panicked *panicError
+	if errors.As(f.cause, &panicked) {
+		details = append(details, zap.ByteString("stack", panicked.stack))
 	}
-	return applied, r.tellTime()
+	r.host.fail(&f, details...)
+}
+
+// Open tells log time before anything is proposed: the wall clock may be wrong.
+func (r *machine) Open(<-chan struct{}) (uint64, error) {
+	applied, err := r.lastApplied()
+	if err == nil {
+		err = catch(r.tellTime)
+	}
+	if err != nil {
+		r.stop(failure{cause: err})
+		return 0, dbsm.ErrOpenStopped
+	}
+	return applied, nil
+}
+
+// lastApplied returns the last entry whose changes the store holds.
+func (r *machine) lastApplied() (applied uint64, err error) {
+	err = catch(func() (err error) {
+		applied, err = r.Machine.Open(nil)
+		return err
+	})
+	return applied, err
 }
 
 func (r *machine) tellTime() error {
 	at, err := r.LogTime()
-	r.clock.Applied(at)
+	r.replica.Clock.Applied(at)
 	return err
 }
 
+// Update never fails. An entry that was not applied has no result, which makes its proposal ambiguous.
 func (r *machine) Update(entries []dbsm.Entry) ([]dbsm.Entry, error) {
+	if err := r.stopped(); err != nil {
+		r.stop(failure{cause: err}) // startReplica may have started it a second time
+		return entries, nil
+	}
 	bytes := 0
 	for i := range entries {
 		bytes += len(entries[i].Cmd)
 	}
-	start := time.Now()
-	r.metrics.fsmEntries.Observe(float64(len(entries)))
-	results, err := r.Machine.Update(entries)
-	r.metrics.fsmApply.WithLabelValues(commandLabel(entries)).Observe(time.Since(start).Seconds())
-	if err == nil && len(entries) > 0 {
-		r.updated.Store(entries[len(entries)-1].Index)
-		err = r.tellTime()
+	start, metrics := time.Now(), r.host.metrics
+	metrics.fsmEntries.Observe(float64(len(entries)))
+	if err := r.apply(entries); err != nil {
+		r.applySingly(entries, err)
 	}
+	metrics.fsmApply.WithLabelValues(commandLabel(entries)).Observe(time.Since(start).Seconds())
 	r.applied(len(entries), bytes)
-	return results, err
+	return entries, nil
+}
+
+// apply commits entries. After an error the store and the caches hold nothing of the transaction that failed.
+func (r *machine) apply(entries []dbsm.Entry) error {
+	return catch(func() error {
+		if _, err := r.Machine.Update(entries); err != nil || len(entries) == 0 {
+			return err
+		}
+		r.replica.updated.Store(entries[len(entries)-1].Index)
+		return r.tellTime()
+	})
+}
+
+// applySingly repeats a batch that failed, entry by entry, and stops the replica at the first one that fails again.
+// The store then holds all entries before that one, for skerry recover.
+func (r *machine) applySingly(entries []dbsm.Entry, batchErr error) {
+	for i := range entries {
+		entries[i].Result = dbsm.Result{}
+	}
+	committed, err := r.lastApplied() // a batch with a mark takes two transactions
+	if err != nil {
+		r.stop(failure{cause: err})
+		return
+	}
+	for i := range entries {
+		if entries[i].Index <= committed {
+			continue
+		}
+		if err := r.apply(entries[i : i+1]); err != nil {
+			entries[i].Result = dbsm.Result{}
+			r.stop(r.blame(entries[i], err))
+			return
+		}
+	}
+	r.host.log.Warn("entries were applied only at the second attempt", zap.Uint64("group", r.replica.GroupID), zap.Error(batchErr))
+}
+
+// blame describes why an entry cannot be applied.
+func (r *machine) blame(entry dbsm.Entry, err error) failure {
+	if errors.Is(err, kv.ErrRead) || paced.IsDamage(err) {
+		return failure{cause: fmt.Errorf("the store cannot be read to apply entry %d: %w", entry.Index, err)}
+	}
+	f, what := failure{entry: entry.Index}, ""
+	if command := r.Culprit(entry); command != nil {
+		what = fmt.Sprintf(" (%s)", command.GetKind())
+		if f.block = addedBlock(command); f.block != nil {
+			what = fmt.Sprintf(" (it adds block %s)", f.block.GetId())
+		}
+	}
+	f.cause = fmt.Errorf("entry %d%s cannot be applied: %w", entry.Index, what, err)
+	return f
+}
+
+// addedBlock returns the block that a command adds, or nil.
+func addedBlock(command *raftlogv1.Command) *metastorev1.BlockMeta {
+	block := &metastorev1.BlockMeta{}
+	if command.GetKind() != raftlogv1.Kind_KIND_ADD_BLOCK || block.UnmarshalVT(command.GetPayload()) != nil {
+		return nil
+	}
+	return block
+}
+
+// applied counts a change of the state.
+func (r *machine) applied(entries, bytes int) {
+	g, work := r.replica, workOf(entries, bytes)
+	g.metrics.bytes.Add(float64(bytes))
+	g.changes.Add(1)
+	g.records.work.Add(work)
+	r.host.records.applied(work)
+	r.host.options.Applied(g.GroupID)
+}
+
+// Lookup answers a query, unless the replica has stopped.
+func (r *machine) Lookup(query any) (any, error) {
+	if err := r.stopped(); err != nil {
+		return nil, err
+	}
+	return r.Machine.Lookup(query)
 }
 
 // Sync makes durable what the log relies on; see writeOuts.
 func (r *machine) Sync() error {
-	applied, err := r.Machine.Open(nil)
+	applied, err := r.lastApplied()
 	if err != nil {
-		return err
+		r.stop(failure{cause: err})
+		return nil
 	}
-	return r.store.afterReceipt(r.groupID, r.replicaID, applied)
+	return r.host.fatal(r.host.raftLog.store.afterReceipt(r.replica.GroupID, r.replica.ID, applied))
 }
 
-// RecoverFromSnapshot replaces the state, if it fits; what watches it is told.
-func (r *machine) RecoverFromSnapshot(reader io.Reader, stop <-chan struct{}) error {
-	size := newestSnapshot(r.raftDir, r.groupID, r.replicaID)
-	err := r.Machine.RecoverFromSnapshot(&fitting{Reader: reader, room: r.room, size: size}, stop)
-	if err == nil {
-		err = r.tellTime()
+// SaveSnapshot sends the state to another replica. If the state cannot be read, the snapshot is aborted: the controller
+// then has another voter lead, and send its own.
+func (r *machine) SaveSnapshot(prepared any, w io.Writer, stop <-chan struct{}) error {
+	if r.stopped() != nil {
+		w = refusingWriter{}
 	}
+	err := r.Machine.SaveSnapshot(prepared, w, stop)
+	if err == nil || errors.Is(err, dbsm.ErrSnapshotStopped) || errors.Is(err, dbsm.ErrSnapshotStreaming) {
+		return err
+	}
+	r.host.log.Warn("a snapshot cannot be sent", zap.Uint64("group", r.replica.GroupID), zap.Error(r.replica.CheckRead(err)))
+	return dbsm.ErrSnapshotAborted
+}
+
+// refusingWriter ends a snapshot before its first byte.
+type refusingWriter struct{}
+
+func (refusingWriter) Write([]byte) (int, error) { return 0, dbsm.ErrSnapshotStopped }
+
+// RecoverFromSnapshot replaces the state, if the snapshot fits on the disk and is whole. Dragonboat's reader panics over a
+// wrong checksum.
+func (r *machine) RecoverFromSnapshot(reader io.Reader, stop <-chan struct{}) error {
+	if r.stopped() != nil {
+		return dbsm.ErrSnapshotStopped
+	}
+	h, g := r.host, r.replica
+	reader = &fitting{Reader: reader, room: h.options.Room, size: newestSnapshot(h.raftDir(), g.GroupID, g.ID)}
+	err := catch(func() error {
+		if err := r.Machine.RecoverFromSnapshot(reader, stop); err != nil {
+			return err
+		}
+		return r.tellTime()
+	})
 	r.applied(0, 0)
-	return r.recovered(err)
+	var panicked *panicError
+	if errors.As(err, &panicked) || errors.Is(err, kv.ErrCorruptStream) || paced.IsDamage(err) {
+		r.stop(failure{cause: fmt.Errorf("the snapshot that it received cannot be restored: %w", err)})
+		return dbsm.ErrSnapshotStopped
+	}
+	return h.recovered(g, err)
 }

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +33,7 @@ func (g *Replica) Membership(ctx context.Context) (*nodev1.Membership, error) {
 	ctx, cancel := context.WithTimeout(ctx, membershipTimeout)
 	defer cancel()
 	m, err := g.host.SyncGetShardMembership(ctx, g.GroupID)
-	if err != nil {
+	if err = cmp.Or(g.stopped(), err); err != nil {
 		return nil, fmt.Errorf("group %d: %w", g.GroupID, fromRaft(err))
 	}
 	answer := &nodev1.Membership{ConfigId: m.ConfigChangeID, Voters: m.Nodes, Learners: m.NonVotings}

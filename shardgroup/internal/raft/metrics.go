@@ -27,6 +27,8 @@ type Metrics struct {
 	readMetrics
 	// See refusals.go.
 	refusedSnapshots prometheus.Counter
+	// See failure.go.
+	stopped *prometheus.GaugeVec
 	// Raft messages that were dropped.
 	undelivered prometheus.Counter
 
@@ -119,6 +121,10 @@ func NewMetrics() *Metrics {
 				Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10),
 			}, []string{"group"}),
 		},
+		stopped: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "skerry_group_replica_stopped",
+			Help: "1 if the node's replica has stopped for good. Entry and block are those that could not be applied; both are empty after damage.",
+		}, []string{"group", "entry", "block"}),
 		refusedSnapshots: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_node_refused_snapshots_total", Help: "Attempts to take in a group's data that were given up: it did not fit on the disk, or was damaged. Growth: the log says which.",
 		}),
@@ -141,6 +147,7 @@ func (m *Metrics) Collectors() []prometheus.Collector {
 		m.raftState, m.groupLeading, m.elections, m.fsmApply, m.fsmEntries, m.recording, m.recorded,
 		m.applyCommand, m.commitTimes, m.batchCommands, m.waiting, m.refused, m.AppliedBytes,
 		m.readIndexWait, m.readRounds, m.groupReads, m.lookupTimes, m.refusedSnapshots, m.undelivered,
+		struct{ prometheus.Collector }{m.stopped}, // hidden from the node, which deletes a group's series when its replica ends
 	}
 	for _, counter := range m.queryCost {
 		all = append(all, counter)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
 // Where dragonboat keeps snapshots that a replica was sent:
@@ -80,6 +82,9 @@ func (h *Host) removeUnused() error {
 			continue
 		}
 		recorded, err := h.raftLog.snapshot(groupID, replicaID)
+		if paced.IsDamage(err) {
+			continue // the replica will not start
+		}
 		if err != nil {
 			return err
 		}

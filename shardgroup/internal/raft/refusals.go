@@ -19,11 +19,11 @@ import (
 // dragonboat would have it, and each start after that. It is given up for the moment:
 //
 //	does not fit while it is received    the replica goes on with what it has, behind the others
-//	does not fit, or is damaged, when    the replica stops; what was received stays, since its log
-//	it is restored                       begins there
+//	does not fit when it is restored     the replica stops; what was received stays, since its log
+//	                                     begins there
 //
 // Reports tell of it as failed, so that another node takes its place if there is one. It is tried
-// again when the disk has the space that was missing, and after pauses.
+// again when the disk has the space that was missing, and after pauses. For a damaged snapshot see failure.go.
 type refusal struct {
 	fault error
 	// Free bytes of the disk with which it may fit.

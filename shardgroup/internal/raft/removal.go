@@ -110,6 +110,7 @@ func (h *Host) finishRemoval(groupID, replicaID uint64) error {
 	if err = errors.Join(err, h.engine.Sync()); err != nil {
 		return err
 	}
+	h.forgetFailure(groupID)
 	h.log.Info("removed a replica that left its group", zap.Uint64("group", groupID), zap.Uint64("replica", replicaID))
 	return nil
 }

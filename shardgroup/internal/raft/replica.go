@@ -86,6 +86,9 @@ type Replica struct {
 	roundTimeout time.Duration
 	// What an entry may take once there is another leader than it was sent to.
 	lostAfter time.Duration
+	// stopped returns why the replica has stopped for good, or nil. damaged is given reads that met damage. See failure.go.
+	stopped func() error
+	damaged func(error)
 }
 
 // start starts (or restarts) the node's replica. The replica is there when
@@ -95,11 +98,8 @@ func (h *Host) start(record *clusterv1.Group) error {
 	if own == nil {
 		return fmt.Errorf("group %d has no replica on node %s", record.GetGroupId(), h.nodeID)
 	}
-	db, err := h.engine.DB(record.GetGroupId())
+	db, err := h.prepare(record.GetGroupId(), own.GetReplicaId())
 	if err != nil {
-		return fmt.Errorf("group %d: %w", record.GetGroupId(), err)
-	}
-	if err := h.admit(record.GetGroupId(), own.GetReplicaId(), h.raft.HasNodeInfo(record.GetGroupId(), own.GetReplicaId())); err != nil {
 		return err
 	}
 	g := h.newReplica(record.GetGroupId(), own.GetReplicaId())
@@ -126,6 +126,8 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	if id == clusterv1.DirectoryGroup {
 		g.Clock = h.options.Clock.Directory()
 	}
+	g.stopped = func() error { return h.Stopped(id, replicaID) }
+	g.damaged = func(err error) { h.noteDamage(g, err) }
 	g.life, g.cancel = context.WithCancel(context.Background())
 	g.reads = &barrier{ask: g.readIndex}
 	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
@@ -165,7 +167,14 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 	config.IsNonVoting = !founder
 	start := func() error {
 		g.log.Store(nil) // the one that was stopped does not grow any more
-		if err := h.raft.StartOnDiskReplica(members, !founder && !restart, h.machineFactory(g, db), config); err != nil {
+		err := catch(func() error {
+			return h.raft.StartOnDiskReplica(members, !founder && !restart, h.machineFactory(g, db), config)
+		})
+		var panicked *panicError // over one of the small files beside a snapshot, for example
+		if errors.As(err, &panicked) {
+			h.fail(&failure{groupID: g.GroupID, replicaID: g.ID, cause: fmt.Errorf("its Raft files cannot be loaded: %w", err)})
+		}
+		if err != nil {
 			return err
 		}
 		reader, err := h.raft.GetLogReader(g.GroupID)
@@ -226,22 +235,14 @@ func untilUnloaded(ctx context.Context, start func() error) error {
 }
 
 func (h *Host) machineFactory(g *Replica, db *kv.DB) dbsm.CreateOnDiskStateMachineFunc {
-	return func(shardID, replicaID uint64) dbsm.IOnDiskStateMachine {
+	return func(shardID, _ uint64) dbsm.IOnDiskStateMachine {
 		state := statemachine.NewData(db, h.cache)
 		if shardID == clusterv1.DirectoryGroup {
 			state = statemachine.NewDirectory(db, h.cache)
 		}
 		state.BeforeFormat(h.options.BeforeFormat)
 		g.machine.Store(state)
-		recovered := func(err error) error { return h.recovered(g, err) }
-		return &machine{Machine: state, room: h.options.Room, recovered: recovered, groupID: shardID, replicaID: replicaID, raftDir: h.raftDir(), store: h.raftLog.store, metrics: h.metrics, clock: g.Clock, updated: &g.updated, applied: func(entries, bytes int) {
-			g.metrics.bytes.Add(float64(bytes))
-			g.changes.Add(1)
-			work := workOf(entries, bytes)
-			g.records.work.Add(work)
-			h.records.applied(work)
-			h.options.Applied(shardID)
-		}}
+		return &machine{Machine: state, host: h, replica: g}
 	}
 }
 
@@ -304,6 +305,9 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 		}
 	}
 	switch {
+	case len(outcome.GetResult().Data) == 0 && !outcome.Dropped() && g.stopped() != nil:
+		// Other replicas may have applied the entry.
+		return nil, fmt.Errorf("%w: %s", fault.ErrAmbiguous, g.stopped())
 	case outcome.Completed():
 		g.metrics.applied(time.Since(start))
 		results := &raftlogv1.Results{}
@@ -360,6 +364,7 @@ func (g *Replica) Await(ctx context.Context) (*dragonboat.RequestState, error) {
 
 // Lookup reads the local replica in the caller's goroutine.
 func (g *Replica) Lookup(ctx context.Context, ready *dragonboat.RequestState, query statemachine.Query) (_ any, fault error) {
+	defer func() { fault = g.CheckRead(fault) }()
 	defer unreadable(&fault)
 	start := time.Now()
 	_, span := g.tracing.start(ctx, "state machine read")
@@ -374,6 +379,7 @@ func (g *Replica) Lookup(ctx context.Context, ready *dragonboat.RequestState, qu
 
 // ReadStale answers a query from whatever the replica has applied.
 func (g *Replica) ReadStale(query statemachine.Query) (_ any, fault error) {
+	defer func() { fault = g.CheckRead(fault) }()
 	defer unreadable(&fault)
 	answer, err := g.host.StaleRead(g.GroupID, query)
 	return answer, fromRaft(err)

@@ -4,7 +4,6 @@ import (
 	"sync"
 
 	"github.com/lni/dragonboat/v4/raftio"
-	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -78,20 +77,4 @@ func (w *writeOuts) afterReceipt(groupID, replicaID, applied uint64) error {
 		return err
 	}
 	return w.upTo(groupID, replicaID, min(applied, record.OnDiskIndex))
-}
-
-// guardedLog is the log as dragonboat gets it.
-type guardedLog struct {
-	raftio.ILogDB
-	store *writeOuts
-}
-
-// SaveSnapshots is called for the records that a replica makes itself.
-func (l guardedLog) SaveSnapshots(updates []raftpb.Update) error {
-	for i := range updates {
-		if err := l.store.upTo(updates[i].ShardID, updates[i].ReplicaID, updates[i].Snapshot.OnDiskIndex); err != nil {
-			return err
-		}
-	}
-	return l.ILogDB.SaveSnapshots(updates)
 }

@@ -118,7 +118,7 @@ func TestSyncWritesOutWhatTheLogReliesOn(t *testing.T) {
 	h := openHost(t)
 	g := h.Replicas()[0]
 	applied := applyOne(t, g)
-	m := &machine{Machine: g.machine.Load(), groupID: g.GroupID, replicaID: g.ID, store: h.raftLog.store}
+	m := machineOf(h, g)
 	if err := m.Sync(); err != nil || afterCrash(t, h, g) >= applied {
 		t.Fatalf("written out without a record: %v", err)
 	}

@@ -116,7 +116,7 @@ func (r *ScanReport) write(w io.Writer) error {
 	for _, verdict := range []rebuild.Verdict{
 		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
 		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
-		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous,
+		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous, rebuild.Quarantined,
 	} {
 		if n := r.Verdicts[verdict]; n > 0 {
 			counts.Row(string(verdict), n)

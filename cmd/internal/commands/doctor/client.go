@@ -140,18 +140,22 @@ func (d *doctor) directoryFailed(err error) error {
 		})
 		return nil
 	}
+	stopped := d.findStoppedGroups()
+	defer d.examineLeaders(stopped)
+	if stopped[clusterv1.DirectoryGroup] {
+		return nil
+	}
 	d.find(&nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "directory-unavailable", Subject: "group 1", Cause: failed.Short(),
 		Consequence: "reads and writes go on, but nothing is repaired, split or changed, and no node can join",
 		Command:     "start the nodes that have replicas of group 1; see: skerry status",
 	})
-	d.examineLeaders()
 	return nil
 }
 
 // examineLeaders looks for groups that nobody leads, as far as the router's own
 // questions tell: the directory does it better.
-func (d *doctor) examineLeaders() {
+func (d *doctor) examineLeaders(stopped map[uint64]bool) {
 	leads := map[uint64]bool{}
 	for _, node := range d.status.GetNodes() {
 		for _, replica := range node.GetReplicas() {
@@ -162,7 +166,7 @@ func (d *doctor) examineLeaders() {
 	}
 	for _, group := range d.status.GetMap().GetGroups() {
 		// The directory has a finding of its own.
-		if id := group.GetGroupId(); id > 1 && !leads[id] {
+		if id := group.GetGroupId(); id > 1 && !leads[id] && !stopped[id] {
 			d.find(&nodev1.Finding{
 				Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
 				Cause: "no node that answers leads it", Consequence: "its part of the data can be neither written nor queried",

@@ -95,6 +95,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicasdiffer
           summary: Replicas of a group hold different data, and the cluster does not mend that by itself.
+      - alert: SkerryReplicaStopped
+        expr: max by (cluster, namespace, job, group, entry, block) (skerry_group_replica_stopped{job=~".*skerry.*"})
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicastopped
+          summary: A replica of group {{ $labels.group }} has stopped {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on damaged data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
       - alert: SkerryProcessDown
         expr: up{job=~".*skerry.*"} == 0 and on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"}
         for: 5m
@@ -165,7 +174,7 @@ groups:
       - alert: SkerryReplicasAtRisk
         expr: |-
           max by (cluster, namespace, job, code) (
-            skerry_cluster_findings{job=~".*skerry.*", severity!="info", code=~"replica-failed|replica-lagging|replica-unread|single-replica"}
+            skerry_cluster_findings{job=~".*skerry.*", severity!="info", code=~"disk-damaged|replica-damaged|replica-failed|replica-lagging|replica-unread|single-replica"}
             or
             (
               skerry_cluster_findings{job=~".*skerry.*", code=~"under-replicated|members-unknown|zone-spread"}

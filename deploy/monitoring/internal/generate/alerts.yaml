@@ -71,6 +71,13 @@ critical:
   for: 2m
   summary: Replicas of a group hold different data, and the cluster does not mend that by itself.
 
+- alert: SkerryReplicaStopped
+  expr: max by ($scope, group, entry, block) (skerry_group_replica_stopped)
+  for: 2m
+  summary: >-
+    A replica of group {{ $labels.group }} has stopped
+    {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on damaged data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
+
 # Somebody should look within a working day.
 warning:
 - alert: SkerryProcessDown
@@ -119,7 +126,7 @@ warning:
 - alert: SkerryReplicasAtRisk
   expr: |
     max by ($scope, code) (
-      skerry_cluster_findings{severity!="info", code=~"replica-failed|replica-lagging|replica-unread|single-replica"}
+      skerry_cluster_findings{severity!="info", code=~"disk-damaged|replica-damaged|replica-failed|replica-lagging|replica-unread|single-replica"}
       or
       (
         skerry_cluster_findings{code=~"under-replicated|members-unknown|zone-spread"}

@@ -162,6 +162,7 @@ var cases = []ruleCase{
 	{name: "rebuild forgotten", fires: "SkerryRestoreUnfinished", minutes: 45, series: `a skerry_cluster_findings{code="rebuild-needed",severity="critical"} 1+0…`},
 	{name: "replica replaced", fires: "SkerryReplicaDiffered", minutes: 45, series: `a skerry_cluster_findings{code="replica-replaced",severity="warning"} 1+0…`},
 	{name: "no majority agrees", fires: "SkerryReplicasDiffer", minutes: 45, series: `a skerry_cluster_findings{code="replicas-differ",severity="critical"} 1+0…`},
+	{name: "bad entry", fires: "SkerryReplicaStopped", series: `a skerry_group_replica_stopped{group="2",entry="17",block="01J"} _x10 1+0…`},
 	{name: "first panic", fires: "SkerryInternalErrors", series: `r skerry_server_panics_total{route="x"} _x10 1+0…`},
 	{name: "one node on purpose", minutes: 730, series: onlyA + `a skerry_cluster_findings{code="single-replica",severity="info"} 1+0…`},
 	{name: "upgrade not finalized", fires: "SkerryAdvice", minutes: 730, series: onlyA + `a skerry_cluster_findings{code="format-pending",severity="info"} 1+0…`},

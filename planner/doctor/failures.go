@@ -1,0 +1,80 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/skerrydb/skerry/planner/placement"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// stopped returns the failure of a replica that has stopped for good, and nil for any other replica.
+func stopped(r placement.ReplicaHealth) *nodev1.ReplicaFailure {
+	if r.Report.GetState() != nodev1.ReplicaState_REPLICA_STATE_FAILED {
+		return nil
+	}
+	return r.Report.GetFailure()
+}
+
+// groupStopped reports a group in which so many voters have stopped that starting nodes cannot give it a quorum again.
+func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
+	var failures []*nodev1.ReplicaFailure
+	for _, r := range g.Replicas {
+		if failure := stopped(r); failure != nil && (r.Voter || g.MembersUnknown) {
+			failures = append(failures, failure)
+		}
+	}
+	finding := GroupStopped(g.ID, g.Voters, failures, d.recovery())
+	if finding != nil {
+		d.findings = append(d.findings, finding)
+	}
+	return finding != nil
+}
+
+// GroupStopped returns the finding about a group whose stopped voters leave it no majority, and nil if they do leave one.
+// The recovery is the command for all groups without a majority, if that is known. The function is exported because
+// skerry doctor must judge the directory itself when that has stopped.
+func GroupStopped(groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
+	if len(failures) == 0 || 2*(voters-len(failures)) > voters {
+		return nil
+	}
+	finding := &nodev1.Finding{
+		Severity: critical, Code: "group-stopped", Subject: fmt.Sprintf("group %d", groupID),
+		Cause:       fmt.Sprintf("%d of %d voters have stopped: %s", len(failures), voters, failures[0].GetError()),
+		Consequence: "it takes no blocks and answers no queries; the other groups serve",
+		Command:     cmp.Or(recovery, fmt.Sprintf("skerry recover %d", groupID)),
+	}
+	if groupID == placement.DirectoryGroup {
+		finding.Consequence = "reads and writes go on, but nothing is repaired or changed, and no node can join"
+		finding.Command = "skerry recover -from HOST:PORT, with the -node.address of a node"
+		if voters == 1 {
+			finding.Command = "stop the server, and restore a backup of its data: skerry backup -data-dir DIR -to PLACE"
+		}
+	}
+	if failures[0].GetEntry() != 0 {
+		finding.Command = "restart the nodes with a release that can apply the entry; if there is none: " + finding.Command
+	}
+	return finding
+}
+
+// replicaFailure reports a replica that has stopped for good or is damaged.
+func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaHealth, subject string) {
+	failure, whole := r.Report.GetFailure(), 0
+	for _, other := range g.Replicas {
+		whole += one(other.Voter && other.Alive && other.Report.GetFailure() == nil)
+	}
+	remedy := "nothing: it is replaced by itself; look at the node's disk and log for the cause"
+	switch {
+	case g.Voters == 1 && r.Voter:
+		remedy = "it is the only copy: restore a backup, or stop the server and save its other groups: skerry backup -data-dir DIR -to PLACE -force"
+	case whole < g.Quorum:
+		remedy = "it is replaced once a majority of the group is whole: start the nodes that are missing; if none is, " + decommission(r.Node)
+	case failure.GetRepeated():
+		remedy = "it is not the first on this node, so it is not replaced there: check the disk and the release; or stop the node, and " + d.replacement(r.Node)
+	}
+	if stopped(r) != nil {
+		d.find(critical, "replica-failed", subject, failure.GetError(), "the group does without it", remedy)
+		return
+	}
+	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads that meet the damage go to other replicas, or fail", remedy)
+}

@@ -1,0 +1,57 @@
+package dlq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// A block whose add has stopped a replica is in quarantine: neither its dead letter nor a rebuild adds it again. The record is
+// in the bucket, because the bucket outlives the group, the cluster, and any backup from before the failure.
+
+var errQuarantined = errors.New("adding the block has stopped a replica; once the cause is fixed, name this key to skerry dlq retry")
+
+func quarantineKey(id ulid.ULID) string {
+	return blockobject.QuarantinePrefix + id.String() + "/reason.txt"
+}
+
+// Quarantine records that adding a block has stopped a replica. It also leaves the block as a rejected entry, which operators
+// see, and retry to end the quarantine. It may be repeated.
+func (f Folders) Quarantine(ctx context.Context, block *metastorev1.BlockMeta, reason string) error {
+	id, err := ulid.Parse(block.GetId())
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	content, err := block.MarshalVT()
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	if err := f.Bucket.Put(ctx, quarantineKey(id), []byte(reason+"\n")); err != nil {
+		return err
+	}
+	letter := blockobject.DeadLetterOf(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), id)
+	if err := f.Bucket.Put(ctx, rejected(letter.Name()), content); !errors.Is(err, objects.ErrName) {
+		return err
+	}
+	return nil // the tenant's name fits no key, so no writer can have left a dead letter either
+}
+
+// listQuarantine returns the ids of the blocks in quarantine.
+func (s *sweep) listQuarantine() (map[string]bool, error) {
+	ids := map[string]bool{}
+	err := s.recovery.walk(s.ctx, objects.ListOptions{Prefix: blockobject.QuarantinePrefix}, func(e objects.Entry) {
+		id, _, _ := strings.Cut(strings.TrimPrefix(e.Name, blockobject.QuarantinePrefix), "/")
+		ids[id] = true
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", blockobject.QuarantinePrefix, err)
+	}
+	return ids, nil
+}

@@ -1,0 +1,146 @@
+package raft
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/raftlog"
+	"github.com/skerrydb/skerry/storage/kv"
+	"github.com/skerrydb/skerry/storage/paced"
+)
+
+// prepare checks and admits a replica that is about to start, and returns its store. A damaged replica fails instead.
+func (h *Host) prepare(groupID, replicaID uint64) (db *kv.DB, err error) {
+	damage := checkLogOf(h.Log(), h.raftDir(), groupID, replicaID)
+	if damage == nil {
+		err = catch(func() (err error) {
+			if db, err = h.engine.DB(groupID); err != nil {
+				return fmt.Errorf("group %d: %w", groupID, err)
+			}
+			return h.admit(groupID, replicaID, h.raft.HasNodeInfo(groupID, replicaID))
+		})
+		if !paced.IsDamage(err) {
+			return db, err
+		}
+		damage = err
+	}
+	h.fail(&failure{groupID: groupID, replicaID: replicaID, cause: damage})
+	return nil, damage
+}
+
+// checkLogOf reads all that dragonboat reads when it starts a replica, since dragonboat would panic over any damage.
+func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) error {
+	record, err := log.GetSnapshot(groupID, replicaID)
+	if err != nil {
+		return err
+	}
+	if err := log.Check(groupID, replicaID, record.Index+1); err != nil {
+		return err
+	}
+	if record.Index == 0 || record.Dummy {
+		return nil // the replica has made the record itself, so there is no data
+	}
+	name := fmt.Sprintf("snapshot-%016X", record.Index)
+	found, err := filepath.Glob(filepath.Join(snapshotDirs(raftDir, fmt.Sprint(groupID), fmt.Sprint(replicaID)), name, name+".gbsnap"))
+	if err != nil || len(found) == 0 {
+		return fmt.Errorf("the snapshot that it received at entry %d is missing", record.Index)
+	}
+	if err := catch(func() error { return checkSnapshotStart(found[0]) }); err != nil {
+		return fmt.Errorf("the snapshot that it received is damaged: %s: %w", found[0], err)
+	}
+	return nil
+}
+
+// A snapshot file of dragonboat is a header, blocks that each end in a CRC-32, and a tail. The header holds a length (8 bytes,
+// little endian), a raftpb.SnapshotHeader of that length, and its CRC-32 or zeros.
+const (
+	snapshotVersion     = 2
+	snapshotHeaderBytes = 1 << 10
+	snapshotBlockBytes  = 2<<20 + crc32.Size
+	snapshotTailBytes   = 16
+)
+
+// checkSnapshotStart checks the header and the first block of a snapshot file. Dragonboat reads these before it calls
+// RecoverFromSnapshot, which catches damage in the other blocks.
+func checkSnapshotStart(path string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	content, err := io.ReadAll(io.LimitReader(file, snapshotHeaderBytes+snapshotBlockBytes+snapshotTailBytes))
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	if len(content) <= snapshotHeaderBytes+crc32.Size+snapshotTailBytes {
+		return errors.New("it is cut short")
+	}
+	if !validSnapshotHeader(content[:snapshotHeaderBytes]) {
+		return errors.New("its header is malformed")
+	}
+	if !endsInChecksum(content[snapshotHeaderBytes : len(content)-snapshotTailBytes]) {
+		return errors.New("its first block has a wrong checksum")
+	}
+	return nil
+}
+
+func validSnapshotHeader(content []byte) bool {
+	length, rest := binary.LittleEndian.Uint64(content), content[8:]
+	if length > uint64(len(rest)-crc32.Size) {
+		return false
+	}
+	var header raftpb.SnapshotHeader
+	if err := header.Unmarshal(rest[:length]); err != nil {
+		return false
+	}
+	summed := rest[:length+crc32.Size]
+	if !bytes.HasSuffix(summed, make([]byte, crc32.Size)) && !endsInChecksum(summed) {
+		return false
+	}
+	return header.Version == snapshotVersion && header.ChecksumType == raftpb.CRC32IEEE && header.CompressionType == raftpb.NoCompression
+}
+
+func endsInChecksum(block []byte) bool {
+	data, sum := block[:len(block)-crc32.Size], block[len(block)-crc32.Size:]
+	return crc32.ChecksumIEEE(data) == binary.BigEndian.Uint32(sum)
+}
+
+// LogState is what the Raft log of a stopped node holds of one replica.
+type LogState struct {
+	GroupID uint64
+	// The last entry; 0 if that is not known.
+	Last uint64
+	// The first damage that was found.
+	Err error
+}
+
+// CheckLog reads the whole Raft log in the data directory of a stopped node, and changes nothing.
+func CheckLog(dataDir string) (states []LogState, err error) {
+	raftDir := (&inventory{dataDir: dataDir}).raftDir()
+	found, err := filepath.Glob(filepath.Join(raftDir, "*", "*", "log"))
+	if err != nil || len(found) == 0 {
+		return nil, fmt.Errorf("%s has no Raft log: %w", raftDir, os.ErrNotExist)
+	}
+	log, err := raftlog.OpenReadOnly(found[0])
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, log.Close()) }()
+	replicas, err := log.ListNodeInfo()
+	for _, of := range replicas {
+		state := LogState{GroupID: of.ShardID, Err: checkLogOf(log, raftDir, of.ShardID, of.ReplicaID)}
+		if state.Err == nil {
+			state.Err = log.Check(of.ShardID, of.ReplicaID, 0) // also the entries that are only kept for followers
+		}
+		state.Last, _ = log.Last(of.ShardID, of.ReplicaID) // the check has met the same error
+		states = append(states, state)
+	}
+	return states, err
+}

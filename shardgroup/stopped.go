@@ -1,0 +1,98 @@
+package shardgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/scan"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// StoppedNode reads the data directory of a node that does not run, for a backup. It changes nothing, and does not need the
+// Raft log. No node can start on the directory until Close.
+type StoppedNode struct {
+	id     string
+	known  *clusterv1.RangeMap
+	engine *kv.Engine
+	scans  *scan.Scans
+}
+
+// OpenStopped opens a data directory. The error wraps kv.ErrInUse if its node runs.
+func OpenStopped(dataDir string) (*StoppedNode, error) {
+	identity, err := cluster.ReadIdentity(dataDir)
+	if err != nil {
+		return nil, err
+	}
+	engine, err := kv.OpenEngine(filepath.Join(dataDir, "store"), kv.EngineOptions{ReadOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	known, err := raft.StoredMap(engine)
+	if err == nil {
+		known, err = cluster.LastMap(dataDir, known)
+	}
+	if err == nil && (known == nil || identity.ClusterID == "") {
+		err = fmt.Errorf("%s holds no data: its node has not been part of a cluster", dataDir)
+	}
+	if err != nil {
+		return nil, errors.Join(err, engine.Close())
+	}
+	return &StoppedNode{id: identity.NodeID, known: known, engine: engine, scans: scan.New(scan.NewMetrics(), func() float64 { return 0 })}, nil
+}
+
+// ID returns the node's identity.
+func (s *StoppedNode) ID() string { return s.id }
+
+// Map returns the last map that the node knew.
+func (s *StoppedNode) Map() *clusterv1.RangeMap { return s.known }
+
+// Pin is the node API's. It pins what the store holds, as if the request were for stale states.
+func (s *StoppedNode) Pin(_ context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
+	response := &nodev1.PinResponse{}
+	if request.GetEnd() {
+		s.scans.End(request.GetSession())
+		return response, nil
+	}
+	if err := s.scans.Keep(request.GetSession(), false); err != nil {
+		return nil, fault.ToStatus(err, 0)
+	}
+	for _, id := range request.GetGroupIds() {
+		var pinned *nodev1.PinnedGroup
+		db, err := s.engine.DB(id)
+		if err == nil {
+			pinned, err = s.scans.Pin(request.GetSession(), id, db)
+		}
+		if err != nil {
+			pinned = &nodev1.PinnedGroup{Error: fault.Reportable(err.Error())}
+		}
+		pinned.GroupId, pinned.NodeId = id, s.id
+		response.Groups = append(response.Groups, pinned)
+	}
+	return response, nil
+}
+
+// ReadTable is the node API's.
+func (s *StoppedNode) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
+	response, err := s.scans.Read(ctx, request)
+	return response, fault.ToStatus(err, request.GetGroupId())
+}
+
+// Close frees the directory.
+func (s *StoppedNode) Close() error {
+	s.scans.Close()
+	return s.engine.Close()
+}
+
+// LogState is what the Raft log of a stopped node holds of one replica.
+type LogState = raft.LogState
+
+// CheckLog reads the whole Raft log of a stopped node, and changes nothing. The error wraps fs.ErrNotExist if there is no log.
+// The caller must have the store open, which keeps a node from starting meanwhile.
+func CheckLog(dataDir string) ([]LogState, error) { return raft.CheckLog(dataDir) }
