@@ -44,7 +44,7 @@ func TestInspect(t *testing.T) {
 		code int
 		want []string
 	}{
-		{[]string{"check"}, exitOK, []string{"group 0: ok", "group 1: ok", "group 2: ok"}},
+		{[]string{"check"}, exitOK, []string{"group 0: ok", "group 1: ok", "group 2: ok", "Raft log: ok"}},
 		{[]string{"hash"}, exitOK, []string{"GROUP", "APPLIED", "STATE", "DATA"}},
 		{[]string{"hash", "-o", "json"}, exitOK, []string{`"group": 1,`, `"applied": `}},
 		{[]string{"hash", "extra"}, exitUsage, []string{`unexpected argument "extra"`}},

@@ -40,6 +40,10 @@ type Cut struct {
 	// By group: the points that its state answers for, and those of them that are saved.
 	owned, saved map[uint64][]*clusterv1.RangeRef
 
+	// Replicas that are left out, and voters of lost groups that could not be pinned.
+	unreadable map[replicaName]unreadableReplica
+	unpinned   []*nodev1.PinnedGroup
+
 	reach    Reach
 	session  string
 	nodes    []string
@@ -49,7 +53,11 @@ type Cut struct {
 
 // NewCut pins all data groups while no node delivers transfers. If some are lost, only their ranges are saved.
 func NewCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint64) (*Cut, error) {
-	c := &Cut{Map: m, Lost: lost, At: time.Now(), States: map[uint64]*nodev1.PinnedGroup{}, reach: reach, session: rand.Text()}
+	return newCut(ctx, reach, m, lost, nil)
+}
+
+func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint64, unreadable map[replicaName]unreadableReplica) (*Cut, error) {
+	c := &Cut{Map: m, Lost: lost, At: time.Now(), States: map[uint64]*nodev1.PinnedGroup{}, unreadable: unreadable, reach: reach, session: rand.Text()}
 	ctx, c.stop = context.WithCancel(ctx)
 	for _, node := range m.GetNodes() {
 		if !node.Gone() {
@@ -122,8 +130,9 @@ func (c *Cut) pinLiving(ctx context.Context, away map[string]error) error {
 			}
 			var nodes []string
 			for _, voter := range g.Voters() {
-				if node := voter.GetNodeId(); away[node] != nil {
-					why[id] = cmp.Or(why[id], away[node].Error())
+				node := voter.GetNodeId()
+				if err := cmp.Or(c.unreadable[replicaName{id, node}].err, away[node]); err != nil {
+					why[id] = cmp.Or(why[id], err.Error())
 				} else if slices.Contains(c.nodes, node) && !suspect(g, node) {
 					nodes = append(nodes, node)
 				}
@@ -178,9 +187,10 @@ func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 		}
 		for _, state := range states {
 			switch node, best := state.GetNodeId(), c.States[id]; {
-			case state.GetGroupId() != id:
+			case state.GetGroupId() != id, c.unreadable[replicaName{id, node}].err != nil:
 			case state.GetError() != "" && votes[node]:
 				c.Unread[node] = fmt.Sprintf("group %d: %s", id, state.GetError())
+				c.unpinned = append(c.unpinned, state)
 			case state.GetApplied() > 0 && (best == nil || suspect(g, best.GetNodeId())):
 				c.States[id] = state
 			}

@@ -36,6 +36,10 @@ type Options struct {
 	Survivors []*clusterv1.Node
 	Version   string
 	Progress  Progress
+	// A replica that cannot be read is left out, and Unreadable, which may be nil, is told. Force allows that also for the
+	// furthest replica of a lost group.
+	Unreadable func(group uint64, err error)
+	Force      bool
 }
 
 // Take makes a backup. It is listed only after each of its tables was read back.
@@ -50,7 +54,7 @@ func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 			return err
 		}
 		for attempt := 1; ; attempt++ {
-			if b, err = w.attempt(ctx, s); !errors.Is(err, errAgain) || attempt == attempts {
+			if b, err = w.attempt(ctx, s); !errors.Is(err, errAgain) || attempt >= attempts+len(w.unreadable) {
 				return s.cleanUpIfFull(ctx, m.GetCluster().GetClusterId(), err)
 			}
 			o.Progress("trying again: "+err.Error(), 0, 0)
@@ -69,6 +73,8 @@ type writer struct {
 	mu sync.Mutex
 	// Tables that the store has, as far as is known.
 	stored map[string]objects.Entry
+	// Replicas that earlier attempts could not read.
+	unreadable map[replicaName]unreadableReplica
 	// Compressed bytes of all attempts.
 	written uint64
 	// Of the attempt.
@@ -81,11 +87,14 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 	if err != nil {
 		return Backup{}, err
 	}
-	cut, err := NewCut(ctx, w.Reach, m, w.Lost)
+	cut, err := newCut(ctx, w.Reach, m, w.Lost, w.unreadable)
 	if err != nil {
 		return Backup{}, err
 	}
 	defer cut.Close()
+	if err := w.checkLoss(cut); err != nil {
+		return Backup{}, err
+	}
 	b := Backup{&nodev1.Manifest{
 		Id: cut.At.UTC().Format(idLayout), TakenAt: cut.At.UnixNano(), Version: w.Version, Kind: w.Kind, Map: m, Missing: cut.Missing, Survivors: w.Survivors,
 	}, s}
@@ -136,7 +145,7 @@ func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error
 					*into = append(*into, answer.GetTable())
 					storing.Go(func() error { return w.store(storingCtx, b, answer) })
 				}); err != nil {
-					return fmt.Errorf("%w: group %d: %w", errAgain, group, err)
+					return w.readFailed(part.GetGroup(), err)
 				}
 			}
 			return nil

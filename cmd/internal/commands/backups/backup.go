@@ -26,9 +26,12 @@ endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or a PLACE
 // Commands are all of them.
 func Commands() []cli.Command {
 	return []cli.Command{
-		{Name: "backup", Summary: "save the index of a running cluster", Setup: setUpBackup, Detail: `The data goes through this command: a folder is one of this machine. Only tables that the
+		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup, Detail: `The data goes through this command: a folder is one of this machine. Only tables that the
 place lacks are written, and all are read back. It takes the role operate.
 For a schedule: skerry settings set backup-to=PLACE
+
+With -data-dir it saves the store of a node that is stopped, also if the node cannot start. It
+changes nothing there, needs no Raft log, and notes what the backup lacks.
 
 ` + placesHelp},
 		{Name: "backup list", Args: "PLACE", Summary: "list backups", Detail: placesHelp, Setup: looking("PLACE", list)},
@@ -44,16 +47,28 @@ For a schedule: skerry settings set backup-to=PLACE
 func setUpBackup(set *flag.FlagSet) cli.Action {
 	c, places := client.Flags(set), backup.Places(config.PlaceFlags(set))
 	to := set.String("to", "", "`PLACE` where the backup goes")
+	dataDir := set.String("data-dir", "", "`DIR` data directory of a stopped node, to save instead of a running cluster")
+	force := set.Bool("force", false, "with -data-dir: leave out groups that cannot be read")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 || *to == "" {
 			return flags.Usagef("want -to PLACE, and no argument")
+		}
+		if *force && *dataDir == "" {
+			return flags.Usagef("-force is only for -data-dir")
+		}
+		began := time.Now()
+		if *dataDir != "" {
+			b, err := saveStopped(ctx, std, *dataDir, func() (backup.Store, error) { return places.Create(*to) }, *force)
+			if err != nil {
+				return err
+			}
+			return showSaved(std, c, b, began)
 		}
 		return operating(ctx, c, func(o backup.Operator, m *clusterv1.RangeMap) error {
 			store, err := places.Create(*to)
 			if err != nil {
 				return err
 			}
-			began := time.Now()
 			b, err := take(ctx, std, store, backup.Options{Reach: backup.Through(o.Admin), Map: o.Map})
 			if err != nil {
 				return err
@@ -63,14 +78,18 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 					fmt.Fprintln(std.Err, "note: the backup is complete, but the cluster has no record of it:", output.OneLine(err.Error()))
 				}
 			}
-			v := viewOf(b)
-			return client.Show(std, c, v, func(w io.Writer) error {
-				_, err := fmt.Fprintf(w, "%s: %s saved and read back in %s; %s stored, %s of it new\n", output.OneLine(b.Name()), output.Plural(v.Blocks, "block"),
-					output.Roughly(time.Since(began)), output.Size(v.StoredBytes), output.Size(v.NewBytes))
-				return err
-			}, nil)
+			return showSaved(std, c, b, began)
 		})
 	}
+}
+
+func showSaved(std cli.Streams, c *client.Client, b backup.Backup, began time.Time) error {
+	v := viewOf(b)
+	return client.Show(std, c, v, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "%s: %s saved and read back in %s; %s stored, %s of it new\n", output.OneLine(b.Name()), output.Plural(v.Blocks, "block"),
+			output.Roughly(time.Since(began)), output.Size(v.StoredBytes), output.Size(v.NewBytes))
+		return err
+	}, nil)
 }
 
 // operating runs a function with a router that answers, and its map.
@@ -89,6 +108,14 @@ func operating(ctx context.Context, c *client.Client, do func(backup.Operator, *
 }
 
 func take(ctx context.Context, std cli.Streams, store backup.Store, options backup.Options) (b backup.Backup, err error) {
+	var notes []string
+	unreadable := options.Unreadable
+	options.Unreadable = func(group uint64, why error) {
+		notes = append(notes, fmt.Sprintf("a replica of group %d cannot be read, and was left out: %v", group, why))
+		if unreadable != nil {
+			unreadable(group, why)
+		}
+	}
 	err = backup.Shown(std, func(progress backup.Progress) error {
 		options.Version, options.Progress = build.Read().Version, progress
 		b, err = store.Take(ctx, options)
@@ -99,6 +126,9 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 	}
 	if err != nil {
 		return b, fmt.Errorf("no backup was made: %w; a repeat uses the tables that were written", interrupted(ctx, err))
+	}
+	for _, note := range notes {
+		fmt.Fprintln(std.Err, "note:", output.OneLine(note))
 	}
 	return b, nil
 }

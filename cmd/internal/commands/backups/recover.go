@@ -133,8 +133,14 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	if err != nil {
 		return b, err
 	}
+	forced := false // the backup itself refuses to lose anything to an unreadable replica without -force
+	options.Force, options.Unreadable = r.force, func(uint64, error) { forced = r.force }
 	if b, err = take(ctx, r.std, store, options); err != nil {
 		return b, err
+	}
+	if forced {
+		r.say("saved as %s, without the replicas that cannot be read", b.Name())
+		return b, nil
 	}
 	// A node may have gone meanwhile. What it had would be given up without a word.
 	for _, part := range b.GetParts() {

@@ -225,7 +225,9 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 		return nil, err
 	}
 	voters := m.Group(clusterv1.DirectoryGroup).Voters()
-	there := slices.DeleteFunc(slices.Clone(voters), func(v *clusterv1.Replica) bool { return left[v.GetNodeId()] == nil })
+	there := slices.DeleteFunc(slices.Clone(voters), func(v *clusterv1.Replica) bool {
+		return left[v.GetNodeId()] == nil || directoryStopped(ctx, left[v.GetNodeId()])
+	})
 	if 2*len(there) > len(voters) {
 		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; for a data group without one: skerry recover GROUP", len(there), len(voters))
 	}

@@ -28,7 +28,7 @@ func Commands() []cli.Command {
 		{Name: "inspect scan", Summary: "show the rows of a bucket of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectScan},
 		{Name: "inspect get", Args: "KEY", Summary: "show one row of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectGet},
 		{Name: "inspect hash", Summary: "show digests of the groups of a stopped node's store, to compare replicas by", Detail: inspectDetail, Setup: setUpInspectHash},
-		{Name: "inspect check", Summary: "verify the layout of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectCheck},
+		{Name: "inspect check", Summary: "verify the store and the Raft log of a stopped node", Detail: inspectDetail, Setup: setUpInspectCheck},
 	}
 }
 
@@ -61,7 +61,11 @@ func (s *store) open(std cli.Streams, fn func(*kv.Engine) error) error {
 	if why := engine.Unlocked(); why != nil {
 		fmt.Fprintf(std.Err, "note: the store is not locked, no node may use it meanwhile (%v)\n", why)
 	}
-	return errors.Join(fn(engine), engine.Close())
+	read := func() (err error) {
+		defer kv.Unreadable(&err)
+		return fn(engine)
+	}
+	return errors.Join(read(), engine.Close())
 }
 
 // view calls fn with a transaction on one group.
@@ -167,38 +171,4 @@ func treeRows(rows *output.Grid, path [][]byte, bucket *kv.Bucket) (sizes, error
 	rows.Row(pathText(path), total.buckets, total.keys, output.Size(total.bytes), statemachine.DescribeBucket(path))
 	rows.Append(below)
 	return total, err
-}
-
-func setUpInspectCheck(set *flag.FlagSet) cli.Action {
-	s := storeFlags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q", args[0])
-		}
-		return s.open(std, func(engine *kv.Engine) error {
-			faults := 0
-			err := eachGroup(engine, func(group uint64, tx *kv.Tx) error {
-				before := faults
-				report := func(fault error) {
-					faults++
-					fmt.Fprintf(std.Out, "group %d: %s\n", group, output.OneLine(fault.Error()))
-				}
-				for fault := range tx.Check() {
-					report(fault)
-				}
-				if err := statemachine.Check(ctx, tx, report); err != nil {
-					return err
-				}
-				if faults == before {
-					fmt.Fprintf(std.Out, "group %d: ok\n", group)
-				}
-				return nil
-			})
-			if err == nil && faults > 0 {
-				err = fmt.Errorf("%d faults; in a cluster, start a node with an empty data directory, then run: skerry replace NODE; "+
-					"for a single server: skerry restore -from BACKUP -data-dir DIR", faults)
-			}
-			return err
-		})
-	}
 }

@@ -1,0 +1,128 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// stoppedNode answers a backup's calls from the data directory of a node that does not run.
+type stoppedNode struct{ node *shardgroup.StoppedNode }
+
+func (s stoppedNode) Pin(ctx context.Context, request *nodev1.PinRequest, _ ...grpc.CallOption) (*nodev1.PinResponse, error) {
+	return s.node.Pin(ctx, request)
+}
+
+func (s stoppedNode) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest, _ ...grpc.CallOption) (*nodev1.ReadTableResponse, error) {
+	return s.node.ReadTable(ctx, request)
+}
+
+func (stoppedNode) RestoreGroup(context.Context, *nodev1.RestoreGroupRequest, ...grpc.CallOption) (*nodev1.RestoreGroupResponse, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// saveStopped makes a backup of a stopped node's store, as skerry recover does of the nodes that are left. It notes on
+// standard error what the backup lacks.
+func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create func() (backup.Store, error), force bool) (b backup.Backup, err error) {
+	node, err := shardgroup.OpenStopped(dataDir)
+	if errors.Is(err, kv.ErrInUse) {
+		return b, fmt.Errorf("the node of %s is running: stop it first, or leave -data-dir out to save the running cluster", dataDir)
+	}
+	if err != nil {
+		return b, fmt.Errorf("no backup was made: %w", err)
+	}
+	defer func() { err = errors.Join(err, node.Close()) }()
+	damaged := map[uint64]bool{}
+	options := backup.Options{
+		Kind: nodev1.Manifest_KIND_REMAINS, Force: force,
+		Map: func(context.Context) (*clusterv1.RangeMap, error) { return node.Map(), nil },
+		Reach: func(id string) (backup.Node, error) {
+			if id != node.ID() {
+				return nil, errors.New("it is another node")
+			}
+			return stoppedNode{node}, nil
+		},
+		Unreadable: func(group uint64, _ error) { damaged[group] = true },
+	}
+	for _, g := range node.Map().GetGroups() {
+		if g.GetGroupId() != clusterv1.DirectoryGroup { // the map has all that a restore needs of the directory
+			options.Lost = append(options.Lost, g.GetGroupId())
+		}
+	}
+	store, err := create()
+	if err != nil {
+		return b, err
+	}
+	if b, err = take(ctx, std, store, options); err != nil {
+		return b, err
+	}
+	for _, lack := range lacks(b, node.ID(), dataDir, damaged) {
+		fmt.Fprintln(std.Err, "note:", output.OneLine(lack))
+	}
+	return b, nil
+}
+
+// lacks describes what the backup of a stopped node does not have.
+func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (notes []string) {
+	saved := map[uint64]*nodev1.PinnedGroup{}
+	for _, part := range b.GetParts() {
+		saved[part.GetGroup().GetGroupId()] = part.GetGroup()
+	}
+	absent := map[uint64]bool{}
+	for _, r := range b.GetMap().GetRanges() {
+		if saved[r.GetGroupId()] == nil {
+			absent[r.GetGroupId()] = true
+		}
+	}
+	groups := map[uint64]*clusterv1.Group{}
+	for _, g := range b.GetMap().GetGroups() {
+		groups[g.GetGroupId()] = g
+	}
+	for _, id := range slices.Sorted(maps.Keys(absent)) {
+		why := "the node had flushed nothing of it"
+		if damaged[id] {
+			why = "its data is damaged"
+		} else if groups[id].ReplicaOn(nodeID) == nil {
+			why = "it has no replica on this node"
+		}
+		notes = append(notes, fmt.Sprintf("the backup lacks all of group %d: %s", id, why))
+	}
+	logs, err := shardgroup.CheckLog(dataDir)
+	if err != nil {
+		notes = append(notes, fmt.Sprintf("the backup lacks the entries that the node had not flushed, if any; the Raft log cannot say: %v", err))
+	}
+	for _, log := range logs {
+		if g := saved[log.GroupID]; g != nil && log.Last > g.GetApplied() {
+			notes = append(notes, fmt.Sprintf("group %d is saved as of entry %d, written %s; the backup lacks entries up to %d, which the node had not applied or flushed",
+				log.GroupID, g.GetApplied(), time.Unix(0, g.GetMarks().GetLogTime()).UTC().Format(time.RFC3339), log.Last))
+		}
+	}
+	if len(b.GetMap().GetNodes()) > 1 {
+		notes = append(notes, "the backup lacks what the cluster has taken without this node")
+	}
+	if len(notes) > 0 {
+		notes = append(notes, "after a restore, the catch-up with the bucket brings the missing blocks back")
+	}
+	return notes
+}
+
+// directoryStopped reports whether a node's replica of the directory has stopped for good.
+func directoryStopped(ctx context.Context, node nodev1.NodeServiceClient) bool {
+	status, _ := node.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // without an answer the replica counts as running
+	return slices.ContainsFunc(status.GetReplicas(), func(r *nodev1.GroupReplica) bool {
+		return r.GetGroupId() == clusterv1.DirectoryGroup && r.GetFailure() != nil && r.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED
+	})
+}
