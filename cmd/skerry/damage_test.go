@@ -112,7 +112,7 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	s.says(0, "stopped: "+cause, "status")
 	stopped := slices.IndexFunc(s.nodes, func(n *process) bool { return strings.Contains(n.output.String(), "a replica has stopped") })
 	n := s.nodes[stopped]
-	n.kill()
+	n.stop()
 	n.start()
 	soon(t, "the replica to stop again", func() bool { return strings.Count(n.output.String(), "a replica has stopped") == 2 })
 	n.awaitReady()
@@ -121,6 +121,11 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	if !strings.Contains(metrics, `skerry_group_replica_stopped{block="`+bad.GetId()) {
 		t.Error("no metric names the block")
 	}
+	// After a crash a replica may not know that the entry is committed, and waits for a leader that never comes.
+	crashed := s.nodes[(stopped+1)%3]
+	crashed.kill()
+	crashed.start()
+	crashed.awaitReady()
 	if now := must(clusterv1.NewMap(s.layout())).Group(group); len(now.Voters()) != 3 {
 		t.Errorf("replicas were given up: %v", now)
 	}

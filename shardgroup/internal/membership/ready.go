@@ -18,6 +18,8 @@ type readiness struct {
 	mu     sync.Mutex
 	once   bool
 	lonely time.Time // since when no group has a leader; zero if some have
+	// Groups that have stopped on other nodes; see watchStoppedGroups.
+	stopped map[uint64]bool
 }
 
 const (
@@ -41,7 +43,7 @@ func (m *Member) Phase() string {
 // Ready returns nil if the node serves: it has a map, and its replicas have caught
 // up since its start. Afterwards one replica that has no leader does not count,
 // nor do nodes that are away: only a node that hears of no leader at all is cut
-// off. Replicas that have stopped for good do not count either, since the node's other groups serve.
+// off. Replicas and groups that have stopped for good do not count either, since the node's other groups serve.
 // The error says what is missing, for people.
 func (m *Member) Ready() error {
 	switch {
@@ -55,15 +57,6 @@ func (m *Member) Ready() error {
 		return fmt.Errorf("%w: no map yet: no other node of the cluster answers", fault.ErrNotReady)
 	}
 	return m.judge()
-}
-
-// Stopped returns why the replica of a group that the map gives to this node has stopped for good, and nil if it has not.
-func (m *Member) Stopped(groupID uint64) error {
-	known := m.cluster.Map()
-	if known == nil {
-		return nil
-	}
-	return m.host.Stopped(groupID, known.Group(groupID).ReplicaOn(m.cluster.ID()).GetReplicaId())
 }
 
 // waiting says what a node without a cluster waits for. Where there is one nobody must
@@ -89,7 +82,8 @@ func (m *Member) judge() error {
 		}
 	}
 	if !r.once {
-		if !m.registered.Load() && m.Stopped(clusterv1.DirectoryGroup) == nil {
+		directoryStopped := r.stopped[clusterv1.DirectoryGroup] || m.Stopped(clusterv1.DirectoryGroup) != nil
+		if !m.registered.Load() && !directoryStopped {
 			return fmt.Errorf("%w: the cluster does not know yet that the node is back%s", fault.ErrNotReady, because(m.joiner.attempts.last()))
 		}
 		for _, absent := range m.reconciler.absent() {
@@ -98,7 +92,7 @@ func (m *Member) judge() error {
 			}
 		}
 		for _, g := range groups {
-			if reason, behind := g.Behind(); behind {
+			if reason, behind := g.Behind(); behind && !r.stopped[g.GroupID] {
 				if refused := m.host.GivenUp(g.GroupID); refused != nil {
 					reason = refused
 				}

@@ -35,6 +35,7 @@ func (m *Member) startRaft() error {
 	}
 	m.background.Go(func() { m.follower.followMap(m.life) })
 	m.background.Go(func() { m.reconciler.reconcile(m.life) })
+	m.background.Go(func() { m.watchStoppedGroups(m.life) })
 	m.background.Go(func() { m.reporter.sendHeartbeats(m.life) })
 	return nil
 }

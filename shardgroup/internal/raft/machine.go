@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
@@ -156,6 +157,9 @@ func (r *machine) blame(entry dbsm.Entry, err error) failure {
 		if f.block = addedBlock(command); f.block != nil {
 			what = fmt.Sprintf(" (it adds block %s)", f.block.GetId())
 		}
+	}
+	if inner := errors.Unwrap(err); inner != nil && strings.HasPrefix(err.Error(), "entry ") {
+		err = inner // the entry is named below
 	}
 	f.cause = fmt.Errorf("entry %d%s cannot be applied: %w", entry.Index, what, err)
 	return f
