@@ -43,6 +43,9 @@ func (d *doctor) examine() error {
 		}
 	}
 	d.findings = append(d.findings, d.state.GetFindings()...)
+	if !d.state.Whole() {
+		d.findStoppedGroups()
+	}
 	d.examineNodes()
 	d.examineVersions()
 	if err := d.examineLetters(); err != nil {
@@ -140,22 +143,18 @@ func (d *doctor) directoryFailed(err error) error {
 		})
 		return nil
 	}
-	stopped := d.findStoppedGroups()
-	defer d.examineLeaders(stopped)
-	if stopped[clusterv1.DirectoryGroup] {
-		return nil
-	}
 	d.find(&nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "directory-unavailable", Subject: "group 1", Cause: failed.Short(),
 		Consequence: "reads and writes go on, but nothing is repaired, split or changed, and no node can join",
 		Command:     "start the nodes that have replicas of group 1; see: skerry status",
 	})
+	d.examineLeaders()
 	return nil
 }
 
 // examineLeaders looks for groups that nobody leads, as far as the router's own
 // questions tell: the directory does it better.
-func (d *doctor) examineLeaders(stopped map[uint64]bool) {
+func (d *doctor) examineLeaders() {
 	leads := map[uint64]bool{}
 	for _, node := range d.status.GetNodes() {
 		for _, replica := range node.GetReplicas() {
@@ -166,7 +165,7 @@ func (d *doctor) examineLeaders(stopped map[uint64]bool) {
 	}
 	for _, group := range d.status.GetMap().GetGroups() {
 		// The directory has a finding of its own.
-		if id := group.GetGroupId(); id > 1 && !leads[id] && !stopped[id] {
+		if id := group.GetGroupId(); id > 1 && !leads[id] {
 			d.find(&nodev1.Finding{
 				Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
 				Cause: "no node that answers leads it", Consequence: "its part of the data can be neither written nor queried",

@@ -1,13 +1,15 @@
 package doctor
 
 import (
+	"slices"
+
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// findStoppedGroups reports the groups that have stopped, as far as the nodes tell the router, and returns them.
-// It is for when the directory does not answer.
-func (d *doctor) findStoppedGroups() map[uint64]bool {
+// findStoppedGroups reports the groups that have stopped, as far as the nodes tell the router. It is for when the directory
+// does not answer. Such a finding takes the place of those that only say that the group has no leader.
+func (d *doctor) findStoppedGroups() {
 	failures := map[uint64][]*nodev1.ReplicaFailure{}
 	for _, node := range d.status.GetNodes() {
 		for _, replica := range node.GetReplicas() {
@@ -16,13 +18,11 @@ func (d *doctor) findStoppedGroups() map[uint64]bool {
 			}
 		}
 	}
-	stopped := map[uint64]bool{}
 	for _, group := range d.status.GetMap().GetGroups() {
 		id := group.GetGroupId()
 		if finding := diagnosis.GroupStopped(id, len(group.Voters()), failures[id], ""); finding != nil {
+			d.findings = slices.DeleteFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetSubject() == finding.GetSubject() })
 			d.find(finding)
-			stopped[id] = true
 		}
 	}
-	return stopped
 }
