@@ -156,7 +156,7 @@ func (c *Cluster) youngest(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error)
 // check demands that a stored map is of the cluster that the identity names.
 func (c *Cluster) check(stored *clusterv1.RangeMap) error {
 	if id := c.ClusterID(); stored.GetCluster().GetClusterId() != id {
-		return fault.Unusable(c.options.DataDir, "", "%s names cluster %s, but its contents belong to cluster %s",
+		return fault.Unidentified(c.options.DataDir, "%s names cluster %s, but its contents belong to cluster %s",
 			identityFile, id, stored.GetCluster().GetClusterId())
 	}
 	return nil

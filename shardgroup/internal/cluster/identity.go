@@ -73,7 +73,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	// The format comes first: a newer one may have other fields.
 	var id Identity
 	if err := json.Unmarshal(content, &id); err != nil {
-		return Identity{}, fault.Unusable(dir, "", "%s is damaged (%w)", identityFile, err)
+		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)
 	}
 	if newest := identityFormat(waited, clusterv1.MaxFormat); id.Format > newest {
 		return Identity{}, fmt.Errorf("%w %s: it has format %d, this release knows formats up to %d: run the release that wrote it, or a newer one", fault.ErrDataDir, dir, id.Format, newest)
@@ -89,7 +89,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 		err = errors.New("it does not name a format, a cluster and a node")
 	}
 	if err != nil {
-		return Identity{}, fault.Unusable(dir, "", "%s is damaged (%w)", identityFile, err)
+		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)
 	}
 	return id, nil
 }
@@ -112,7 +112,7 @@ func newIdentity(dir string, id Identity) (Identity, error) {
 		return e.Name() == durable.TemporaryPrefix+identityFile || foreignTo(e.Name())
 	})
 	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "store" || e.Name() == "raft" }) {
-		return Identity{}, fault.Unusable(dir, "", "%s is missing beside the data", identityFile)
+		return Identity{}, fault.Unidentified(dir, "%s is missing beside the data", identityFile)
 	}
 	if len(entries) > 0 {
 		return Identity{}, fmt.Errorf("%w %s: it holds files (%s, …) but no %s, so they are not Skerry's: choose an empty or a new directory", fault.ErrDataDir, dir, entries[0].Name(), identityFile)

@@ -5,10 +5,24 @@ import (
 	"fmt"
 )
 
-// Unusable returns an error that wraps ErrDataDir and says how to go on without the directory. The node id is empty if
-// it is not known. A copy of the directory is no way out: the node would forget votes and entries that it has acknowledged.
+// A copy of a data directory is no way out of damage: the node would forget votes and entries that it has acknowledged.
+const (
+	replaceAdvice = "keep the directory; in a cluster, start a node with an empty one, then run: skerry replace "
+	restoreAdvice = "skerry restore -from BACKUP -data-dir DIR"
+)
+
+// WayOut says how to go on without a data directory. The node id is empty if it is not known.
+func WayOut(dir, nodeID string) string {
+	return fmt.Sprintf("%s%s; for a single server, save what can be read: skerry backup -data-dir %s -to PLACE; then restore that or an earlier backup: %s",
+		replaceAdvice, cmp.Or(nodeID, "NODE"), dir, restoreAdvice)
+}
+
+// Unusable returns an error that wraps ErrDataDir and ends with WayOut.
 func Unusable(dir, nodeID, format string, args ...any) error {
-	return fmt.Errorf("%w %s: %w; keep the directory; in a cluster, start a node with an empty one, then run: skerry replace %s; "+
-		"for a single server, make a new one: skerry restore -from BACKUP -data-dir DIR",
-		ErrDataDir, dir, fmt.Errorf(format, args...), cmp.Or(nodeID, "NODE"))
+	return fmt.Errorf("%w %s: %w; %s", ErrDataDir, dir, fmt.Errorf(format, args...), WayOut(dir, nodeID))
+}
+
+// Unidentified is Unusable for a directory whose identity is missing, damaged or wrong. No backup can be made of it.
+func Unidentified(dir, format string, args ...any) error {
+	return fmt.Errorf("%w %s: %w; %sNODE; for a single server, restore a backup: %s", ErrDataDir, dir, fmt.Errorf(format, args...), replaceAdvice, restoreAdvice)
 }

@@ -167,8 +167,7 @@ func (h *Host) noteDamage(g *Replica, cause error) {
 
 // wayOut ends the messages about a node that cannot run on its data.
 func wayOut(dataDir, nodeID string) string {
-	return fmt.Sprintf("check the disk, and keep the directory; in a cluster, start a node with an empty one, then run: skerry replace %s; "+
-		"for a single server, save what can be read: skerry backup -data-dir %s -to PLACE", nodeID, dataDir)
+	return "check the disk, and " + fault.WayOut(dataDir, nodeID)
 }
 
 // Unusable adds the way out to an error of the start that damaged data has caused.
