@@ -162,6 +162,11 @@ func (d *Drawing) node(id string, words []string) error {
 			})
 		case "unmounted":
 			view.Report.BackupFolderError = "the folder /backups lacks the last backup"
+		case "bucket": // owned, superseded or unreadable
+			view.Report.Bucket = &nodev1.BucketReport{Owner: "other", OwnerSince: int64(24 * time.Hour), Superseded: value == "superseded"}
+			if value == "unreadable" {
+				view.Report.Bucket = &nodev1.BucketReport{Error: "access denied"}
+			}
 		case "stopping":
 			view.Report.Stopping = true
 		case "never": // heard of
