@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -199,6 +200,7 @@ func TestScheduledBackups(t *testing.T) {
 	s.nodes[0].stop()
 	s.nodes[0].args = slices.Concat(s.nodes[0].args, storage, []string{"-storage.backend", "s3", "-storage.s3.bucket-name", bucket.Bucket})
 	s.nodes[0].start()
+	s.bucket = must(objects.Open(objects.Options{S3: &bucket}, prometheus.NewRegistry()))
 	s.push(1)
 	s.says(0, "saved", append([]string{"backup", "-to", place}, storage...)...)
 	s.says(2, "absolute path", "settings", "set", "backup-to=here")
@@ -224,6 +226,9 @@ func TestScheduledBackups(t *testing.T) {
 	s.nodes[0].kill()
 	wantExit(t, 0, "is whole.* 1 block", append([]string{"backup", "verify", listed[0].Name}, storage...)...)
 	s.wantRestored(append([]string{place}, storage...)...)
+	// The place and the bucket are described by the same flags.
+	takeOver := []string{"restore", "-from", place, "-data-dir", s.path("new"), "-take-over", "-storage.backend", "s3", "-storage.s3.bucket-name", bucket.Bucket}
+	wantExit(t, 0, "(?s)indexed +4.*compaction goes on", append(takeOver, storage...)...)
 }
 
 func TestScheduledBackupsToAFolder(t *testing.T) {

@@ -50,7 +50,7 @@ type TakeOver struct {
 func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	t := &TakeOver{settings: config.ObjectFlags(set)}
 	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; not for a copy beside a live cluster")
-	set.BoolVar(&t.dropAbsent, "drop-absent", false, "with -take-over: take out all blocks whose objects are gone, such as those that expired")
+	set.BoolVar(&t.dropAbsent, "drop-absent", false, "with -take-over: take out all blocks whose objects are gone, such as those that expired, and accept a bucket that has none of them")
 	return t, config.PlacesOf(set, t.settings)
 }
 
@@ -134,7 +134,7 @@ func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
 	if err == nil || errors.As(err, &empty) {
 		return nil
 	}
-	return fmt.Errorf("-take-over needs the roles operate and write, and nodes of this release; nothing was changed: %w", err)
+	return fmt.Errorf("-take-over could not catch up, so nothing was changed (it needs the roles operate and write, and nodes of this release): %w", err)
 }
 
 // Catch is Run at the address of the client. If the restore stays open, its error says how to go on.
