@@ -168,7 +168,8 @@ func (r *machine) blame(entry dbsm.Entry, err error) failure {
 // addedBlock returns the block that a command adds, or nil.
 func addedBlock(command *raftlogv1.Command) *metastorev1.BlockMeta {
 	block := &metastorev1.BlockMeta{}
-	if command.GetKind() != raftlogv1.Kind_KIND_ADD_BLOCK || block.UnmarshalVT(command.GetPayload()) != nil {
+	adds := command.GetKind() == raftlogv1.Kind_KIND_ADD_BLOCK || command.GetKind() == raftlogv1.Kind_KIND_ADD_TENANT_BLOCK
+	if !adds || block.UnmarshalVT(command.GetPayload()) != nil {
 		return nil
 	}
 	return block
