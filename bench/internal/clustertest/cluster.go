@@ -54,6 +54,8 @@ type Cluster struct {
 	// The router's public API.
 	RouterAddress string
 	scrapes       *scrapes
+	// Several nodes have started with a clock that was ahead, or soon became so.
+	startedAhead atomic.Bool
 
 	mu    sync.Mutex
 	conns map[string]*grpc.ClientConn

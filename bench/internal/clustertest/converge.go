@@ -142,8 +142,8 @@ func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	return nil
 }
 
-// logTimeAhead is more than log time follows wrong clocks in hours of faults, and less than groups remember
-// what was compacted.
+// logTimeAhead is more than log time follows wrong clocks in hours of faults, and less than the delay of
+// tombstones.
 const logTimeAhead = 10 * time.Minute
 
 // replicasAgree compares what the nodes say with the map, and with each other. It
@@ -168,7 +168,9 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 		names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: answer.GetNodeId()}
 		nodes[names.NodeID] = nodev1.NamedClient(conn, names, false)
 		for _, replica := range answer.GetReplicas() {
-			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead {
+			// The directory deletes nothing by its log time, and takes it from the clocks when all nodes start.
+			excused := replica.GetGroupId() == clusterv1.DirectoryGroup && c.startedAhead.Load()
+			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead && !excused {
 				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead", replica.GetGroupId(), ahead)
 			}
 			told[replica.GetGroupId()] = append(told[replica.GetGroupId()], replica)

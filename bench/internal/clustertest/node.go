@@ -39,6 +39,8 @@ type Node struct {
 
 	mu         sync.Mutex
 	generation int // of its addresses
+	started    time.Time
+	clockOff   time.Duration
 }
 
 func newNode(c *Cluster, name string, ip netip.Addr) (*Node, error) {
@@ -139,6 +141,10 @@ func (n *Node) Start() error {
 		"-store.memtable-bytes", "1MiB", "-store.cache-bytes", "8MiB", "-disk.low-bytes", "0", "-disk.full-bytes", "0",
 		"-metastore.compaction-job-lease-duration", "1s", "-metastore.compaction-max-failures", "0", "-metastore.index.cleanup-interval", "0",
 	}, n.cluster.options.Args...)
+	n.mu.Lock()
+	n.started = time.Now()
+	n.mu.Unlock()
+	n.cluster.noteClocks()
 	return n.Process.Start()
 }
 
@@ -185,6 +191,25 @@ func (n *Node) clockFile() string { return filepath.Join(n.folder, "clock") }
 // SetClock lets the clock of the node be off by an amount, within 100 ms and
 // through restarts.
 func (n *Node) SetClock(off time.Duration) error {
+	n.mu.Lock()
+	n.clockOff = off
+	n.mu.Unlock()
+	n.cluster.noteClocks()
 	temporary := n.clockFile() + ".new"
 	return errors.Join(os.WriteFile(temporary, []byte(off.String()), 0o644), os.Rename(temporary, n.clockFile()))
+}
+
+// noteClocks records if several nodes that have started lately have a clock that is ahead.
+func (c *Cluster) noteClocks() {
+	count := 0
+	for _, n := range c.Nodes {
+		n.mu.Lock()
+		if n.clockOff > 0 && time.Since(n.started) < time.Minute {
+			count++
+		}
+		n.mu.Unlock()
+	}
+	if count > 1 {
+		c.startedAhead.Store(true)
+	}
 }

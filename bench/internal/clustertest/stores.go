@@ -10,35 +10,55 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
-// CheckStores stops all nodes and looks into their stores: each must be sound, and
-// replicas of a group must hold the same. They should be idle, and have converged.
-//
-// The controller may begin to move a replica at any time, and nodes may stop on both sides of
-// that entry. Then they run and converge again, twice at most: replicas that have diverged stay so.
+// CheckStores requires that the replicas of each group hold the same at one log index. Then it stops all nodes, and
+// requires sound stores. The cluster should have converged.
 func (c *Cluster) CheckStores(ctx context.Context) error {
 	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Process.Running() })
-	for again := 2; ; again-- {
-		apart, faults := c.checkStores(ctx, running)
-		if apart == nil || faults != nil || again == 0 {
-			return errors.Join(faults, apart)
-		}
-		for _, n := range running {
-			if err := n.Start(); err != nil {
-				return errors.Join(apart, err)
-			}
-		}
-		if err := c.AwaitConverged(ctx, time.Minute); err != nil {
-			return errors.Join(apart, err)
-		}
+	if len(running) == 0 {
+		return errors.New("no node runs")
 	}
+	return errors.Join(compareReplicas(ctx, running[0]), c.checkStores(ctx, running))
 }
 
-// checkStores compares the replicas of nodes that ran: one that was removed keeps what it had then. It tells
-// differences between replicas that have not applied the same apart from other faults.
-func (c *Cluster) checkStores(ctx context.Context, running []*Node) (apart, others error) {
+// compareReplicas runs skerry check replicas. A replica that the cluster has replaced for a difference counts as one.
+func compareReplicas(ctx context.Context, through *Node) error {
+	output, err := runSkerry(ctx, through.Process.Path, "check", "replicas", "-addr", through.API(), "-wait-timeout", "2m", "-o", "json")
+	if err != nil {
+		return err
+	}
+	var groups []struct {
+		Group    uint64            `json:"group_id"`
+		Replaced []json.RawMessage `json:"replaced"`
+	}
+	if err := json.Unmarshal([]byte(output), &groups); err != nil {
+		return fmt.Errorf("skerry check replicas: %w: %s", err, output)
+	}
+	for _, g := range groups {
+		if len(g.Replaced) > 0 {
+			return fmt.Errorf("group %d had replicas that differed: %s", g.Group, g.Replaced)
+		}
+	}
+	return nil
+}
+
+// Run runs a skerry command, and returns its standard output. An error has the end of all that it wrote.
+func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
+	return runSkerry(ctx, c.options.Binary, args...)
+}
+
+func runSkerry(ctx context.Context, binary string, args ...string) (string, error) {
+	output, err := exec.CommandContext(ctx, binary, args...).Output()
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		err = fmt.Errorf("skerry %s: %w: %s\n%s", strings.Join(args, " "), err, tail(output), tail(exit.Stderr))
+	}
+	return string(output), err
+}
+
+// checkStores checks the stores of all nodes, and compares those of the nodes that ran: a removed node keeps what it had.
+func (c *Cluster) checkStores(ctx context.Context, running []*Node) error {
 	var stopping sync.WaitGroup
 	faults := make([]error, len(c.Nodes))
 	for i, n := range c.Nodes {
@@ -69,18 +89,16 @@ func (c *Cluster) checkStores(ctx context.Context, running []*Node) (apart, othe
 		}
 	}
 	for group, byNode := range held {
-		faults, apart = append(faults, sameStates(group, byNode)), errors.Join(apart, sameData(group, byNode))
+		faults = append(faults, sameStates(group, byNode))
 	}
-	return apart, errors.Join(faults...)
+	return errors.Join(faults...)
 }
 
 // stateHash is a row of: skerry inspect hash.
 type stateHash struct {
 	Group   uint64 `json:"group"`
 	Applied uint64 `json:"applied"`
-	// Of everything, and of what is not about the log itself.
-	State string `json:"state"`
-	Data  string `json:"data"`
+	State   string `json:"state"`
 }
 
 func (c *Cluster) hashes(ctx context.Context, n *Node) ([]stateHash, error) {
@@ -104,18 +122,6 @@ func sameStates(group uint64, byNode map[string]stateHash) error {
 			return fmt.Errorf("group %d: replicas have applied %d and differ: %v", group, h.Applied, byNode)
 		}
 		byState[h.Applied] = h.State
-	}
-	return nil
-}
-
-// sameData demands that replicas differ only in what changes of leaders do.
-func sameData(group uint64, byNode map[string]stateHash) error {
-	data := map[string]bool{}
-	for _, h := range byNode {
-		data[h.Data] = true
-	}
-	if len(data) > 1 {
-		return fmt.Errorf("group %d: replicas hold different data: %v", group, byNode)
 	}
 	return nil
 }

@@ -18,19 +18,12 @@ const (
 	network
 	disk
 	clock
-	clocks
 	operator
 )
 
-// together tells whether faults of two classes may last at the same time: nobody
-// can be killed whose disk hangs. Nor are nodes restarted while several clocks are ahead: if all
-// are, the cluster cannot tell that from a long stop.
+// together reports whether faults of two classes may last at the same time. A process whose disk hangs cannot be killed.
 func (c class) together(other class) bool {
-	switch [2]class{min(c, other), max(c, other)} {
-	case [2]class{process, disk}, [2]class{process, clocks}, [2]class{disk, clocks}, [2]class{clock, clocks}:
-		return false
-	}
-	return c != other
+	return c != other && [2]class{min(c, other), max(c, other)} != [2]class{process, disk}
 }
 
 // kind is a kind of fault.
@@ -39,6 +32,8 @@ type kind struct {
 	class class
 	// It may not happen during another fault: it judges how nodes bear it.
 	alone bool
+	// It takes long, so only long runs draw it, and those that name it.
+	long bool
 	// How long it lasts.
 	least, most time.Duration
 	// It returns whom it hit and how to undo it.
@@ -70,7 +65,7 @@ func kinds() []kind {
 		{name: "change places", class: process, least: 0, most: second, strike: changePlaces},
 		{name: "stranger at its address", class: process, least: second, most: 4 * second, strike: visit},
 		{name: "jump of clock", class: clock, least: 500 * ms, most: 5 * second, strike: jumpClock},
-		{name: "clocks ahead", class: clocks, least: 500 * ms, most: 5 * second, strike: advanceClocks},
+		{name: "clocks ahead", class: clock, least: 500 * ms, most: 5 * second, strike: advanceClocks},
 		{name: "disk full", class: disk, least: second, most: 6 * second, strike: fillDisk},
 		{name: "disk full at once", class: disk, least: second, most: 4 * second, strike: fillDiskUp},
 		{name: "disk frozen", class: disk, least: 500 * ms, most: 8 * second, strike: freezeDisk},
@@ -89,6 +84,11 @@ func kinds() []kind {
 		{name: moving, class: operator, least: 0, most: 2 * second, strike: moveRange},
 		{name: "pause move", class: operator, least: 0, most: 3 * second, strike: pauseMove},
 		{name: "cancel move", class: operator, strike: cancelMove},
+		{name: "restart all with clocks ahead", class: clock, alone: true, long: true, least: 3 * second, most: 8 * second, strike: restartAhead},
+		{name: "flipped bit in table", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".sst")},
+		{name: "flipped bit in journal", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".journal")},
+		{name: "flipped bit in snapshot", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".gbsnap")},
+		{name: Recovering, class: operator, alone: true, long: true, strike: loseMajority},
 	}
 }
 
@@ -215,11 +215,8 @@ func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := node.Stop(); err != nil {
-			n.fault("%v\n%s", err, node.Process.Tail(20))
-			if err := node.Process.Kill(); err != nil {
-				return names(hit), nil, err
-			}
+		if err := n.stop(node); err != nil {
+			return names(hit), nil, err
 		}
 		if err := node.Start(); err != nil {
 			return names(hit), nil, err
@@ -274,6 +271,16 @@ func jumpClock(_ context.Context, n *Nemesis) (string, func() error, error) {
 // advanceClocks lets several clocks be ahead alike, up to all.
 func advanceClocks(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return setClocks(n.some(2+n.random.IntN(len(n.ids))), n.between(0, n.options.Ahead))
+}
+
+// restartAhead kills all nodes, and starts them with their clocks hours ahead. To them it looks like a long stop.
+func restartAhead(_ context.Context, n *Nemesis) (string, func() error, error) {
+	all := n.members()
+	if err := each(all, kill); err != nil {
+		return names(all), nil, err
+	}
+	on, undo, err := setClocks(all, n.between(n.options.Ahead/2, n.options.Ahead))
+	return on, undo, errors.Join(err, each(all, start))
 }
 
 func setClocks(hit []*clustertest.Node, off time.Duration) (string, func() error, error) {

@@ -5,8 +5,8 @@
 //	                       └─ at times something of another class meanwhile,
 //	                          and a range that moves to another group
 //
-// Whatever it does, a majority of each group's disks stays whole: nothing that was
-// acknowledged may be lost, and once all is undone everything must work again.
+// A majority of each group's disks stays whole, or the cluster is recovered with the help of the bucket. So nothing
+// that was acknowledged may be lost, and once all is undone everything must work again.
 package nemesis
 
 import (
@@ -32,13 +32,14 @@ type Options struct {
 	// Decides the order of faults, whom they hit and for how long. What is there to
 	// be hit is not decided by it: two runs are alike, not equal.
 	Seed uint64
-	// Kinds of faults to draw from; empty for all.
+	// Kinds of faults to draw from; empty for all, but without Long only for the quick ones.
 	Kinds []string
+	Long  bool
 	// Gets a line of JSON for each fault; nil for none.
 	Log io.Writer
 	// Mean pause between two faults. Default 700 ms.
 	Pause time.Duration
-	// How far clocks may be ahead. Default 3 hours: longer than groups remember blocks that
+	// How far clocks may be ahead. Default 30 hours: longer than groups remember blocks that
 	// were replaced, since clocks must not make them forget.
 	Ahead time.Duration
 	// The cluster rebalances by itself while it is struck.
@@ -48,6 +49,10 @@ type Options struct {
 	Scale bool
 	// With Rebalance: a folder in which it makes backups meanwhile. It also compares its replicas then.
 	Backups string
+	// The folder with the objects of all blocks; empty for none. A recovery needs it.
+	Bucket string
+	// With Bucket: it is called before the index is set back, and its result once the index is complete again.
+	BeginRecovery func() (end func())
 }
 
 // Nemesis strikes a cluster. Its methods must not be called concurrently, but for
@@ -73,7 +78,7 @@ func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis,
 		options.Pause = 700 * time.Millisecond
 	}
 	if options.Ahead == 0 {
-		options.Ahead = 3 * time.Hour
+		options.Ahead = 30 * time.Hour
 	}
 	n := &Nemesis{
 		cluster: cluster, options: options, random: rand.New(rand.NewPCG(options.Seed, 1)), begun: time.Now(),
@@ -181,7 +186,13 @@ func (n *Nemesis) draw() kind {
 func (n *Nemesis) kinds() []kind {
 	return slices.DeleteFunc(kinds(), func(k kind) bool {
 		scales := k.name == "join" || k.name == "decommission" || k.name == "create group"
-		return n.options.Scale && scales || len(n.options.Kinds) > 0 && !slices.Contains(n.options.Kinds, k.name)
+		switch {
+		case n.options.Scale && scales:
+			return true
+		case len(n.options.Kinds) > 0:
+			return !slices.Contains(n.options.Kinds, k.name)
+		}
+		return k.long && !n.options.Long
 	})
 }
 
@@ -243,11 +254,15 @@ func (n *Nemesis) begin(ctx context.Context, k kind) (func() error, error) {
 	case undo == nil:
 		undo = func() error { return nil }
 	}
-	n.mu.Lock()
-	n.counts[name]++
-	n.mu.Unlock()
+	n.count(name)
 	n.write(e)
 	return undo, err
+}
+
+func (n *Nemesis) count(name string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.counts[name]++
 }
 
 // nothingError says why a fault came to nothing.

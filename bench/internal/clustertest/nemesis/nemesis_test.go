@@ -26,7 +26,7 @@ var (
 	seed    = flag.Uint64("nemesis.seed", 1, "seed of faults and workload")
 	nodes   = flag.Int("nemesis.nodes", 3, "founding nodes: 3 or 5; two more may join")
 	logFile = flag.String("nemesis.log", "", "file for the faults, a line of JSON each; empty for none")
-	only    = flag.String("nemesis.kinds", "", "faults to draw from, separated by commas; empty for all")
+	only    = flag.String("nemesis.kinds", "", "faults to draw from, separated by commas; empty for all, but the slow ones only in runs of a minute or more")
 	keep    = flag.String("nemesis.dir", "", "folder for logs and data, which stay; empty for one that goes")
 	binary  = flag.String("nemesis.binary", "", "command to run, built with tag skerry_faults; empty builds it")
 	ahead   = flag.Duration("nemesis.ahead", 0, "how far clocks may be ahead; 0 is the default")
@@ -70,21 +70,30 @@ func TestNemesis(t *testing.T) {
 		}
 		spares = *scale - *nodes
 	}
-	c := found(t, clustertest.ClusterOptions{Dir: dir, Binary: path, Founders: *nodes, Spares: spares, Args: []string{
-		"-disk.low-bytes", fmt.Sprint(nemesis.LowBytes), "-disk.full-bytes", fmt.Sprint(nemesis.FullBytes), "-disk.stall-timeout", "3s",
-	}})
+	args := []string{"-disk.low-bytes", fmt.Sprint(nemesis.LowBytes), "-disk.full-bytes", fmt.Sprint(nemesis.FullBytes), "-disk.stall-timeout", "3s"}
+	long, bucket := *strikes >= time.Minute, ""
+	// The blocks of -nemesis.blocks have no objects, so they could not be recovered.
+	if (long || strings.Contains(*only, nemesis.Recovering)) && *loaded == 0 {
+		bucket = filepath.Join(dir, "bucket")
+		if err := os.Mkdir(bucket, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		args = append(args, "-storage.filesystem.dir", bucket)
+	}
+	c := found(t, clustertest.ClusterOptions{Dir: dir, Binary: path, Founders: *nodes, Spares: spares, Args: args})
 	if *loaded > 0 {
 		args := []string{"bench", "load", "-addr", c.RouterAddress, "-shape", "real", "-days", "1", "-blocks", fmt.Sprint(*loaded)}
 		if output, err := exec.CommandContext(t.Context(), path, args...).CombinedOutput(); err != nil {
 			t.Fatalf("skerry %s: %v: %s", strings.Join(args, " "), err, output)
 		}
 	}
-	w, err := workload.New(workload.Options{Routers: c.Public(), Seed: *seed, Pace: *pace, Readers: *readers, ReadPace: *reading})
+	w, err := workload.New(workload.Options{Routers: c.Public(), Seed: *seed, Pace: *pace, Readers: *readers, ReadPace: *reading, Bucket: bucket})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
 	options := nemesis.Options{Seed: *seed, Log: openLog(t), Ahead: *ahead, Rebalance: *balance, Scale: *scale != 0}
+	options.Long, options.Bucket, options.BeginRecovery = long, bucket, w.BeginRecovery
 	if *backups {
 		options.Backups = filepath.Join(dir, "backups")
 		if err := os.MkdirAll(options.Backups, 0o755); err != nil {

@@ -43,6 +43,8 @@ type addition struct {
 	// shard.
 	point uint32
 	tries int
+	// The era of the first attempt.
+	era uint32
 }
 
 // millisecond is a serial's own.

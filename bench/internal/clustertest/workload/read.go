@@ -22,6 +22,10 @@ type scope struct{ first, last uint32 }
 
 // read asks for data of one or two tenants of a kind.
 func (c *client) read(ctx context.Context) {
+	if !c.whole.TryRLock() {
+		return
+	}
+	defer c.whole.RUnlock()
 	tenants := uint32(c.options.Tenants)
 	lanes := []uint32{c.random.Uint32N(2 * tenants)}
 	if next := (lanes[0] + 1) % (2 * tenants); c.random.IntN(3) == 0 && next/tenants == lanes[0]/tenants {

@@ -26,7 +26,8 @@ const (
 type heldJob struct {
 	job    *metastorev1.CompactionJob
 	token  uint64
-	rounds int // until it is done
+	era    uint32 // in which it was granted
+	rounds int    // until it is done
 	result *metastorev1.CompactedBlocks
 }
 
@@ -70,7 +71,12 @@ func (c *client) compact(ctx context.Context, held *heldJob) error {
 	if len(sources.Blocks) > 0 {
 		held.result.NewBlocks = merge.Blocks(held.job, held.token, answer.GetBlocks(), false)
 	}
-	c.results.made(held)
+	c.wantObjects(answer.GetBlocks())
+	for _, block := range held.result.GetNewBlocks() {
+		c.store(block)
+	}
+	c.deleteObjects(held.job.GetTombstones())
+	c.made(held)
 	return nil
 }
 
@@ -98,7 +104,7 @@ func (c *client) poll(ctx context.Context) {
 	}
 	for _, update := range request.GetStatusUpdates() {
 		if update.GetCompactedBlocks() != nil {
-			c.Jobs.Complete(history.Completion{Job: update.GetName(), Token: update.GetToken(), Call: began, Return: ended})
+			c.Jobs.Complete(history.Completion{Job: c.jobs[update.GetName()].historyName(), Token: update.GetToken(), Call: began, Return: ended})
 		}
 	}
 	if err == nil {
@@ -125,8 +131,9 @@ func (c *client) take(answer *metastorev1.PollCompactionJobsResponse, began, end
 		if !assigned {
 			continue
 		}
-		c.Jobs.Grant(history.Grant{Job: job.GetName(), Token: token, Call: began, Return: ended})
-		c.jobs[job.GetName()] = &heldJob{job: job, token: token, rounds: c.random.IntN(roundsMax)}
+		held := &heldJob{job: job, token: token, era: c.era.Load(), rounds: c.random.IntN(roundsMax)}
+		c.Jobs.Grant(history.Grant{Job: held.historyName(), Token: token, Call: began, Return: ended})
+		c.jobs[job.GetName()] = held
 	}
 }
 
@@ -142,12 +149,16 @@ type result struct {
 	seen  bool
 }
 
-// made announces a result, before it is reported.
-func (r *results) made(held *heldJob) {
+// made announces a result, before it is reported. A catch-up may add the result of any job from before a recovery.
+func (w *Workload) made(held *heldJob) {
+	r := &w.results
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if held.era != w.era.Load() {
+		return
+	}
 	for _, block := range held.result.GetNewBlocks() {
-		r.byBlock[block.GetId()] = &result{job: held.job.GetName(), token: held.token}
+		r.byBlock[block.GetId()] = &result{job: held.historyName(), token: held.token}
 	}
 }
 

@@ -49,6 +49,8 @@ type Options struct {
 	ReadPace time.Duration
 	// Of a call. Default 5 s.
 	Timeout time.Duration
+	// A folder in which writers and workers keep the objects of their blocks; empty for no objects.
+	Bucket string
 	// Of all that is drawn.
 	Seed uint64
 }
@@ -91,6 +93,16 @@ type Workload struct {
 	blocks   []atomic.Uint32 // serials given to the blocks of each tenant that has its own
 	results  results
 
+	// Queries and repeated adds hold it for reading, a recovery for writing. It guards repeatFrom.
+	whole sync.RWMutex
+	// The first serial of each lane that may be repeated.
+	repeatFrom []uint32
+	// It grows at the start and at the end of each recovery.
+	era atomic.Uint32
+
+	storing sync.Mutex
+	stored  map[string]bool // objects that were written
+
 	mu     sync.Mutex
 	counts map[string]int // outcomes of calls
 	// The first error of each outcome.
@@ -108,6 +120,7 @@ func New(options Options) (*Workload, error) {
 	}
 	w.base = time.Now().UnixMilli()
 	w.blocks = make([]atomic.Uint32, w.options.Tenants)
+	w.repeatFrom, w.stored = make([]uint32, 2*w.options.Tenants), map[string]bool{}
 	w.results.byBlock = map[string]*result{}
 	for _, router := range w.options.Routers {
 		conn, err := grpc.NewClient(router, grpc.WithTransportCredentials(insecure.NewCredentials()),

@@ -17,43 +17,60 @@ const (
 	// One add of so many repeats one that is done: what compaction has replaced
 	// must not come back.
 	repeatEach = 20
-	// Only the youngest are repeated: groups remember what compaction replaced for 15
-	// minutes, and then a repeat is a new block, as in Pyroscope.
+	// Half of the repeats are of this many youngest blocks, and the others of any age. Groups remember replaced blocks
+	// for a day, which bounds the length of a run.
 	recent = 200
 )
 
-// write adds a block, a new one or one whose addition failed.
+// write adds a block: a new one, an old one, or one whose addition failed.
 func (c *client) write(ctx context.Context) {
 	a := c.pending
+	c.pending = nil
+	if a != nil || c.random.IntN(repeatEach) == 0 {
+		if !c.whole.TryRLock() {
+			return
+		}
+		defer c.whole.RUnlock()
+		if a == nil || a.era != c.era.Load() {
+			a = c.old()
+		}
+	}
 	switch {
 	case a != nil:
-	case c.random.IntN(repeatEach) == 0:
-		a = c.old()
 	case c.random.IntN(3) == 0:
 		tenant := uint32(c.random.IntN(c.options.Tenants))
 		a = c.tenantBlock(uint32(c.options.Tenants)+tenant, c.blocks[tenant].Add(1)-1)
 	default:
 		a = c.segment(c.segments.Add(1) - 1)
 	}
-	c.pending = nil
 	if err := c.add(ctx, a); err != nil && a.tries < triesMax && status.Code(err) != codes.InvalidArgument {
 		c.pending = a
 	}
 }
 
-// old is a block that somebody has begun to add, not long ago.
+// old returns a block that somebody has begun to add, or nil if the lane that was drawn has none.
 func (c *client) old() *addition {
-	if count := c.segments.Load(); count > 0 && c.random.IntN(2) == 0 {
-		return c.segment(count - 1 - c.random.Uint32N(min(count, recent)))
+	lane := c.random.Uint32N(uint32(2 * c.options.Tenants))
+	count := c.begun(lane)
+	among := count - c.repeatFrom[lane]
+	if among == 0 {
+		return nil
 	}
-	tenant := uint32(c.random.IntN(c.options.Tenants))
-	if count := c.blocks[tenant].Load(); count > 0 {
-		return c.tenantBlock(uint32(c.options.Tenants)+tenant, count-1-c.random.Uint32N(min(count, recent)))
+	if c.random.IntN(2) == 0 {
+		among = min(among, recent)
 	}
-	return c.segment(c.segments.Add(1) - 1)
+	serial := count - 1 - c.random.Uint32N(among)
+	if lane < uint32(c.options.Tenants) {
+		return c.segment(serial)
+	}
+	return c.tenantBlock(lane, serial)
 }
 
 func (c *client) add(ctx context.Context, a *addition) error {
+	if a.tries == 0 {
+		a.era = c.era.Load()
+		c.store(a.block)
+	}
 	a.tries++
 	began, conn := c.clock.Now(), c.conn()
 	err := c.call(ctx, "add", func(ctx context.Context) error {

@@ -1,0 +1,135 @@
+package nemesis
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/skerrydb/skerry/bench/internal/clustertest"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// flipping returns a fault that flips one bit in a file of a stopped node, and starts the node. The file's name ends with
+// the suffix. The node may serve, stop a replica, or end with a message; the workload sees to it that no response is wrong.
+func flipping(suffix string) func(context.Context, *Nemesis) (string, func() error, error) {
+	return func(ctx context.Context, n *Nemesis) (string, func() error, error) {
+		if _, _, err := n.expendable(ctx); err != nil {
+			return "", nil, err
+		}
+		// All nodes are UP, so any of them may lose its disk. Only those that were sent a snapshot have one.
+		nodes := n.some(len(n.ids))
+		at := slices.IndexFunc(nodes, func(node *clustertest.Node) bool {
+			return n.id(ctx, node) != "" && len(filesOf(node.DataDir(), suffix)) > 0
+		})
+		if at < 0 {
+			return "", nil, nothing("no node has a file that ends with %s", suffix)
+		}
+		node, id := nodes[at], n.ids[nodes[at]]
+		if err := n.stop(node); err != nil {
+			return node.Name, nil, err
+		}
+		where, err := n.flipBit(node.DataDir(), suffix)
+		if started := node.Start(); started != nil {
+			return node.Name, nil, started
+		}
+		return node.Name + " " + where, func() error { return n.repairDamage(context.WithoutCancel(ctx), node, id) }, err
+	}
+}
+
+// stop ends a node in order. It is a fault if that fails.
+func (n *Nemesis) stop(node *clustertest.Node) error {
+	if err := node.Stop(); err != nil {
+		n.fault("%v\n%s", err, node.Process.Tail(20))
+	}
+	return node.Process.Kill()
+}
+
+// filesOf lists the files below a folder whose names end with a suffix.
+func filesOf(dir, suffix string) (paths []string) {
+	// A running node deletes files meanwhile, so errors are passed over.
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() && strings.HasSuffix(path, suffix) {
+			paths = append(paths, path)
+		}
+		return nil
+	})
+	return paths
+}
+
+// flipBit flips a bit in some file below a folder, and returns where. Zeros at the end of a file are unused space.
+func (n *Nemesis) flipBit(dir, suffix string) (string, error) {
+	paths := filesOf(dir, suffix)
+	for _, i := range n.random.Perm(len(paths)) {
+		content, err := os.ReadFile(paths[i])
+		if err != nil {
+			return "", err
+		}
+		used := len(bytes.TrimRight(content, "\x00"))
+		if used == 0 {
+			continue
+		}
+		at, bit := n.random.IntN(used), n.random.IntN(8)
+		file, err := os.OpenFile(paths[i], os.O_WRONLY, 0)
+		if err != nil {
+			return "", err
+		}
+		_, err = file.WriteAt([]byte{content[at] ^ 1<<bit}, int64(at))
+		where := fmt.Sprintf("%s, byte %d of %d, bit %d", strings.TrimPrefix(paths[i], dir), at, used, bit)
+		return where, errors.Join(err, file.Sync(), file.Close())
+	}
+	return "", nothing("the node has no file that ends with %s", suffix)
+}
+
+// repairDamage does what the manual says. A node is replaced if it has ended, has a replica that failed, or does not pass
+// skerry inspect check. Otherwise the bit was not in use, or the cluster has repaired the damage, and the node stays.
+func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id string) error {
+	why := n.failedReplica(ctx, node)
+	stopped := node.Stop()
+	if err := node.Process.Kill(); err != nil {
+		return err
+	}
+	if ended := node.Process.End(); ended != nil {
+		log := node.Process.Tail(causeLines)
+		if !strings.Contains(log, "skerry replace") && !strings.Contains(log, "start the node again") {
+			n.fault("%s ended after a flipped bit, and does not say what to do: %v\n%s", node.Name, errors.Join(ended, stopped), log)
+		}
+		why = "it has ended"
+	}
+	if why == "" {
+		if _, err := n.cluster.Run(ctx, "inspect", "check", "-data-dir", node.DataDir()); err != nil {
+			why = err.Error()
+		}
+	}
+	if why == "" {
+		n.count("flipped bit, node kept")
+		return node.Start()
+	}
+	n.count("flipped bit, node replaced")
+	n.write(event{Fault: "replaced", On: node.Name, Result: why})
+	n.owed[id], n.ids[node] = clusterv1.NodeState_NODE_STATE_LOST, ""
+	return errors.Join(node.Wipe(), node.Start(), n.pay(ctx))
+}
+
+// failedReplica returns the error of a replica of the node that has failed, or "".
+func (n *Nemesis) failedReplica(ctx context.Context, node *clustertest.Node) string {
+	ctx, cancel := context.WithTimeout(ctx, operatePatience)
+	defer cancel()
+	client, err := n.cluster.NodeClient(node)
+	if err != nil {
+		return ""
+	}
+	status, _ := client.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // a node that does not respond is checked offline
+	for _, replica := range status.GetReplicas() {
+		if replica.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED {
+			return replica.GetError()
+		}
+	}
+	return ""
+}

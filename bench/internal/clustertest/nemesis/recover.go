@@ -1,0 +1,112 @@
+package nemesis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/internal/clustertest"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// Recovering is the kind of fault that needs a bucket.
+const Recovering = "recover"
+
+// recoverTimeout bounds a recovery with its catch-up.
+const recoverTimeout = 5 * time.Minute
+
+// loseMajority kills a majority of the directory, and recovers a new cluster from the other nodes and the bucket. Then
+// the lost nodes return with their disks while clients still call them. They must end, and join empty.
+func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error) {
+	if n.options.Bucket == "" {
+		return "", nil, nothing("the cluster has no bucket")
+	}
+	state, err := n.state(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	lost, left := n.majority(ctx, state.GetMap())
+	if len(left) == 0 || len(n.owed) > 0 {
+		return "", nil, nothing("no replica of the directory would be left, or it has not heard of all that happened")
+	}
+	on := fmt.Sprintf("%s lost, %s left", names(lost), names(left))
+	// A recovery that has started is completed, also after the end of the run.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoverTimeout)
+	defer cancel()
+	end := n.options.BeginRecovery()
+	err = errors.Join(each(lost, kill), n.recoverFrom(ctx, left, state.GetMap().GetCluster().GetClusterId()))
+	end()
+	if err != nil {
+		return on, nil, err
+	}
+	for node := range n.ids {
+		n.ids[node] = ""
+	}
+	if err := each(lost, start); err != nil {
+		return on, nil, err
+	}
+	for _, node := range lost {
+		n.awaitSuperseded(node.Process)
+	}
+	// A router can meet the new cluster only at an address that it was started with.
+	seeds := strings.Join(n.cluster.Router.Args, " ")
+	if slices.ContainsFunc(left, func(node *clustertest.Node) bool { return strings.Contains(seeds, node.Advertised()) }) {
+		n.awaitSuperseded(n.cluster.Router)
+	}
+	rejoin := func(node *clustertest.Node) error { return errors.Join(kill(node), node.Wipe(), node.Start()) }
+	return on, nil, errors.Join(n.cluster.Router.Kill(), n.cluster.StartRouter(), each(lost, rejoin))
+}
+
+// majority splits the members into those that stay, which have as many voters of the directory as can be without a
+// majority, and all others.
+func (n *Nemesis) majority(ctx context.Context, m *clusterv1.RangeMap) (lost, left []*clustertest.Node) {
+	directory := m.GetGroups()[0]
+	for _, node := range n.some(len(n.ids)) {
+		votes := directory.ReplicaOn(n.id(ctx, node)).GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
+		if votes && 2*(len(left)+1) < len(directory.Voters()) {
+			left = append(left, node)
+		} else {
+			lost = append(lost, node)
+		}
+	}
+	return lost, left
+}
+
+// recoverFrom runs the manual's command, and deletes what the manual says is no longer needed.
+func (n *Nemesis) recoverFrom(ctx context.Context, left []*clustertest.Node, clusterID string) error {
+	saved, err := os.MkdirTemp("", "skerry-recovered-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(saved)
+	output, err := n.cluster.Run(ctx, "recover", "-from", left[0].API(), "-to", saved, "-confirm", clusterID, "-reason", "nemesis",
+		"-take-over", "-storage.filesystem.dir", n.options.Bucket)
+	n.write(event{Fault: Recovering, Result: output})
+	if err != nil {
+		return err
+	}
+	return each(left, func(node *clustertest.Node) error {
+		old, err := filepath.Glob(filepath.Join(node.DataDir(), "removed-*"))
+		for _, path := range old {
+			err = errors.Join(err, os.RemoveAll(path))
+		}
+		return err
+	})
+}
+
+// awaitSuperseded requires that a process of the old cluster ends and says why.
+func (n *Nemesis) awaitSuperseded(p *clustertest.Process) {
+	select {
+	case <-p.Exited():
+		if log := p.Tail(5); p.End() == nil || !strings.Contains(log, "superseded") {
+			n.fault("%s of the old cluster ended with %v, and does not say that it is superseded:\n%s", p.Name, p.End(), log)
+		}
+	case <-time.After(readyPatience):
+		n.fault("%s of the old cluster still runs %v after the recovery:\n%s", p.Name, readyPatience, p.Tail(20))
+	}
+}

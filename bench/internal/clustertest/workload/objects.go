@@ -1,0 +1,98 @@
+package workload
+
+import (
+	"crypto/sha256"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// A dataset is a Parquet file with one row and the single column "ID", which holds 16 bytes. These are the bytes of the
+// file before and after the id.
+const (
+	parquetHead = "PAR1\x16\x00\x16\x20\x16\x20\x2c\x16\x02\x16\x00\x16\x06\x16\x06\x00\x00"
+	parquetTail = "\x16\x02\x26\x02\x19\x1c\x19\x1c\x3c\x16\x0e\x29\x18\x02\x49\x44\x16\x00\x16\x02" +
+		"\x26\x42\x26\x08\x00\x00\x26\x02\x00\x00\x1e\x00\x00\x00PAR1"
+)
+
+// objectPath returns the file of a block's object.
+func (w *Workload) objectPath(tenant string, shard, level uint32, id string) string {
+	return filepath.Join(w.options.Bucket, blockobject.Of(tenant, shard, level, ulid.MustParse(id)).Name())
+}
+
+// layOut returns the data of a block's object, and records in the block where each dataset is. Each datum is one profile,
+// whose id stays the same in all blocks that hold it.
+func layOut(block *metastorev1.BlockMeta) (content []byte) {
+	for _, dataset := range block.GetDatasets() {
+		id := sha256.Sum256([]byte(block.StringAt(dataset.GetLabels()[2])))
+		start := uint64(len(content))
+		content = append(append(append(content, parquetHead...), id[:16]...), parquetTail...)
+		end := uint64(len(content))
+		dataset.TableOfContents, dataset.Size = []uint64{start, end, end}, end-start
+	}
+	block.MetadataOffset = uint64(len(content))
+	return content
+}
+
+// store makes a block describe its object, and writes the object unless it was written before. So a repeated add does
+// not bring back an object that a worker has deleted. Without a bucket it does nothing.
+func (w *Workload) store(block *metastorev1.BlockMeta) {
+	if w.options.Bucket == "" {
+		return
+	}
+	content := layOut(block)
+	footer, err := blockobject.Encode(block)
+	content = append(content, footer...)
+	block.Size = uint64(len(content))
+	path := w.objectPath(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), block.GetId())
+	w.storing.Lock()
+	defer w.storing.Unlock()
+	if err == nil && !w.stored[path] {
+		w.stored[path] = true
+		unfinished := filepath.Join(w.options.Bucket, "unfinished")
+		err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(unfinished, content, 0o644), os.Rename(unfinished, path))
+	}
+	w.objectFault(err)
+}
+
+// wantObjects requires that the index lists no source of a job whose object is gone.
+func (w *Workload) wantObjects(blocks []*metastorev1.BlockMeta) {
+	if w.options.Bucket == "" {
+		return
+	}
+	for _, block := range blocks {
+		_, err := os.Stat(w.objectPath(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), block.GetId()))
+		w.objectFault(err)
+	}
+}
+
+// deleteObjects carries out the tombstones of a job.
+func (w *Workload) deleteObjects(tombstones []*metastorev1.Tombstones) {
+	if w.options.Bucket == "" {
+		return
+	}
+	for _, tombstone := range tombstones {
+		blocks := tombstone.GetBlocks()
+		for _, id := range blocks.GetBlocks() {
+			path := w.objectPath(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)
+			if err := errors.Join(os.Remove(path), os.Remove(filepath.Dir(path))); !errors.Is(err, fs.ErrNotExist) {
+				w.objectFault(err)
+			}
+		}
+	}
+}
+
+func (w *Workload) objectFault(err error) {
+	if err == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.fault("object: %v", err)
+}
