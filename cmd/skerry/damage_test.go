@@ -235,6 +235,10 @@ func TestBackupOfAStoppedServer(t *testing.T) {
 	if !maps.Equal(before, checksums(dir)) {
 		t.Error("the data directory has changed")
 	}
+	// The log of a server that has only just started is older than the store.
+	startServe(t, s.path("young"), "-groups", "2").stop()
+	must(0, errors.Join(os.RemoveAll(filepath.Join(dir, "raft")), os.Rename(s.path("young/raft"), filepath.Join(dir, "raft"))))
+	wantExit(t, 1, "but the store holds data up to entry", "inspect", "check", "-data-dir", dir)
 	must(0, os.RemoveAll(filepath.Join(dir, "raft")))
 	wantExit(t, 0, "the Raft log cannot say", save...)
 	s.wantRestored(s.path("saved"))

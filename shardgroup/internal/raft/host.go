@@ -165,7 +165,8 @@ func (h *Host) Open(clusterID string) error {
 // panic, or swallow a panic and return nothing; the node cannot start, but its end
 // is to be one that an operator understands.
 func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error) {
-	broken := fmt.Sprintf("start Raft on %s: the log in %s cannot be opened, see the lines before: check the disk and start the node again", h.options.RaftAddress, h.raftDir())
+	broken := fmt.Sprintf("start Raft on %s: the log in %s cannot be opened, see the lines before: check the disk and start the node again; if that fails, %s",
+		h.options.RaftAddress, h.raftDir(), fault.WayOut(h.dataDir, h.nodeID))
 	defer func() {
 		if r := recover(); r != nil {
 			raft, err = nil, fmt.Errorf("%s (%v)", broken, r)

@@ -26,7 +26,8 @@ endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or a PLACE
 // Commands are all of them.
 func Commands() []cli.Command {
 	return []cli.Command{
-		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup, Detail: `The data goes through this command: a folder is one of this machine. Only tables that the
+		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
+			Detail: `The data goes through this command: a folder is one of this machine. Only tables that the
 place lacks are written, and all are read back. It takes the role operate.
 For a schedule: skerry settings set backup-to=PLACE
 

@@ -106,7 +106,8 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 	}
 	for _, log := range logs {
 		if g := saved[log.GroupID]; g != nil && log.Last > g.GetApplied() {
-			notes = append(notes, fmt.Sprintf("group %d is saved as of entry %d, written %s; the backup lacks entries up to %d, which the node had not applied or flushed",
+			notes = append(notes, fmt.Sprintf("group %d is saved as of entry %d, written %s; "+
+				"the backup lacks entries up to %d, which the node had not applied or flushed",
 				log.GroupID, g.GetApplied(), time.Unix(0, g.GetMarks().GetLogTime()).UTC().Format(time.RFC3339), log.Last))
 		}
 	}

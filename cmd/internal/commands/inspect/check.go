@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
+	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
@@ -23,7 +25,7 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
 		return s.open(std, func(engine *kv.Engine) error {
-			c := &checker{out: std.Out}
+			c := &checker{out: std.Out, applied: map[uint64]uint64{}}
 			c.store(ctx, engine)
 			if err := ctx.Err(); err != nil {
 				return err
@@ -42,6 +44,8 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 type checker struct {
 	out    io.Writer
 	faults uint64
+	// By group: the last entry that the store holds.
+	applied map[uint64]uint64
 }
 
 // part runs one check, and prints its faults or that it found none.
@@ -68,14 +72,17 @@ func (c *checker) store(ctx context.Context, engine *kv.Engine) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.part(fmt.Sprintf("group %d", group), func(report func(error)) error { return checkGroup(ctx, engine, group, report) })
+		c.part(fmt.Sprintf("group %d", group), func(report func(error)) error { return c.group(ctx, engine, group, report) })
 	}
 }
 
-func checkGroup(ctx context.Context, engine *kv.Engine, group uint64, report func(error)) (err error) {
+func (c *checker) group(ctx context.Context, engine *kv.Engine, group uint64, report func(error)) (err error) {
 	defer kv.Unreadable(&err)
 	db, err := engine.DB(group)
 	if err != nil {
+		return err
+	}
+	if c.applied[group], err = statemachine.NewData(db, statemachine.NewCache(0)).Open(nil); err != nil {
 		return err
 	}
 	return db.View(func(tx *kv.Tx) error {
@@ -93,11 +100,23 @@ func (c *checker) log(dataDir string) {
 		return
 	}
 	c.part("Raft log", func(report func(error)) error {
+		last := map[uint64]uint64{}
 		for _, state := range states {
+			last[state.GroupID] = max(last[state.GroupID], state.Last)
 			if state.Err != nil {
 				report(fmt.Errorf("group %d: %w", state.GroupID, state.Err))
+				delete(c.applied, state.GroupID)
 			}
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		// Some damage makes Pebble drop files without an error.
+		for _, group := range slices.Sorted(maps.Keys(c.applied)) {
+			if c.applied[group] > last[group] {
+				report(fmt.Errorf("group %d: it ends at entry %d, but the store holds data up to entry %d", group, last[group], c.applied[group]))
+			}
+		}
+		return nil
 	})
 }
