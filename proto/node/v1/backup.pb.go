@@ -229,7 +229,12 @@ type PinnedGroup struct {
 	Ranges    []*v1.Range    `protobuf:"bytes,7,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Marks     *v11.MoveMarks `protobuf:"bytes,8,opt,name=marks,proto3" json:"marks,omitempty"`
 	// Compaction is.
-	Paused        bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
+	// Nanoseconds by which log time was behind the wall clock when the replica last knew a leader.
+	Lag int64 `protobuf:"varint,10,opt,name=lag,proto3" json:"lag,omitempty"`
+	// The replica has known no leader since its node started. Log time is then only the earliest
+	// moment at which its last entry can have been written.
+	LagUnknown    bool `protobuf:"varint,11,opt,name=lag_unknown,json=lagUnknown,proto3" json:"lag_unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,6 +328,20 @@ func (x *PinnedGroup) GetMarks() *v11.MoveMarks {
 func (x *PinnedGroup) GetPaused() bool {
 	if x != nil {
 		return x.Paused
+	}
+	return false
+}
+
+func (x *PinnedGroup) GetLag() int64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
+func (x *PinnedGroup) GetLagUnknown() bool {
+	if x != nil {
+		return x.LagUnknown
 	}
 	return false
 }
@@ -1082,7 +1101,7 @@ const file_node_v1_backup_proto_rawDesc = "" +
 	"\x05stale\x18\x05 \x01(\bR\x05stale\x12\x10\n" +
 	"\x03end\x18\x06 \x01(\bR\x03end\"B\n" +
 	"\vPinResponse\x123\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1b.skerry.node.v1.PinnedGroupR\x06groups\"\xa5\x02\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1b.skerry.node.v1.PinnedGroupR\x06groups\"\xd8\x02\n" +
 	"\vPinnedGroup\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x14\n" +
@@ -1092,7 +1111,11 @@ const file_node_v1_backup_proto_rawDesc = "" +
 	"\x06blocks\x18\x06 \x01(\x04R\x06blocks\x120\n" +
 	"\x06ranges\x18\a \x03(\v2\x18.skerry.cluster.v1.RangeR\x06ranges\x122\n" +
 	"\x05marks\x18\b \x01(\v2\x1c.skerry.raftlog.v1.MoveMarksR\x05marks\x12\x16\n" +
-	"\x06paused\x18\t \x01(\bR\x06paused\"\xdb\x01\n" +
+	"\x06paused\x18\t \x01(\bR\x06paused\x12\x10\n" +
+	"\x03lag\x18\n" +
+	" \x01(\x03R\x03lag\x12\x1f\n" +
+	"\vlag_unknown\x18\v \x01(\bR\n" +
+	"lagUnknown\"\xdb\x01\n" +
 	"\x10ReadTableRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\tR\asession\x12\x19\n" +

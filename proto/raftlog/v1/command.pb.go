@@ -90,6 +90,8 @@ const (
 	// A metastore.v1.BlockMeta of a tenant: as KIND_ADD_BLOCK, and for a day compaction remembers
 	// the ids that it replaces in the block's tenant and shard. Format 8.
 	Kind_KIND_ADD_TENANT_BLOCK Kind = 27
+	// RemoveBlocks: as KIND_FORGET_BLOCKS, and the ids are remembered for a day. Format 8.
+	Kind_KIND_FORGET_REPLACED_BLOCKS Kind = 28
 )
 
 // Enum value maps for Kind.
@@ -123,6 +125,7 @@ var (
 		25: "KIND_FORGET_STRAYS",
 		26: "KIND_DECIDE_REMEMBERING_COMPACTION",
 		27: "KIND_ADD_TENANT_BLOCK",
+		28: "KIND_FORGET_REPLACED_BLOCKS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -153,6 +156,7 @@ var (
 		"KIND_FORGET_STRAYS":                 25,
 		"KIND_DECIDE_REMEMBERING_COMPACTION": 26,
 		"KIND_ADD_TENANT_BLOCK":              27,
+		"KIND_FORGET_REPLACED_BLOCKS":        28,
 	}
 )
 
@@ -4745,7 +4749,10 @@ type RemoveBlocks struct {
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Shard  uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	// ULIDs.
-	Blocks        []string `protobuf:"bytes,3,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks []string `protobuf:"bytes,3,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	// For ForgetBlocks: their data is in other blocks, so a repeated add must not bring them back. It is
+	// ignored before format 8.
+	Replaced      bool `protobuf:"varint,4,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4799,6 +4806,13 @@ func (x *RemoveBlocks) GetBlocks() []string {
 		return x.Blocks
 	}
 	return nil
+}
+
+func (x *RemoveBlocks) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
 }
 
 // RemovalOutcome is the payload of the result of RemoveBlocks.
@@ -6153,11 +6167,12 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\fForgetStrays\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"N\n" +
 	"\x0eImportOutcomes\x12<\n" +
-	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"T\n" +
+	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"p\n" +
 	"\fRemoveBlocks\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x16\n" +
-	"\x06blocks\x18\x03 \x03(\tR\x06blocks\"a\n" +
+	"\x06blocks\x18\x03 \x03(\tR\x06blocks\x12\x1a\n" +
+	"\breplaced\x18\x04 \x01(\bR\breplaced\"a\n" +
 	"\x0eRemovalOutcome\x12\x18\n" +
 	"\aremoved\x18\x01 \x03(\tR\aremoved\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\x12\x12\n" +
@@ -6233,7 +6248,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\x03\x12\x10\n" +
 	"\fSTATUS_ROUTE\x10\x04\x12\x17\n" +
 	"\x13STATUS_STALE_LEADER\x10\x05\x12\x13\n" +
-	"\x0fSTATUS_CONFLICT\x10\x06*\xdf\x05\n" +
+	"\x0fSTATUS_CONFLICT\x10\x06*\x80\x06\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6263,7 +6278,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\tKIND_MARK\x10\x18\x12\x16\n" +
 	"\x12KIND_FORGET_STRAYS\x10\x19\x12&\n" +
 	"\"KIND_DECIDE_REMEMBERING_COMPACTION\x10\x1a\x12\x19\n" +
-	"\x15KIND_ADD_TENANT_BLOCK\x10\x1b*{\n" +
+	"\x15KIND_ADD_TENANT_BLOCK\x10\x1b\x12\x1f\n" +
+	"\x1bKIND_FORGET_REPLACED_BLOCKS\x10\x1c*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
