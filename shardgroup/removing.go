@@ -23,7 +23,11 @@ func (s service) RemoveBlocks(ctx context.Context, request *nodev1.RemoveBlocksR
 
 // ForgetBlocks leaves their objects alone.
 func (s service) ForgetBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*nodev1.RemoveBlocksResponse, error) {
-	outcome, err := s.takeOut(ctx, request, raftlogv1.Kind_KIND_FORGET_BLOCKS, clusterv1.SixthFormat)
+	kind := raftlogv1.Kind_KIND_FORGET_BLOCKS
+	if request.GetBlocks().GetReplaced() && s.node.cluster.DataFormat() >= clusterv1.EighthFormat {
+		kind = raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS
+	}
+	outcome, err := s.takeOut(ctx, request, kind, clusterv1.SixthFormat)
 	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, fault.ToStatus(err, request.GetGroupId())
 }
 

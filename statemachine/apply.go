@@ -75,6 +75,7 @@ var dataHandlers = map[raftlogv1.Kind]since{
 
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {eighth, addBlock},
 	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {eighth, decidePackedCompaction},
+	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {eighth, removeBlocks},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{

@@ -11,6 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
@@ -30,7 +31,8 @@ var errRemoval = errors.New("malformed removal")
 // same blocks before, under the same names, which are indexed and all that is left.
 //
 // FORGET_BLOCKS leaves no tombstones, so the blocks can be added again from their objects. Jobs that
-// have one end: while compaction is paused, that of a dead worker would stay for ever.
+// have one end: while compaction is paused, that of a dead worker would stay for ever. FORGET_REPLACED_BLOCKS
+// also remembers the ids as compaction does, including those that were not indexed.
 func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.RemoveBlocks{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -55,6 +57,12 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, buries)
 	if err != nil {
 		return nil, err
+	}
+	if command.GetKind() == raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS {
+		gone := slices.DeleteFunc(ids, func(id ulid.ULID) bool { return slices.Contains(outcome.GetBusy(), id.String()) })
+		if err := u.tables.replaced.Remember(replaced.Owner{Tenant: request.GetTenant(), Shard: request.GetShard()}, gone, u.header.logTime); err != nil {
+			return nil, err
+		}
 	}
 	payload, err := outcome.MarshalVT()
 	result := results.OK()

@@ -13,6 +13,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -118,7 +119,11 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 				return mark, err
 			}
 		}
-		if u.tables.tombstones.Compacted(tenant, stream, id) {
+		remembered, err := u.tables.replaced.Has(replaced.Owner{Tenant: tenant, Shard: stream}, id)
+		if err != nil {
+			return mark, err
+		}
+		if remembered || u.tables.tombstones.Compacted(tenant, stream, id) {
 			continue // its object goes already, or its data is in another block
 		}
 		if deleted || u.tables.tombstones.Buried(tenant, stream, index.PartitionOf(id)) {

@@ -115,6 +115,30 @@ func TestForgottenBlocksComeBack(t *testing.T) {
 	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
 }
 
+// The catch-up after a restore names the segments whose results it has added, whether or not the backup had them.
+func TestForgottenReplacedBlocksStayOut(t *testing.T) {
+	r, m := claimed(t, remembering), newTables()
+	indexed, younger := m.fresh("", 0), m.fresh("", 0)
+	wantStatus(t, r.apply(clientAdd(indexed)), taken)
+	for _, segment := range []*metastorev1.BlockMeta{indexed, younger} {
+		forget := command(raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS, &raftlogv1.RemoveBlocks{Shard: segment.Shard, Blocks: []string{segment.Id}})
+		forget.Range = pointRef("", segment.Shard)
+		wantStatus(t, r.apply(forget), raftlogv1.Result_STATUS_OK)
+		wantStatus(t, r.apply(clientAdd(segment)), leftOut)
+	}
+	want(t, r.status().Blocks, 0)
+}
+
+// A rebuild may add a result that a transfer brings later.
+func TestTransfersLeaveReplacedBlocksOut(t *testing.T) {
+	r := claimed(t, remembering)
+	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
+	wantStatus(t, r.apply(clientAdd(source)), taken)
+	r.compactAndDelete(source, result)
+	want(t, r.accept(transferOf(1, source)), "[1]")
+	want(t, found(t, r, "acme"), []string{result.Id})
+}
+
 // The ids go with their range, also those that are remembered while it is copied, and expire in the new group.
 func TestReplacedBlocksMove(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"], remembering)

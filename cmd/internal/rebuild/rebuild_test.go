@@ -34,6 +34,7 @@ type fakeIndex struct {
 	refused    map[string]bool
 	fail       error
 	added      []string
+	remembered []string
 }
 
 func newFakeIndex(blocks ...*metastorev1.BlockMeta) *fakeIndex {

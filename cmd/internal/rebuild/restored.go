@@ -15,8 +15,9 @@ import (
 type Restored struct {
 	Index interface {
 		Catalog
-		// Forget takes blocks out of the index, and deletes no object. It returns those that it took.
-		Forget(ctx context.Context, tenant string, shard uint32, ids []string) ([]string, error)
+		// Forget takes blocks out of the index, and deletes no object. It returns those that it took. If they are
+		// replaced, the index leaves out later adds of them for a day, whether or not it had them.
+		Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error)
 	}
 	// At is the time that it was set back to.
 	At time.Time
@@ -80,6 +81,12 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
 	return r.giveWay(ctx, shard, all, before)
 }
 
+// batch is what the blocks of one call of Forget have in common.
+type batch struct {
+	tenant  string
+	verdict Verdict
+}
+
 // giveWay forgets the sources of what the index has after the adds, and deals with entries without an object.
 func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before cover) error {
 	stays := func(o *object) bool { return o.indexed && !o.succeeded }
@@ -88,23 +95,35 @@ func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before c
 	if err != nil {
 		return err
 	}
-	going := map[string][]judged{}
+	held := func(o *object) bool {
+		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o))
+	}
+	going := map[batch][]*object{}
+	// A writer may repeat the add of a segment that was written and compacted after the backup.
+	for _, o := range all {
+		if !o.indexed && !o.judged && o.succeeded && o.block.CompactionLevel == 0 && held(o) {
+			key := batch{blockobject.Tenant(o.block), Replaced}
+			going[key] = append(going[key], o)
+		}
+	}
 	for _, o := range append(those(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
 		// A tenant of whom the bucket has no result was deleted.
-		switch tenant, gone := blockobject.Tenant(o.block), !o.succeeded; {
-		case gone && c.covers(o), slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o)):
-			going[tenant] = append(going[tenant], judged{object: o, verdict: Replaced})
+		key, gone := batch{blockobject.Tenant(o.block), Replaced}, !o.succeeded
+		switch {
+		case gone && c.covers(o), held(o):
+			going[key] = append(going[key], o)
 		case !gone:
 			r.found(Overlapping, o.entry.Name, "it stays, since not all that was made of it could be added")
 		case r.options.Restored.DropAbsent:
-			going[tenant] = append(going[tenant], judged{object: o, verdict: Dropped})
+			key.verdict = Dropped
+			going[key] = append(going[key], o)
 		default:
 			r.found(Absent, o.entry.Name, "nothing was made of it; if it expired or its tenant was deleted, -drop-absent takes it out")
 		}
 	}
-	for tenant, blocks := range going {
+	for key, blocks := range going {
 		for some := range slices.Chunk(blocks, LookupMax) {
-			if err := r.forget(ctx, tenant, shard, some); err != nil {
+			if err := r.forget(ctx, key, shard, some); err != nil {
 				return err
 			}
 		}
@@ -137,21 +156,24 @@ func (r *run) withoutObjects(ctx context.Context, shard uint32, listed []*object
 	return slices.DeleteFunc(absent, func(o *object) bool { return !o.indexed }), err
 }
 
-func (r *run) forget(ctx context.Context, tenant string, shard uint32, blocks []judged) (err error) {
+func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*object) (err error) {
 	var ids []string
-	for _, j := range blocks {
-		ids = append(ids, j.block.Id)
+	for _, o := range blocks {
+		ids = append(ids, o.block.Id)
 	}
 	if !r.options.DryRun {
-		if ids, err = r.options.Restored.Index.Forget(ctx, tenant, shard, ids); err != nil {
+		if ids, err = r.options.Restored.Index.Forget(ctx, of.tenant, shard, ids, of.verdict == Replaced); err != nil {
 			return err
 		}
 	}
-	for _, j := range blocks {
-		if !slices.Contains(ids, j.block.Id) {
-			j.verdict, j.detail = Busy, "it has to go, but was just compacted, or is in a transfer: repeat the command"
+	for _, o := range blocks {
+		switch {
+		case !o.indexed: // it was reported as compacted
+		case slices.Contains(ids, o.block.Id):
+			r.found(of.verdict, o.entry.Name, "")
+		default:
+			r.found(Busy, o.entry.Name, "it has to go, but was just compacted, or is in a transfer: repeat the command")
 		}
-		r.found(j.verdict, j.entry.Name, j.detail)
 	}
 	return nil
 }

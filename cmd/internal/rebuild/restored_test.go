@@ -23,7 +23,10 @@ import (
 
 var restoredSeeds = flag.Uint64("restored.seeds", 30, "histories of TestRestoredIndexCatchesUp")
 
-func (f *fakeIndex) Forget(_ context.Context, tenant string, _ uint32, ids []string) ([]string, error) {
+func (f *fakeIndex) Forget(_ context.Context, tenant string, _ uint32, ids []string, replaced bool) ([]string, error) {
+	if replaced {
+		f.remembered = append(f.remembered, ids...)
+	}
 	maps.DeleteFunc(f.blocks, func(_ string, b *metastorev1.BlockMeta) bool {
 		return blockobject.Tenant(b) == tenant && slices.Contains(ids, b.Id)
 	})
@@ -217,8 +220,28 @@ func TestEntriesStayWithoutASuccessor(t *testing.T) {
 	if found := catchUp(t, bucket, index, false); found[nameOf(source)] != rebuild.Absent || len(index.blocks) != 1 {
 		t.Errorf("with a result that is refused: %v", found)
 	}
-	if found := catchUp(t, bucket, index, true); found[nameOf(source)] != rebuild.Dropped || len(index.blocks) != 0 {
+	if found := catchUp(t, bucket, index, true); found[nameOf(source)] != rebuild.Dropped || len(index.blocks)+len(index.remembered) != 0 {
 		t.Errorf("when asked for: %v", found)
+	}
+}
+
+// One segment is in the backup, the other is younger. Writers may repeat the add of either.
+func TestReplacedSegmentsAreRemembered(t *testing.T) {
+	first, second := push{"a/x", 1, 1}, push{"a/x", 2, 2}
+	index, bucket := newFakeIndex(), folder(t)
+	var blocks []*metastorev1.BlockMeta
+	for _, o := range []*lived{{"", 0, 1, 1, []push{first}}, {"", 0, 2, 2, []push{second}}, {"a", 1, 1, 3, []push{first, second}}} {
+		b, content := o.object()
+		blocks = append(blocks, b)
+		if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+	index.blocks[nameOf(blocks[0])] = blocks[0]
+	found := catchUp(t, bucket, index, false)
+	slices.Sort(index.remembered)
+	if !slices.Equal(index.remembered, []string{blocks[0].Id, blocks[1].Id}) || found[nameOf(blocks[1])] != rebuild.Compacted {
+		t.Errorf("remembered %v after %v", index.remembered, found)
 	}
 }
 

@@ -21,8 +21,9 @@ import (
 )
 
 // Forget is that of rebuild.Restored.
-func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, ids []string) ([]string, error) {
-	answer, err := ask(ctx, i.operator, i.admin.ForgetBlocks, &adminv1.RemoveBlocksRequest{Blocks: &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: shard, Blocks: ids}})
+func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error) {
+	blocks := &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: shard, Blocks: ids, Replaced: replaced}
+	answer, err := ask(ctx, i.operator, i.admin.ForgetBlocks, &adminv1.RemoveBlocksRequest{Blocks: blocks})
 	return answer.GetOutcome().GetRemoved(), err
 }
 
