@@ -13,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
 
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -125,5 +126,17 @@ func TestDamageInTheMiddleOfASnapshot(t *testing.T) {
 	}
 	if left, err := os.ReadDir(filepath.Join(h.dataDir, "store", "scratch")); len(left) > 0 {
 		t.Errorf("tables are left: %v, %v", left, err)
+	}
+}
+
+func TestBothKindsOfAddNameTheirBlock(t *testing.T) {
+	payload, err := (&metastorev1.BlockMeta{Id: "B"}).MarshalVT()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for kind, id := range map[raftlogv1.Kind]string{raftlogv1.Kind_KIND_ADD_BLOCK: "B", raftlogv1.Kind_KIND_ADD_TENANT_BLOCK: "B", unknownKind: ""} {
+		if got := addedBlock(&raftlogv1.Command{Kind: kind, Payload: payload}).GetId(); got != id {
+			t.Errorf("%s adds block %q, want %q", kind, got, id)
+		}
 	}
 }
