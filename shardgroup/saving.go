@@ -70,11 +70,19 @@ func (s service) pin(ctx context.Context, request *nodev1.PinRequest, group, rep
 		return nil, err
 	}
 	pinned, err := s.node.scans.Pin(request.GetSession(), group, db)
-	if log := s.node.host.Log(); err == nil && log != nil && request.GetStale() {
+	if err != nil {
+		return nil, err
+	}
+	if log := s.node.host.Log(); log != nil && request.GetStale() {
 		last, _ := log.Last(group, replica) // the state is of use without a log, too
 		pinned.Unapplied = last - min(last, pinned.GetApplied())
 	}
-	return pinned, err
+	pinned.LagUnknown = group != clusterv1.DirectoryGroup // the directory's log time does not lag
+	if g := s.node.host.Replica(group); g != nil && pinned.LagUnknown {
+		lag, known := g.Clock.Lag()
+		pinned.Lag, pinned.LagUnknown = int64(lag), !known
+	}
+	return pinned, nil
 }
 
 // ReadTable does not count as a question: it rests by itself.

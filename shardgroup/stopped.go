@@ -72,7 +72,7 @@ func (s *StoppedNode) Pin(_ context.Context, request *nodev1.PinRequest) (*nodev
 		if err != nil {
 			pinned = &nodev1.PinnedGroup{Error: fault.Reportable(err.Error())}
 		}
-		pinned.GroupId, pinned.NodeId = id, s.id
+		pinned.GroupId, pinned.NodeId, pinned.LagUnknown = id, s.id, id != clusterv1.DirectoryGroup
 		response.Groups = append(response.Groups, pinned)
 	}
 	return response, nil

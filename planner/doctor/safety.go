@@ -52,7 +52,8 @@ func (d *diagnosis) backupFolders() {
 	for _, same := range failing.all {
 		d.find(warning, "backup-folder", same.subject(), same.text,
 			"backups fail while such a node leads the directory, and those that exist may be on the disk of a single node",
-			"mount one volume at that path on all nodes, or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
+			"mount one volume at that path on all nodes, and if it is a new one, make a first backup there: skerry backup -to FOLDER; "+
+				"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 	}
 }
 

@@ -15,7 +15,8 @@ const folderLag = 2 * time.Minute
 
 // CheckFolder returns an error if the cluster's scheduled backups go to a folder, and this machine does not see that
 // folder. A volume that is not mounted, or not shared, leaves a path on the machine's own disk. So the folder must
-// exist, and must have received the last backup that the directory has recorded there.
+// exist, and must have received the last backup that the directory has recorded there, or a later one. A backup by
+// hand is thus how an operator says that a new volume is the right one.
 func (p Places) CheckFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place, last := cluster.GetSettings().GetBackupTo(), cluster.GetBackup()
 	if place == "" {
@@ -32,8 +33,8 @@ func (p Places) CheckFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	if last.GetPlace() != place {
 		return nil
 	}
-	lacks := fmt.Errorf("the folder %s lacks the last backup, %s: mount the same volume on all nodes; if the volume is lost, name another folder: "+
-		"skerry settings set backup-to=PLACE", place, last.GetId())
+	lacks := fmt.Errorf("the folder %s lacks the last backup, %s: mount the same volume on all nodes; "+
+		"if this is the right volume now, run on a node, as its user: skerry backup -to %[1]s", place, last.GetId())
 	if len(held) == 0 {
 		return lacks
 	}
@@ -43,7 +44,7 @@ func (p Places) CheckFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	}
 	// Recent ids include backups that an operator has removed since.
 	recent, err := store.recent(ctx, cluster.GetClusterId())
-	if err != nil || slices.Contains(recent, last.GetId()) {
+	if err != nil || slices.ContainsFunc(recent, func(id string) bool { return id >= last.GetId() }) {
 		return err
 	}
 	if len(recent) > 0 && time.Since(time.Unix(0, last.GetTakenAt())) < folderLag {

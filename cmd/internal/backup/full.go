@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // ErrFull is wrapped by errors of a place that has no room, or whose quota is used up. Doctor recognises its text at the
@@ -39,31 +40,37 @@ func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error)
 }
 
 // Trim prunes when no new backup could be made, so that a lower number of backups to keep makes room in a full place.
-// It removes nothing unless the newest scheduled backup is whole.
+// It removes nothing unless the newest scheduled backup is whole. Like Remove, it deletes manifests before it takes the lock.
 func (s Store) Trim(ctx context.Context, cluster string, keep int, progress Progress) error {
 	all, err := s.entries(ctx, cluster)
 	if err != nil || len(all) <= keep {
 		return err
 	}
 	var newest Backup
-	scheduled := 0
+	var scheduled []Entry
 	for _, e := range slices.Backward(all) {
 		b, err := s.Open(ctx, e)
-		if err != nil {
+		switch {
+		case errors.Is(err, objects.ErrNotFound):
+		case err != nil:
 			return err
-		}
-		if b.GetKind() != nodev1.Manifest_KIND_SCHEDULED {
-			continue
-		}
-		if scheduled == 0 {
-			newest = b
-		}
-		if scheduled++; scheduled > keep {
-			if err := newest.Verify(ctx, progress); err != nil {
-				return err
+		case b.GetKind() == nodev1.Manifest_KIND_SCHEDULED:
+			if len(scheduled) == 0 {
+				newest = b
 			}
-			return newest.Prune(ctx, keep, progress)
+			scheduled = append(scheduled, e)
 		}
 	}
-	return nil
+	if len(scheduled) <= keep {
+		return nil
+	}
+	if err := newest.Verify(ctx, progress); err != nil {
+		return err
+	}
+	for _, e := range scheduled[keep:] {
+		if err := s.delete(ctx, e.name()); err != nil {
+			return err
+		}
+	}
+	return s.locked(ctx, cluster, progress, func(ctx context.Context) error { return s.sweep(ctx, cluster, keepAll) })
 }

@@ -24,19 +24,29 @@ const (
 	idMargin = 48 * time.Hour
 )
 
+// WrittenAt returns when a replica's last entry was written, by the wall clock. If its lag is unknown, that may have been later.
+func WrittenAt(g *nodev1.PinnedGroup) int64 { return g.GetMarks().GetLogTime() + g.GetLag() }
+
 // Restoration describes the restore of some groups, for the directory.
 func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restoration {
 	r := &clusterv1.Restoration{
 		State: clusterv1.Restoration_STATE_LOADING, BackupId: b.GetId(), Place: b.Store.Place, ClusterId: b.Cluster(),
 		TakenAt: b.GetTakenAt(), GroupIds: groups, Reason: reason,
 	}
+	// The replicas of a recovery may have been behind. In doubt the catch-up reads more of the bucket, and TakenAt is the
+	// later time: with one that is too early, the catch-up could take late data for a source of a block in the backup.
+	earliest := r.TakenAt
 	for _, part := range b.GetParts() {
-		r.Paused = r.Paused || part.GetGroup().GetPaused()
+		g := part.GetGroup()
+		r.Paused = r.Paused || g.GetPaused()
 		if b.GetKind() == nodev1.Manifest_KIND_REMAINS || b.GetKind() == nodev1.Manifest_KIND_GROUPS {
-			r.TakenAt = min(r.TakenAt, part.GetGroup().GetMarks().GetLogTime()) // the replica may have been behind
+			earliest = min(earliest, g.GetMarks().GetLogTime())
+			if !g.GetLagUnknown() {
+				r.TakenAt = min(r.TakenAt, WrittenAt(g))
+			}
 		}
 	}
-	since := time.Unix(0, r.TakenAt).UnixMilli()
+	since := time.Unix(0, earliest).UnixMilli()
 	for _, t := range b.Tables() {
 		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
 	}

@@ -225,6 +225,52 @@ func TestTrimKeepsAWholeBackup(t *testing.T) {
 	wantOnly(t, s, second, third)
 }
 
+// fullUntilDelete takes no write until a manifest is deleted.
+type fullUntilDelete struct {
+	objects.Bucket
+	room atomic.Bool
+}
+
+func (b *fullUntilDelete) Put(ctx context.Context, name string, content []byte) error {
+	if !b.room.Load() {
+		return syscall.ENOSPC
+	}
+	return b.Bucket.Put(ctx, name, content)
+}
+
+func (b *fullUntilDelete) Delete(ctx context.Context, name string) error {
+	if strings.Contains(name, "/backups/") {
+		b.room.Store(true)
+	}
+	return b.Bucket.Delete(ctx, name)
+}
+
+func TestTrimWithoutRoomForTheLock(t *testing.T) {
+	s, cluster := newStore(t), &clusterv1.Cluster{ClusterId: clusterA}
+	publishAt(t, s, cluster, 1)
+	newest := publishAt(t, s, cluster, 2)
+	check(t, Store{&fullUntilDelete{Bucket: s.Bucket}, s.Place}.Trim(t.Context(), clusterA, 1, quietly))
+	wantOnly(t, s, newest)
+}
+
+func TestTimesOfARecovery(t *testing.T) {
+	const day, taken = int64(24 * time.Hour), int64(100 * 24 * time.Hour)
+	marks := &raftlogv1.MoveMarks{LogTime: taken - 3*day}
+	for name, test := range map[string]struct {
+		group *nodev1.PinnedGroup
+		want  int64
+	}{
+		"an older release": {&nodev1.PinnedGroup{Marks: marks}, taken - 3*day},
+		"after a stop":     {&nodev1.PinnedGroup{Marks: marks, Lag: 2 * day}, taken - day},
+		"a stopped node":   {&nodev1.PinnedGroup{Marks: marks, LagUnknown: true}, taken},
+	} {
+		b := Backup{Manifest: &nodev1.Manifest{Kind: nodev1.Manifest_KIND_REMAINS, TakenAt: taken, Parts: []*nodev1.BackupPart{{Group: test.group}}}}
+		if r := b.Restoration(nil, ""); r.GetTakenAt() != test.want || r.GetSince() != marks.LogTime-int64(idMargin) {
+			t.Errorf("%s: %v", name, r)
+		}
+	}
+}
+
 func TestCheckFolder(t *testing.T) {
 	s := newStore(t)
 	places := Places(func(place string) (objects.Options, error) { return objects.Options{Folder: place}, nil })
@@ -253,4 +299,9 @@ func TestCheckFolder(t *testing.T) {
 	publishAt(t, s, cluster, 2)
 	check(t, s.Remove(t.Context(), Entry{clusterA, last.GetId()}, quietly))
 	want("an operator removed the last backup", fine)
+	s = newStore(t)
+	cluster.Settings.BackupTo, cluster.Backup.Place = s.Place, s.Place
+	want("a new volume", lacks)
+	publishAt(t, s, cluster, 3)
+	want("a new volume with a backup by hand", fine)
 }

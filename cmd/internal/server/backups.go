@@ -27,6 +27,9 @@ const (
 	folderInterval = 10 * time.Second
 )
 
+// folderTimeout bounds the wait for a check of the folder.
+const folderTimeout = 20 * time.Second
+
 // schedule makes the backups that the cluster's settings ask for, while the node leads the directory. When the last one
 // was is in the map, so the next leader goes on from there.
 type schedule struct {
@@ -39,6 +42,9 @@ type schedule struct {
 	// The time and the error of the last check of the folder.
 	watched     time.Time
 	folderError atomic.Pointer[string]
+	// The result of a check that has timed out, and its place.
+	overdue      chan error
+	overduePlace string
 
 	// The last attempt, and the last line about progress.
 	tried, told time.Time
@@ -78,10 +84,31 @@ func (s *schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) 
 	}
 	s.watched = time.Now()
 	text := ""
-	if err := s.places.CheckFolder(ctx, cluster); err != nil && !cluster.MayBeCopy() {
+	if err := s.checkFolder(ctx, cluster); err != nil && !cluster.MayBeCopy() {
 		text = output.OneLine(err.Error())
 	}
 	s.folderError.Store(&text)
+}
+
+// checkFolder runs the check in a goroutine that nobody waits for at a stop, because a call to a hung network volume
+// cannot be interrupted. While one check of a place hangs, no other begins.
+func (s *schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
+	place := cluster.GetSettings().GetBackupTo()
+	hangs := fmt.Errorf("the folder %s has not answered for %s: check its volume", place, folderTimeout)
+	if s.overdue != nil && len(s.overdue) == 0 && s.overduePlace == place {
+		return hangs
+	}
+	result := make(chan error, 1)
+	go func() { result <- s.places.CheckFolder(ctx, cluster) }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(folderTimeout):
+		s.overdue, s.overduePlace = result, place
+		return hangs
+	}
 }
 
 // lastFolderError returns the result of the last check of the folder, for the node's reports.
@@ -106,13 +133,13 @@ func (s *schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
 }
 
 func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error {
-	if err := s.places.CheckFolder(ctx, cluster); err != nil {
+	if err := s.checkFolder(ctx, cluster); err != nil {
 		return err
 	}
 	place, keep := cluster.GetSettings().GetBackupTo(), int(cluster.GetSettings().BackupKeepOrDefault())
 	store, err := s.places.Create(place)
 	if err != nil {
-		return err
+		return s.trimIfFull(ctx, cluster, err)
 	}
 	if cluster.GetBackup().GetPlace() != place && filepath.IsAbs(place) && sameFileSystem(place, s.dataDir) {
 		s.log.Warn("backups go to the file system of the data directory, and would be lost with it: is their volume mounted?", zap.String("folder", place))
@@ -123,13 +150,8 @@ func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		Reach: s.reach, Kind: nodev1.Manifest_KIND_SCHEDULED, Version: build.Read().Version, Progress: s.progress,
 		Map: func(context.Context) (*clusterv1.RangeMap, error) { return s.node.Map().Proto(), nil },
 	})
-	if errors.Is(err, backup.ErrFull) {
-		if trimErr := store.Trim(ctx, cluster.GetClusterId(), keep, s.progress); trimErr != nil {
-			return fmt.Errorf("%w; backups beyond backup-keep were not removed: %w", err, trimErr)
-		}
-	}
 	if err != nil {
-		return err
+		return s.trimIfFull(ctx, cluster, err)
 	}
 	blocks, _ := backup.Sum(b.Tables())
 	s.log.Info("made a backup",
@@ -141,6 +163,21 @@ func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		return fmt.Errorf("it is whole, but old ones were not removed: %w", err)
 	}
 	return nil
+}
+
+// trimIfFull removes the backups beyond backup-keep if a backup has failed for lack of room. It returns that failure.
+func (s *schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, failure error) error {
+	if !errors.Is(failure, backup.ErrFull) {
+		return failure
+	}
+	store, err := s.places.Existing(cluster.GetSettings().GetBackupTo()) // unlike Create, this writes nothing
+	if err == nil {
+		err = store.Trim(ctx, cluster.GetClusterId(), int(cluster.GetSettings().BackupKeepOrDefault()), s.progress)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; backups beyond backup-keep could not be removed completely: %w", failure, err)
+	}
+	return failure
 }
 
 func (s *schedule) progress(what string, blocks, of uint64) {

@@ -1,10 +1,16 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 func TestScheduleAfterARestore(t *testing.T) {
@@ -29,4 +35,41 @@ func TestScheduleAfterARestore(t *testing.T) {
 			t.Errorf("%s: due is %t", name, due)
 		}
 	}
+}
+
+func TestHungFolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var checks atomic.Int32
+		answers := make(chan struct{})
+		s := &schedule{places: func(place string) (objects.Options, error) {
+			if place == "/hung" {
+				checks.Add(1)
+				<-answers
+			}
+			return objects.Options{}, nil
+		}}
+		to := func(place string) *clusterv1.Cluster {
+			return &clusterv1.Cluster{Settings: &clusterv1.Settings{BackupTo: place}}
+		}
+		for range 2 {
+			s.watchFolder(t.Context(), to("/hung"))
+			if !strings.Contains(s.lastFolderError(), "has not answered") || checks.Load() != 1 {
+				t.Errorf("after %d checks the node reports %q", checks.Load(), s.lastFolderError())
+			}
+			time.Sleep(folderInterval)
+		}
+		if err := s.checkFolder(t.Context(), to("/other")); err != nil {
+			t.Errorf("another place: %v", err)
+		}
+		stopping, stop := context.WithTimeout(t.Context(), time.Second)
+		defer stop()
+		if err := (&schedule{places: s.places}).checkFolder(stopping, to("/hung")); !errors.Is(err, stopping.Err()) {
+			t.Errorf("at a stop: %v", err)
+		}
+		close(answers)
+		synctest.Wait()
+		if err := s.checkFolder(t.Context(), to("/hung")); err != nil {
+			t.Errorf("once the volume answers: %v", err)
+		}
+	})
 }

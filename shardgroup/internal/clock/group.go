@@ -13,6 +13,9 @@ type Group struct {
 
 	// The replica knows a leader.
 	led bool
+	// Whether the replica has ever lost a leader, and the clock's lag when it last did.
+	wasLed bool
+	lag    time.Duration
 	// The last result, and how much time had counted by then.
 	nanos  int64
 	passed time.Duration
@@ -32,13 +35,27 @@ func (g *Group) Led(led bool) {
 	if g.directory || g.led == led {
 		return
 	}
-	c.run(c.now())
+	now := c.now()
+	c.run(now)
 	g.led = led
 	if led {
 		c.running.led++
 	} else {
 		c.running.led--
+		g.wasLed, g.lag = true, c.lag(now)
 	}
+}
+
+// Lag returns how far the group's log time was behind the wall clock when the replica last knew a leader. The clock's
+// present lag would also count the time since. It is not known if the replica has had no leader since it started.
+func (g *Group) Lag() (lag time.Duration, known bool) {
+	c := g.clock
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g.led {
+		return c.lag(c.now()), true
+	}
+	return g.lag, g.wasLed
 }
 
 // Applied takes log time as the local replica has it.

@@ -53,7 +53,10 @@ func (c *Clock) learn(now time.Time, reached int64) {
 func (c *Clock) Lag() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.now()
+	return c.lag(c.now())
+}
+
+func (c *Clock) lag(now time.Time) time.Duration {
 	c.run(now)
 	if c.running.nanos == 0 {
 		return 0

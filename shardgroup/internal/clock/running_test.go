@@ -104,3 +104,21 @@ func TestRunningTimeCatchesUp(t *testing.T) {
 		wantPassed(t, "once it has caught up", time.Now(), g.Now(), 0)
 	})
 }
+
+// Recovery tells by this lag when a replica's last entry was written, so the time without a leader must not count.
+func TestLagOfAGroupWithoutALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped := time.Now()
+		time.Sleep(24 * time.Hour)
+		c := newCluster(1)
+		g := c.open(stopped)[0]
+		g.Led(false)
+		time.Sleep(time.Hour)
+		if lag, known := g.Lag(); lag != 24*time.Hour || !known {
+			t.Errorf("the lag is %v, known: %t", lag, known)
+		}
+		if _, known := c.nodes[0].Group().Lag(); known {
+			t.Error("a replica that never had a leader knows its lag")
+		}
+	})
+}

@@ -164,11 +164,16 @@ func (r *recovery) describe(cut *backup.Cut) error {
 		if id == clusterv1.DirectoryGroup {
 			name += " (directory)"
 		}
-		if at := g.GetMarks().GetLogTime(); g == nil {
+		if g == nil {
 			rows.Row(name, "none is left", "", "", "", "", "")
-		} else {
-			rows.Row(name, output.Short(g.GetNodeId()), g.GetApplied(), output.Moment(at), output.Span(time.Since(time.Unix(0, at))), g.GetUnapplied(), g.GetBlocks())
+			continue
 		}
+		at := backup.WrittenAt(g)
+		written, age := output.Moment(at), output.Span(time.Since(time.Unix(0, at)))
+		if g.GetLagUnknown() {
+			written, age = written+" or later", "at most "+age
+		}
+		rows.Row(name, output.Short(g.GetNodeId()), g.GetApplied(), written, age, g.GetUnapplied(), g.GetBlocks())
 	}
 	err := rows.Write(r.std.Out)
 	r.say("")

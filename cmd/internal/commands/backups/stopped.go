@@ -106,9 +106,9 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 	}
 	for _, log := range logs {
 		if g := saved[log.GroupID]; g != nil && log.Last > g.GetApplied() {
-			notes = append(notes, fmt.Sprintf("group %d is saved as of entry %d, written %s; "+
+			notes = append(notes, fmt.Sprintf("group %d is saved as of entry %d, written %s or later; "+
 				"the backup lacks entries up to %d, which the node had not applied or flushed",
-				log.GroupID, g.GetApplied(), time.Unix(0, g.GetMarks().GetLogTime()).UTC().Format(time.RFC3339), log.Last))
+				log.GroupID, g.GetApplied(), time.Unix(0, backup.WrittenAt(g)).UTC().Format(time.RFC3339), log.Last))
 		}
 	}
 	if len(b.GetMap().GetNodes()) > 1 {
