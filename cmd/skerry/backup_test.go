@@ -256,6 +256,10 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	if written := must(os.ReadDir(place)); len(written) > 0 {
 		t.Errorf("the node wrote %v to its own disk", written)
 	}
+	// A backup by hand into the folder says that it is the right one now.
+	s.says(0, "saved", "backup", "-to", place)
+	s.says(0, "done|nothing to do", "settings", "set", "backup-every=1s")
+	soon(t, "the schedule goes on", func() bool { return s.layout().GetCluster().GetBackup().GetId() != before.GetId() })
 	old := s.layout().GetCluster().GetClusterId()
 	s.nodes[0].kill()
 	must(0, os.RemoveAll(s.path("volume")))
