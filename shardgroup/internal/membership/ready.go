@@ -92,7 +92,7 @@ func (m *Member) judge() error {
 			}
 		}
 		for _, g := range groups {
-			if reason, behind := g.Behind(); behind && !r.stopped[g.GroupID] {
+			if reason, behind := g.Behind(); behind && !r.stopped[g.GroupID] && m.Stopped(g.GroupID) == nil {
 				if refused := m.host.GivenUp(g.GroupID); refused != nil {
 					reason = refused
 				}
