@@ -99,8 +99,18 @@ type fileToken struct {
 // see GetRequestMetadata.
 func (f *fileToken) RequireTransportSecurity() bool { return false }
 
+type withoutToken struct{}
+
+// WithoutToken returns a context whose calls carry no token. It is for a server that may not be the one that is meant.
+func WithoutToken(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutToken{}, true)
+}
+
 // GetRequestMetadata refuses to send the token where others could read it.
 func (f *fileToken) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	if ctx.Value(withoutToken{}) != nil {
+		return nil, nil
+	}
 	if err := f.mayBeSent(ctx); err != nil {
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/access"
 	"github.com/skerrydb/skerry/cmd/internal/netfault"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -134,7 +135,9 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 			return nil, refused.Err()
 		}
 		// A process that identifies itself is of a newer release than the one that was called, so it is another one.
-		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(is Identity) bool { return is == Identity{} })
+		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(_ context.Context, _ *grpc.ClientConn, is Identity) bool {
+			return is == Identity{}
+		})
 		if err != nil {
 			return nil, refused.Err()
 		}
@@ -150,7 +153,9 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 			addresses = append(addresses, net.JoinHostPort(cmp.Or(otherHost, host), otherPort))
 		}
 	}
-	next, err := f.probeAll(ctx, slices.Compact(addresses), func(is Identity) bool { return referral.means(service, is) })
+	next, err := f.probeAll(ctx, slices.Compact(addresses), func(ctx context.Context, conn *grpc.ClientConn, is Identity) bool {
+		return referral.means(service, is) && (is != Identity{} || mayBeNodeOf(ctx, conn, referral.From.Cluster))
+	})
 	if err != nil {
 		explained := refused.Proto()
 		explained.Message = fmt.Sprintf("unknown service %s: it is at another address, which cannot be used from here (%v)", service, err)
@@ -173,9 +178,21 @@ func (r Referral) means(service string, is Identity) bool {
 	}
 }
 
-// probeAll tries addresses at once, and returns the first at which a wanted process responds.
-func (f *follower) probeAll(ctx context.Context, addresses []string, wanted func(Identity) bool) (*place, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+// mayBeNodeOf asks a server without an identity for its cluster. A node that wants a token for that cannot be checked.
+func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) bool {
+	hello, err := nodev1.NamedClient(conn, nodev1.Names{}, false).Hello(ctx, &nodev1.HelloRequest{})
+	if err != nil {
+		return status.Code(err) == codes.Unauthenticated || status.Code(err) == codes.PermissionDenied
+	}
+	return cluster == "" || hello.GetClusterId() == cluster
+}
+
+// A serverCheck reports whether the server of a connection is the one that is looked for.
+type serverCheck func(context.Context, *grpc.ClientConn, Identity) bool
+
+// probeAll tries addresses at once, and returns the first at which a wanted process responds. No probe carries the token.
+func (f *follower) probeAll(ctx context.Context, addresses []string, wanted serverCheck) (*place, error) {
+	ctx, cancel := context.WithTimeout(access.WithoutToken(ctx), probeTimeout)
 	defer cancel()
 	places, failures := make([]*place, len(addresses)), make([]string, len(addresses))
 	var probes sync.WaitGroup
@@ -202,14 +219,14 @@ func (f *follower) probeAll(ctx context.Context, addresses []string, wanted func
 }
 
 // probe uses a health check, because that changes nothing and needs no role.
-func (f *follower) probe(ctx context.Context, address string, wanted func(Identity) bool) (*grpc.ClientConn, error) {
+func (f *follower) probe(ctx context.Context, address string, wanted serverCheck) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address, f.options...)
 	if err != nil {
 		return nil, err
 	}
 	var header metadata.MD
 	_, err = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
-	if err == nil && !wanted(parseIdentity(strings.Join(header.Get(identityHeader), ""))) {
+	if err == nil && !wanted(ctx, conn, parseIdentity(strings.Join(header.Get(identityHeader), ""))) {
 		err = errors.New("another server is there")
 	}
 	if err != nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,11 +17,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/access"
 	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // port is a gRPC port that counts the calls that reach it, and responds to Status with its address.
@@ -28,6 +33,16 @@ type port struct {
 	*grpc.Server
 	address string
 	calls   atomic.Int32
+	tokens  atomic.Int32
+}
+
+type oldNode struct {
+	nodev1.UnimplementedNodeServiceServer
+	cluster string
+}
+
+func (n oldNode) Hello(context.Context, *nodev1.HelloRequest) (*nodev1.HelloResponse, error) {
+	return &nodev1.HelloResponse{ClusterId: n.cluster}, nil
 }
 
 func (p *port) Status(context.Context, *adminv1.StatusRequest) (*adminv1.StatusResponse, error) {
@@ -51,6 +66,7 @@ func listen(t *testing.T, is Identity, register func(*port), options ...grpc.Ser
 	p := &port{address: listener.Addr().String()}
 	options = append(options, grpc.ChainUnaryInterceptor(func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		p.calls.Add(1)
+		p.tokens.Add(int32(len(metadata.ValueFromIncomingContext(ctx, "authorization"))))
 		return next(ctx, request)
 	}))
 	if is != (Identity{}) {
@@ -83,8 +99,17 @@ func portOf(p *port) string { return p.address[strings.LastIndex(p.address, ":")
 
 func TestReferralsLeadOnlyToWhatIsMeant(t *testing.T) {
 	from := Identity{"ours", "one"}
+	tokenFile := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(tokenFile, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	options, err := access.Client{TokenFile: tokenFile}.DialOptions()
+	if err != nil {
+		t.Fatal(err)
+	}
 	for name, test := range map[string]struct {
 		is               Identity
+		oldNodeOf        string
 		toNodes, follows bool
 	}{
 		"the same process":                   {is: from, follows: true},
@@ -92,12 +117,22 @@ func TestReferralsLeadOnlyToWhatIsMeant(t *testing.T) {
 		"another cluster, by a forward":      {is: Identity{"theirs", "two"}},
 		"another program":                    {},
 		"a router's node":                    {is: Identity{"ours", "two"}, toNodes: true, follows: true},
-		"a router's node of an old release":  {toNodes: true, follows: true},
+		"a router's node of an old release":  {oldNodeOf: "ours", toNodes: true, follows: true},
+		"an old node of another cluster":     {oldNodeOf: "theirs", toNodes: true},
+		"another program, at a node's port":  {toNodes: true},
 		"a router's node, without a cluster": {is: Identity{"", "two"}, toNodes: true},
 	} {
-		there := listen(t, test.is, servesAdmin)
+		there := listen(t, test.is, func(p *port) {
+			servesAdmin(p)
+			if test.oldNodeOf != "" {
+				nodev1.RegisterNodeServiceServer(p.Server, oldNode{cluster: test.oldNodeOf})
+			}
+		})
 		first := listen(t, from, refersTo(Referral{From: from, Addresses: []string{":" + portOf(there)}, ToNodes: test.toNodes}))
-		got, err := caller(t, &follower{address: first.address, options: []grpc.DialOption{plain}})()
+		got, err := caller(t, &follower{address: first.address, options: options})()
+		if tokens := there.tokens.Load(); (tokens > 0) != test.follows {
+			t.Errorf("%s: the token arrived %d times", name, tokens)
+		}
 		if test.follows && got != there.address {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}

@@ -5,8 +5,8 @@
 //
 //	command ── call ──► -grpc.address ── referral ──► command ── health check, then the call ──► -node.address
 //
-// The command connects there itself, with the same TLS settings and credentials. No server passes a call on, so a
-// referral gives nobody access to a port that they could not reach before.
+// The command connects there itself, with the same TLS settings, and sends its token only after the check. No server
+// passes a call on, so a referral gives nobody access to a port that they could not reach before.
 //
 // The opposite direction needs no referral, because every process has a router: the ports for nodes and operators serve
 // the index to commands. See ForCommands.
