@@ -9,6 +9,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
@@ -20,6 +23,9 @@ import (
 // prepare checks and admits a replica that is about to start, and returns its store. A damaged replica fails instead.
 func (h *Host) prepare(groupID, replicaID uint64) (db *kv.DB, err error) {
 	damage := checkLogOf(h.Log(), h.raftDir(), groupID, replicaID)
+	if isPassing(damage) {
+		return nil, fmt.Errorf("group %d: %w", groupID, damage)
+	}
 	if damage == nil {
 		err = catch(func() (err error) {
 			if db, err = h.engine.DB(groupID); err != nil {
@@ -36,6 +42,34 @@ func (h *Host) prepare(groupID, replicaID uint64) (db *kv.DB, err error) {
 	return nil, damage
 }
 
+// isPassing reports whether an error is about the state of the machine, and says nothing of the data. The start of the
+// replica is then tried again. Texts are compared, because dragonboat's panics keep nothing else of an error.
+func isPassing(err error) bool {
+	passing := []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EACCES, syscall.EPERM}
+	return err != nil && slices.ContainsFunc(passing, func(errno syscall.Errno) bool { return strings.Contains(err.Error(), errno.Error()) })
+}
+
+// find returns the paths below a folder whose parts match patterns. Unlike filepath.Glob it reports a folder that cannot be read.
+func find(dir string, patterns ...string) (found []string, err error) {
+	if len(patterns) == 0 {
+		return []string{dir}, nil
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		return nil, err
+	}
+	for _, entry := range entries {
+		if matches, _ := filepath.Match(patterns[0], entry.Name()); matches { // the patterns are well-formed
+			below, err := find(filepath.Join(dir, entry.Name()), patterns[1:]...)
+			if err != nil {
+				return nil, err
+			}
+			found = append(found, below...)
+		}
+	}
+	return found, nil
+}
+
 // checkLogOf reads all that dragonboat reads when it starts a replica, since dragonboat would panic over any damage.
 func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) error {
 	record, err := log.GetSnapshot(groupID, replicaID)
@@ -49,14 +83,18 @@ func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) err
 		return nil // the replica has made the record itself, so there is no data
 	}
 	name := fmt.Sprintf("snapshot-%016X", record.Index)
-	found, err := filepath.Glob(filepath.Join(snapshotDirs(raftDir, fmt.Sprint(groupID), fmt.Sprint(replicaID)), name, name+".gbsnap"))
-	if err != nil || len(found) == 0 {
+	found, err := find(raftDir, "*", "*", "snapshot-part-*", fmt.Sprintf("snapshot-%d-%d", groupID, replicaID), name, name+".gbsnap")
+	if err != nil {
+		return err
+	}
+	if len(found) == 0 {
 		return fmt.Errorf("the snapshot that it received at entry %d is missing", record.Index)
 	}
-	if err := catch(func() error { return checkSnapshotStart(found[0]) }); err != nil {
+	err = catch(func() error { return checkSnapshotStart(found[0]) })
+	if err != nil && !isPassing(err) {
 		return fmt.Errorf("the snapshot that it received is damaged: %s: %w", found[0], err)
 	}
-	return nil
+	return err
 }
 
 // A snapshot file of dragonboat is a header, blocks that each end in a CRC-32, and a tail. The header holds a length (8 bytes,
@@ -124,8 +162,11 @@ type LogState struct {
 // CheckLog reads the whole Raft log in the data directory of a stopped node, and changes nothing.
 func CheckLog(dataDir string) (states []LogState, err error) {
 	raftDir := (&inventory{dataDir: dataDir}).raftDir()
-	found, err := filepath.Glob(filepath.Join(raftDir, "*", "*", "log"))
-	if err != nil || len(found) == 0 {
+	found, err := find(raftDir, "*", "*", "log")
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
 		return nil, fmt.Errorf("%s has no Raft log: %w", raftDir, os.ErrNotExist)
 	}
 	log, err := raftlog.OpenReadOnly(found[0])

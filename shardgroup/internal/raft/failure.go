@@ -22,6 +22,7 @@ import (
 //
 //	an entry cannot be applied                       the replica stops
 //	its log, store or snapshot is damaged at a start the replica does not start
+//	a start meets a full disk or a lack of files     the start is tried again
 //	a query, backup, move or snapshot meets damage   that read fails; the replica runs on, and is reported as damaged
 //	the log fails under a running replica            the process ends with a message, see Host.fatal
 //
@@ -194,6 +195,17 @@ func (h *Host) DiskDamage() string {
 	}
 	return fault.Reportable(err.Error())
 }
+
+// beforeFormat ends the process if the node cannot enter a data format. Neither the entry nor the replica's data is to
+// blame for that, so no block must be put in quarantine, and the replica must not be replaced.
+func (h *Host) beforeFormat(format uint32) error {
+	if err := h.options.BeforeFormat(format); err != nil {
+		return h.fatal(fmt.Errorf("%w: %w", errFormat, err))
+	}
+	return nil
+}
+
+var errFormat = errors.New("the node cannot enter a later data format")
 
 // fatalTimeout is how long the process has to end with its message.
 const fatalTimeout = 30 * time.Second

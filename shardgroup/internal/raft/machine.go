@@ -148,6 +148,9 @@ func (r *machine) applySingly(entries []dbsm.Entry, batchErr error) {
 
 // blame describes why an entry cannot be applied.
 func (r *machine) blame(entry dbsm.Entry, err error) failure {
+	if errors.Is(err, errFormat) {
+		return failure{cause: err}
+	}
 	if errors.Is(err, kv.ErrRead) || paced.IsDamage(err) {
 		return failure{cause: fmt.Errorf("the store cannot be read to apply entry %d: %w", entry.Index, err)}
 	}

@@ -29,9 +29,12 @@ func (h *Host) removeReceived(g *Replica, chunk raftpb.Chunk) {
 	}
 }
 
+// globEscaper makes a pattern that matches just one path.
+var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
+
 // snapshotDirs matches the folder in which dragonboat keeps a replica's snapshots.
 func snapshotDirs(raftDir, groupID, replicaID string) string {
-	return filepath.Join(raftDir, "*", "*", "snapshot-part-*", "snapshot-"+groupID+"-"+replicaID)
+	return filepath.Join(globEscaper.Replace(raftDir), "*", "*", "snapshot-part-*", "snapshot-"+groupID+"-"+replicaID)
 }
 
 func removeAll(pattern string) error {

@@ -171,7 +171,7 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 			return h.raft.StartOnDiskReplica(members, !founder && !restart, h.machineFactory(g, db), config)
 		})
 		var panicked *panicError // over one of the small files beside a snapshot, for example
-		if errors.As(err, &panicked) {
+		if errors.As(err, &panicked) && !isPassing(err) {
 			h.fail(&failure{groupID: g.GroupID, replicaID: g.ID, cause: fmt.Errorf("its Raft files cannot be loaded: %w", err)})
 		}
 		if err != nil {
@@ -240,7 +240,7 @@ func (h *Host) machineFactory(g *Replica, db *kv.DB) dbsm.CreateOnDiskStateMachi
 		if shardID == clusterv1.DirectoryGroup {
 			state = statemachine.NewDirectory(db, h.cache)
 		}
-		state.BeforeFormat(h.options.BeforeFormat)
+		state.BeforeFormat(h.beforeFormat)
 		g.machine.Store(state)
 		return &machine{Machine: state, host: h, replica: g}
 	}
