@@ -338,8 +338,8 @@ func (w *world) surplus(g *group) *replica {
 // voters to be kept, once both vote.
 func (w *world) movable(g *group) bool { return w.most(g, false) != 2 || w.goal(g, false) == 2 }
 
-// worst is the replica whose leaving leaves the best spread: over zones, then of stream
-// replicas, then of weight. It decides about moves before they begin and when they end.
+// worst is a damaged replica, or else the one whose leaving leaves the best spread: over zones, then
+// of stream replicas, then of weight. It decides about moves before they begin and when they end.
 func (g *group) worst(kept []*replica) *replica {
 	in := zones(kept)
 	// Without its leader the directory needs a new controller, which begins nothing for a while.
@@ -348,6 +348,7 @@ func (g *group) worst(kept []*replica) *replica {
 		streamsA, loadA := g.crowding(a)
 		streamsB, loadB := g.crowding(b)
 		return cmp.Or(
+			yes(a.report.GetFailure() == nil)-yes(b.report.GetFailure() == nil),
 			-compare(in[a.node.zone], in[b.node.zone]),
 			yes(a.node.alive)-yes(b.node.alive),
 			yes(a.node.noLeader() == "")-yes(b.node.noLeader() == ""),
