@@ -34,6 +34,11 @@ func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 // DigestTables returns the additive digest of each table that has rows; an empty one if the disk fails to read it.
 // It tells the size of each row, and ends with the error that it is answered.
 func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, error) {
+	return DigestReadable(tx, read, func(error) {})
+}
+
+// DigestReadable is DigestTables, and also tells unreadable the error of each read that fails.
+func DigestReadable(tx *kv.Tx, read func(bytes int) error, unreadable func(error)) (map[string][]byte, error) {
 	digests := map[string][]byte{}
 	err := readable(func() error {
 		return tx.ForEach(func(name []byte, table *kv.Bucket) error {
@@ -41,6 +46,7 @@ func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, err
 			switch err := readable(func() error { return digestBucket(&sum, nil, table, read) }); {
 			case errors.Is(err, kv.ErrRead):
 				digests[string(name)] = []byte{}
+				unreadable(err)
 			case err != nil:
 				return err
 			case sum != moves.Digest{}:
@@ -50,6 +56,7 @@ func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, err
 		})
 	})
 	if errors.Is(err, kv.ErrRead) {
+		unreadable(err)
 		return digests, nil // the tables that follow are missing, which is a difference
 	}
 	return digests, err

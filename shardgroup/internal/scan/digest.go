@@ -25,9 +25,10 @@ type digest struct {
 	state *nodev1.DigestReplicaResponse
 }
 
-// Replica tells when a mark is applied.
+// Replica tells when a mark is applied, and is told of reads that fail.
 type Replica interface {
 	AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) error
+	CheckRead(error) error
 }
 
 // Digest tells how far the digest at a mark is. The first call for a mark has the replica wait for it.
@@ -54,11 +55,11 @@ func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaRespo
 			_ = state.Rollback() // it has only read
 			return
 		}
-		s.digests.Go(func() { s.sum(d, state) })
+		s.digests.Go(func() { s.sum(d, replica, state) })
 	})
 }
 
-func (s *Scans) sum(d *digest, state *kv.Tx) {
+func (s *Scans) sum(d *digest, replica Replica, state *kv.Tx) {
 	defer d.end()
 	defer func() { _ = state.Rollback() }()
 	began, piece := time.Now(), 0
@@ -71,13 +72,13 @@ func (s *Scans) sum(d *digest, state *kv.Tx) {
 		s.worked(d.life, forDigest, piece, took)
 		began, piece = time.Now(), 0
 	}
-	tables, err := statemachine.DigestTables(state, func(bytes int) error {
+	tables, err := statemachine.DigestReadable(state, func(bytes int) error {
 		if piece += bytes; piece < digestPiece {
 			return nil
 		}
 		rest()
 		return d.life.Err()
-	})
+	}, func(err error) { _ = replica.CheckRead(err) }) // the digest itself shows a difference
 	rest()
 	s.mu.Lock()
 	defer s.mu.Unlock()
