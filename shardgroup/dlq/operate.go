@@ -112,24 +112,29 @@ type Done struct {
 
 // Retry moves rejected entries back into the queue: those of the keys, or, without
 // any, all behind a key, PageMax at a time. Keys in the queue are left as they are.
-// Only a key that is named ends its block's quarantine.
+// Only a key that is named ends its block's quarantine, also if its entry was purged.
 func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun bool) (Done, error) {
 	return f.change(ctx, keys, after, func(name string) (int64, error) {
 		if strings.HasPrefix(name, Prefix) {
 			return 0, errInQueue
 		}
-		if dryRun {
-			return f.size(ctx, name)
+		lifted := false
+		if len(keys) > 0 {
+			var err error
+			if lifted, err = f.endQuarantine(ctx, name, dryRun); err != nil {
+				return 0, err
+			}
+		}
+		size, err := f.size(ctx, name)
+		if lifted && errors.Is(err, objects.ErrNotFound) {
+			return 0, nil // the entry was purged, so a rebuild has to add the block
+		}
+		if err != nil || dryRun {
+			return size, err
 		}
 		content, err := f.Bucket.Get(ctx, name, metastorev1.MaxBlockBytes)
 		if err != nil {
 			return 0, err
-		}
-		if len(keys) > 0 {
-			k, _ := parseAside(name) // change has checked the key
-			if err := remove(ctx, f.Bucket, quarantineKey(k.ID)); err != nil {
-				return 0, err
-			}
 		}
 		return int64(len(content)), move(ctx, f.Bucket, name, restored(name), content)
 	})

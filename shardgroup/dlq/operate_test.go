@@ -135,3 +135,21 @@ func TestRetryAndPurge(t *testing.T) {
 		}
 	}
 }
+
+func TestQuarantineEndsAfterAPurge(t *testing.T) {
+	b, block := newBench(t), segment(1, 1, time.Minute)
+	folders := dlq.Folders{Bucket: b.bucket}
+	if err := folders.Quarantine(t.Context(), block, "a bug"); err != nil {
+		t.Fatal(err)
+	}
+	keys := []string{aside(letterName(block))}
+	if done, err := folders.Purge(t.Context(), keys, "", false); done.Entries != 1 || err != nil {
+		t.Fatalf("purge: %+v, %v", done, err)
+	}
+	// A dry run leaves the quarantine, and after the retry there is nothing left to do.
+	for i, want := range []uint64{1, 1, 0} {
+		if done, err := folders.Retry(t.Context(), keys, "", i == 0); done.Entries != want || err != nil {
+			t.Errorf("retry %d: %+v, %v", i, done, err)
+		}
+	}
+}

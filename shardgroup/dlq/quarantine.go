@@ -43,6 +43,19 @@ func (f Folders) Quarantine(ctx context.Context, block *metastorev1.BlockMeta, r
 	return nil // the tenant's name fits no key, so no writer can have left a dead letter either
 }
 
+// endQuarantine reports whether the block of a rejected entry's key was in quarantine. The entry need not exist.
+func (f Folders) endQuarantine(ctx context.Context, name string, dryRun bool) (bool, error) {
+	k, _ := parseAside(name) // the caller has checked the key
+	_, err := f.Bucket.Attributes(ctx, quarantineKey(k.ID))
+	if errors.Is(err, objects.ErrNotFound) {
+		return false, nil
+	}
+	if err != nil || dryRun {
+		return err == nil, err
+	}
+	return true, remove(ctx, f.Bucket, quarantineKey(k.ID))
+}
+
 // listQuarantine returns the ids of the blocks in quarantine.
 func (s *sweep) listQuarantine() (map[string]bool, error) {
 	ids := map[string]bool{}
