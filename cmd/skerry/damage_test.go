@@ -18,9 +18,11 @@ import (
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/storage/kv"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/paced"
 )
 
 // changeStore changes a group in the store of a stopped node.
@@ -46,11 +48,33 @@ func damageTable(dataDir string, group uint64) {
 		var rows bytes.Buffer
 		return errors.Join(db.View(func(tx *kv.Tx) error { return tx.Copy(&rows) }), db.Restore(&rows))
 	})
-	// A compaction may have merged it into a newer one.
-	newest := slices.Max(must(filepath.Glob(filepath.Join(dataDir, "store/data/*.sst"))))
-	content := must(os.ReadFile(newest))
-	content[len(content)/2] ^= 4
-	must(0, os.WriteFile(newest, content, 0o644))
+	// A compaction may have merged it into a newer one, and a flush may have written a newer one for other groups.
+	for _, table := range slices.Backward(must(filepath.Glob(filepath.Join(dataDir, "store/data/*.sst")))) {
+		whole := must(os.ReadFile(table))
+		damaged := bytes.Clone(whole)
+		damaged[len(damaged)/2] ^= 4
+		must(0, os.WriteFile(table, damaged, 0o644))
+		if meetsDamage(dataDir, group) {
+			return
+		}
+		must(0, os.WriteFile(table, whole, 0o644))
+	}
+	panic("no table has the group's data in its middle")
+}
+
+// meetsDamage reports whether the store of a stopped node opens, and the digest of a group in it reports damage.
+func meetsDamage(dataDir string, group uint64) bool {
+	engine, err := kv.OpenEngine(filepath.Join(dataDir, "store"), kv.EngineOptions{ReadOnly: true})
+	if err != nil {
+		return false
+	}
+	defer engine.Close()
+	db, err := engine.DB(group)
+	damaged := false
+	return err == nil && db.View(func(tx *kv.Tx) error {
+		_, err := statemachine.DigestReadable(tx, func(int) error { return nil }, func(err error) { damaged = damaged || paced.IsDamage(err) })
+		return err
+	}) == nil && damaged
 }
 
 func journals(dataDir string) []string {
@@ -131,13 +155,15 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	}
 
 	s.says(0, "new: group 4", "recover", fmt.Sprint(group), "-to", s.path("recovered"), "-confirm", cluster)
-	rebuild := func() {
+	rejected := "dlq-rejected/" + strings.TrimPrefix(letter, "dlq/")
+	rebuild := func(exit int) {
 		t.Helper()
-		s.says(0, "quarantined", "rebuild", "-storage.filesystem.dir", s.path("bucket"))
+		s.says(exit, "quarantined.*dlq retry "+rejected, "rebuild", "-storage.filesystem.dir", s.path("bucket"))
 		soon(t, "the dead letter to be set aside", func() bool { return countLetters(t, s.bucket) == 0 })
 		s.wantAll()
 	}
-	rebuild()
+	rebuild(0)
+	s.says(1, "1 quarantined", "check", "objects", "-storage.filesystem.dir", s.path("bucket"))
 
 	s.restart(func(dataDir string) { damageEntries(t, dataDir, "zone-") })
 	s.says(1, `(?s)group 1.*3 of 3 voters have stopped.*wrong checksum.*skerry recover -from`, "doctor")
@@ -145,10 +171,10 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	must(0, s.bucket.Put(t.Context(), letter, must(bad.MarshalVT())))
 	wantExit(t, 0, "skerry rebuild", "recover", "-from", s.nodes[0].node, "-to", s.path("remains"), "-confirm", cluster)
 	s.awaitReady()
-	rebuild()
+	rebuild(1)
 
 	// The recovery has not copied the bad row, so the cause is gone.
-	s.says(0, "", "dlq", "retry", "dlq-rejected/"+strings.TrimPrefix(letter, "dlq/"))
+	s.says(0, "", "dlq", "retry", rejected)
 	soon(t, "the block to be added", func() bool {
 		return slices.ContainsFunc(s.blocksOf("a"), func(b *metastorev1.BlockMeta) bool { return b.GetId() == bad.GetId() })
 	})

@@ -191,8 +191,15 @@ func disasterOfAGroup(t *testing.T, tenant string, takeOver bool) {
 		s.catchUp()
 		return
 	}
+	foreign := must(objects.OpenFolder(s.path("foreign")))
+	must(0, foreign.Put(t.Context(), "segments/other", []byte("a block")))
+	must(0, foreign.Put(t.Context(), "skerry-owner.json", []byte(`{"cluster_id": "other"}`)))
+	s.says(1, `belongs to cluster "other".*nothing was changed`, slices.Concat(recovery, []string{"-take-over", "-storage.filesystem.dir", s.path("foreign")})...)
 	s.says(0, "(?s)(new: group 4|recovered already).*compaction goes on", s.takingOver(recovery...)...)
 	s.says(0, "(?s)recovered already.*compaction goes on", s.takingOver(recovery...)...)
+	s.says(0, "", "compaction", "pause")
+	s.says(0, "compaction stays paused", s.takingOver(recovery...)...)
+	s.says(0, "", "compaction", "resume")
 	s.workOn()
 }
 

@@ -107,16 +107,23 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	if err := o.insist(ctx, Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
 	}
-	return o.Resume(ctx, r)
-}
-
-// Resume is the last step of Finish.
-func (o Operator) Resume(ctx context.Context, r *clusterv1.Restoration) (string, error) {
 	if r.GetPaused() {
 		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
 	}
 	if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {
 		return "", fmt.Errorf("%w; the restore is complete but for that: skerry compaction resume", err)
+	}
+	return "the restore is complete; compaction goes on", nil
+}
+
+// Finished says what Finish has left. It does not resume compaction, because an operator may have paused it since.
+func (o Operator) Finished(ctx context.Context) (string, error) {
+	answer, err := client.Call(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	if err != nil {
+		return "", err
+	}
+	if slices.ContainsFunc(answer.GetGroups(), func(g *adminv1.GroupCompaction) bool { return g.GetStatus().GetPaused() }) {
+		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
 	}
 	return "the restore is complete; compaction goes on", nil
 }

@@ -3,6 +3,7 @@ package rebuild
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
@@ -55,7 +56,7 @@ func (r *run) judge(all []*object) []*judged {
 		case byTimes && cover.covers(o):
 			j.verdict = Compacted
 		case slices.Contains(r.quarantined, o.location.ID.String()):
-			j.verdict, j.detail = Quarantined, "adding it has stopped a replica; see: skerry dlq list -rejected"
+			j.verdict, j.detail = Quarantined, "adding it has stopped a replica; once the cause is fixed: skerry dlq retry "+rejectedKey(o)
 		case r.young(o):
 			j.verdict = Young
 		default:
@@ -80,4 +81,10 @@ func (r *run) ofTenant(o *object) bool {
 		}
 	}
 	return false
+}
+
+// rejectedKey is the key of the block's dead letter after it was moved aside.
+func rejectedKey(o *object) string {
+	letter := blockobject.DeadLetterOf(o.block.TenantName(), o.location.Shard, o.block.GetCompactionLevel(), o.location.ID)
+	return "dlq-rejected/" + strings.TrimPrefix(letter.Name(), "dlq/")
 }

@@ -133,26 +133,44 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	if err != nil {
 		return b, err
 	}
-	forced := false // the backup itself refuses to lose anything to an unreadable replica without -force
-	options.Force, options.Unreadable = r.force, func(uint64, error) { forced = r.force }
+	forced := map[uint64]bool{} // the backup itself refuses to lose anything to an unreadable replica without -force
+	options.Force, options.Unreadable = r.force, func(group uint64, _ error) { forced[group] = r.force }
 	if b, err = take(ctx, r.std, store, options); err != nil {
 		return b, err
 	}
-	if forced {
+	if err := checkSaved(cut, b.Manifest, forced); err != nil {
+		return b, err
+	}
+	if r.force && len(forced) > 0 {
 		r.say("saved as %s, without the replicas that cannot be read", b.Name())
 		return b, nil
 	}
-	// A node may have gone meanwhile. What it had would be given up without a word.
-	for _, part := range b.GetParts() {
-		if g := part.GetGroup(); g.GetApplied() < cut.States[g.GetGroupId()].GetApplied() && slices.Contains(cut.Lost, g.GetGroupId()) {
-			err = errLess
-		}
-	}
-	if err != nil || len(b.GetMissing()) > len(cut.Missing) {
-		return b, errLess
-	}
 	r.say("saved as %s", b.Name())
 	return b, nil
+}
+
+// checkSaved fails if less was saved of a lost group than was shown, unless the group is exempt. A node may have gone
+// meanwhile, and what it had would be given up without a word.
+func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]bool) error {
+	for _, part := range saved.GetParts() {
+		id := part.GetGroup().GetGroupId()
+		if !exempt[id] && slices.Contains(shown.Lost, id) && part.GetGroup().GetApplied() < shown.States[id].GetApplied() {
+			return errLess
+		}
+	}
+	m, err := clusterv1.NewMap(shown.Map)
+	if err != nil {
+		return err
+	}
+	count := func(missing []*clusterv1.RangeRef) int {
+		return len(slices.DeleteFunc(slices.Clone(missing), func(span *clusterv1.RangeRef) bool {
+			return exempt[m.Lookup(span.GetKeyspace(), span.GetLo()).GetGroupId()]
+		}))
+	}
+	if count(saved.GetMissing()) > count(shown.Missing) {
+		return errLess
+	}
+	return nil
 }
 
 var errLess = errors.New("less was saved than is shown above: a node stopped answering; nothing was changed, repeat the command")
@@ -193,8 +211,11 @@ func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.R
 	if err := r.takeOver.CheckAccess(ctx, r.client); err != nil {
 		return err
 	}
+	if err := r.takeOver.CheckOwner(ctx, m.GetCluster()); err != nil {
+		return err
+	}
 	begun := m.GetCluster().GetRestoration()
-	if r.takeOver.Wanted() && !r.dryRun && r.confirm == m.GetCluster().GetClusterId() && replaced(m, lost) {
+	if r.takeOver.Wanted() && !r.dryRun && r.confirm == m.GetCluster().GetClusterId() && r.replaced(ctx, m, lost) {
 		r.say("%s: recovered already", nodev1.GroupNames(lost))
 		return r.takeOver.Catch(ctx, r.std, r.client)
 	}
@@ -204,6 +225,9 @@ func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.R
 		if err != nil {
 			return fmt.Errorf("%s: not restored completely from %s: %w; name that place with -to, or give up with these groups and -force",
 				nodev1.GroupNames(begun.GetGroupIds()), begun.GetPlace(), err)
+		}
+		if err := r.takeOver.CheckBackup(ctx, b); err != nil {
+			return err
 		}
 		r.say("going on with %s, from %s; other groups can be recovered afterwards", nodev1.GroupNames(begun.GetGroupIds()), b.Name())
 		return r.fill(ctx, o, b)
@@ -226,20 +250,29 @@ func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.R
 	if err != nil {
 		return unlessDryRun(err)
 	}
+	if err := r.takeOver.CheckBackup(ctx, b); err != nil {
+		return err
+	}
 	if _, err := ask(b.Restoration(lost, ""), false); err != nil {
 		return err
 	}
 	return r.fill(ctx, o, b)
 }
 
-// replaced reports whether a recovery of groups has loaded its backup, and these groups are gone.
-func replaced(m *clusterv1.RangeMap, lost []uint64) bool {
+// replaced reports whether the last recovery has loaded its backup, and these groups are in that backup and gone now.
+func (r *recovery) replaced(ctx context.Context, m *clusterv1.RangeMap, lost []uint64) bool {
 	last := m.GetCluster().GetRestoration()
 	if last.GetClusterId() != m.GetCluster().GetClusterId() || last.Loading() || len(last.GetGroupIds()) != len(lost) {
 		return false
 	}
-	return slices.Max(lost) < slices.Min(last.GetGroupIds()) &&
-		!slices.ContainsFunc(m.GetGroups(), func(g *clusterv1.Group) bool { return slices.Contains(lost, g.GetGroupId()) })
+	b, err := r.places.Backup(ctx, r.to+"/"+last.GetBackupId())
+	if err != nil {
+		return false
+	}
+	has := func(m *clusterv1.RangeMap, id uint64) bool {
+		return slices.ContainsFunc(m.GetGroups(), func(g *clusterv1.Group) bool { return g.GetGroupId() == id })
+	}
+	return !slices.ContainsFunc(lost, func(id uint64) bool { return has(m, id) || !has(b.GetMap(), id) })
 }
 
 func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup) error {

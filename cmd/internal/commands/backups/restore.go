@@ -56,6 +56,10 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		}
 		r := &soleRestore{std: std, backup: b, groups: *groups, takeOver: takeOver}
 		if err := staged(*dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
+			if r.tookOver {
+				return fmt.Errorf("nothing was restored: %w; the discarded cluster may own the bucket: if the old cluster is to go on, run there: skerry dlq take-over",
+					interrupted(ctx, err))
+			}
 			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))
 		}
 		next := b.Restored()
@@ -76,6 +80,8 @@ type soleRestore struct {
 
 	// Objects that the catch-up could not add. They fail the command, but the directory is kept.
 	leftOut error
+	// The take-over has begun, so the owner record may have changed.
+	tookOver bool
 }
 
 // run runs a node that serves nobody, until it is filled.
@@ -117,6 +123,7 @@ func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *cl
 		return err
 	}
 	fmt.Fprint(r.std.Out, r.backup.Loaded())
+	r.tookOver = true
 	// The node needs the bucket for the owner record. Dead letters wait for the server, since this directory may yet be discarded.
 	if err := node.RecoverDeadLetters(r.takeOver.Bucket(), 0); err != nil {
 		return err

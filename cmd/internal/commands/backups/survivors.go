@@ -88,9 +88,9 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 		if b, err = r.saveRemains(ctx, from); err != nil {
 			return unlessDryRun(err)
 		}
-		if err := r.takeOver.CheckBackup(ctx, b); err != nil {
-			return err
-		}
+	}
+	if err := r.takeOver.CheckBackup(ctx, b); err != nil {
+		return err
 	}
 	why := strings.TrimSuffix(client.Actor()+": "+r.reason, ": ")
 	var addresses []string

@@ -30,6 +30,8 @@ type clusterIndex struct {
 	// Who serves operators.
 	operator *client.Client
 	admin    adminv1.AdminServiceClient
+	// The index catches up after skerry recover GROUP.
+	recoversGroups bool
 }
 
 var (

@@ -40,6 +40,7 @@ and gives each object of a block a verdict:
   damaged     it has no footer, or another block's
   resized     the index says another size
   refused     the index will never take it
+  quarantined the index lacks it, since adding it has stopped a replica
   absent      the index has it, the bucket does not (check, and after a restore)
   doubled     the index has it, and all of its profiles in other blocks: they count twice
               (check only)
@@ -84,9 +85,9 @@ This takes the role operate, and fails without it.
 		{
 			Name: "check objects", Summary: "compare the index with the objects in the bucket",
 			Detail: verdictsHelp + `
-It exits with 1 if anything is missing, damaged, resized, absent, doubled or overlapping. It
-keeps some 100 bytes for each object in memory. Blocks without data of any tenant are
-looked for among the objects only.
+It exits with 1 if anything is missing, damaged, resized, absent, doubled, overlapping or
+quarantined. It keeps some 100 bytes for each object in memory. Blocks without data of any
+tenant are looked for among the objects only.
 
 It changes nothing by default. -repair removes doubled blocks from the index, one after the
 other, as long as those that hold their profiles are there. Queries that found one can go on
@@ -106,8 +107,15 @@ after the usual delay. The report says why others stay. It takes the role operat
 
 const defaultConcurrency, defaultListed = 32, 20
 
-// notRebuilt are the verdicts with which a rebuild fails.
-var notRebuilt = []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
+// notRebuilt returns the verdicts with which a rebuild fails. The recovery of a group is meant to leave out the block
+// that has stopped the group, so it only names blocks in quarantine.
+func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
+	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
+	if i.recoversGroups {
+		return verdicts
+	}
+	return append(verdicts, rebuild.Quarantined)
+}
 
 // objectScan holds the flags that both commands have.
 type objectScan struct {
@@ -231,7 +239,7 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 					return err
 				}
 			}
-			return report.failure(notRebuilt...)
+			return report.failure(index.notRebuilt()...)
 		})
 	}
 }
@@ -274,7 +282,7 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 					return err
 				}
 			}
-			return report.failure(rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping)
+			return report.failure(rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping, rebuild.Quarantined)
 		})
 	}
 }

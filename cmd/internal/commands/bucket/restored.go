@@ -50,6 +50,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	case options.Tenant != "" || options.Doubtful:
 		return nil, flags.Usagef("the cluster was just restored: the first rebuild is one without -tenant and -doubtful")
 	}
+	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
 	// Results have the ids of their oldest sources.
 	if since := time.Unix(0, r.GetSince()); options.Since.After(since) {
 		options.Since = since

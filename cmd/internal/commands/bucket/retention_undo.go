@@ -69,7 +69,7 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 			if report.Counts, err = rebuild.Run(ctx, bucket, index, options); err != nil {
 				return err
 			}
-			return report.failure(notRebuilt...)
+			return report.failure(index.notRebuilt()...)
 		}))
 	}
 }

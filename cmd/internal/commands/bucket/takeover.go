@@ -44,6 +44,8 @@ type TakeOver struct {
 	wanted, dropAbsent bool
 	settings           func() (objects.Options, error)
 	bucket             objects.Bucket
+	// A check has shown that the bucket is the right one.
+	recognised bool
 }
 
 // TakeOverFlags declares the flags, with those of the bucket. The places of backups share the latter.
@@ -95,25 +97,6 @@ func (t *TakeOver) wrongBucket(why string) error {
 	return fmt.Errorf("%s %s; nothing was changed: check the -storage settings; if they are right and the blocks have expired, add -drop-absent", t.bucket, why)
 }
 
-// CheckBackup refuses a bucket that is not the one of the backup's cluster. The catch-up would add another cluster's blocks.
-func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
-	if !t.Wanted() {
-		return nil
-	}
-	samples, err := b.OldestWaiting(ctx)
-	if err != nil || len(samples) == 0 {
-		return err
-	}
-	known, err := rebuild.Recognises(ctx, t.bucket, samples)
-	if err != nil {
-		return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
-	}
-	if !known {
-		return t.wrongBucket("does not seem to be the bucket of backup " + b.GetId() + ": it has neither its blocks nor blocks that were made of them")
-	}
-	return nil
-}
-
 // CheckAccess checks that the caller reaches the services that Run needs, and has their roles. It sends empty requests,
 // which change nothing, and which a node without a cluster answers too.
 func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
@@ -163,12 +146,15 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 		if err := index.restorer().TakeOver(ctx, "-take-over was repeated"); err != nil {
 			return false, err
 		}
-		outcome, err := index.restorer().Resume(ctx, restoration)
+		outcome, err := index.restorer().Finished(ctx)
 		if err != nil {
 			return false, err
 		}
 		_, err = fmt.Fprintln(std.Out, outcome)
 		return true, err
+	}
+	if err := t.checkIndex(ctx, index); err != nil {
+		return false, err
 	}
 	fmt.Fprintf(std.Out, "taking over %s, and catching up with it\n", output.OneLine(t.bucket.String()))
 	report, err := t.catchUp(ctx, std, index)
@@ -190,7 +176,7 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 	if err := index.endRestore(ctx, restoration, report); err != nil {
 		return false, errors.Join(report.write(std.Out), err)
 	}
-	return true, errors.Join(report.write(std.Out), report.failure(notRebuilt...))
+	return true, errors.Join(report.write(std.Out), report.failure(index.notRebuilt()...))
 }
 
 // awaitLoaded returns the cluster's restoration. Without a leader of the directory, a router reports its own map, which may be late.

@@ -1,0 +1,140 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/skerrydb/skerry/cmd/internal/backup"
+	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// A catch-up with another cluster's bucket would add all of that cluster's blocks. So it begins only after the owner
+// record, the backup or the index has shown that the bucket is the right one, or if none of them has anything to show.
+
+const (
+	ownerRecordName, maxOwnerRecordBytes = "skerry-owner.json", 64 << 10
+	// Samples are chosen from this many blocks of the index.
+	maxSampledBlocks = 10_000
+)
+
+// ownerRecord is what commands read of the record that nodes keep in the bucket.
+type ownerRecord struct {
+	ClusterID    string   `json:"cluster_id"`
+	Predecessors []string `json:"predecessors"`
+}
+
+// isOf reports whether the owner is the cluster, or one that the cluster was restored from.
+func (r ownerRecord) isOf(c *clusterv1.Cluster) bool {
+	return r.ClusterID == c.GetClusterId() || c.Supersedes(r.ClusterID) || r.ClusterID == c.GetRestoration().GetClusterId()
+}
+
+// owner returns a record without a cluster if there is none, or if it is damaged.
+func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
+	content, err := t.bucket.Get(ctx, ownerRecordName, maxOwnerRecordBytes)
+	if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrTooLarge) {
+		return ownerRecord{}, fmt.Errorf("the bucket cannot be read: %w; nothing was changed; see: skerry check bucket", err)
+	}
+	var record ownerRecord
+	if json.Unmarshal(content, &record) != nil {
+		return ownerRecord{}, nil
+	}
+	return record, nil
+}
+
+// CheckOwner refuses a bucket that belongs to another cluster than the given one, which is running.
+func (t *TakeOver) CheckOwner(ctx context.Context, c *clusterv1.Cluster) error {
+	if !t.Wanted() {
+		return nil
+	}
+	record, err := t.owner(ctx)
+	if err != nil || record.ClusterID == "" {
+		return err
+	}
+	if !record.isOf(c) {
+		return fmt.Errorf("%s belongs to cluster %.64q, and this is cluster %s; nothing was changed: check the -storage settings; "+
+			"if they are right and the other cluster is stopped for good, first run: skerry dlq take-over", t.bucket, record.ClusterID, c.GetClusterId())
+	}
+	t.recognised = true
+	return nil
+}
+
+// CheckBackup refuses a bucket that is not the one of the backup's cluster.
+func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
+	if !t.Wanted() || t.recognised {
+		return nil
+	}
+	samples, err := b.OldestWaiting(ctx)
+	if err != nil {
+		return err
+	}
+	if len(samples) > 0 {
+		return t.checkSamples(ctx, samples, "backup "+b.GetId())
+	}
+	record, err := t.owner(ctx)
+	if err != nil || record.ClusterID == "" {
+		return err
+	}
+	if !record.isOf(b.GetMap().GetCluster()) && !slices.Contains(record.Predecessors, b.Cluster()) {
+		return t.wrongBucket(fmt.Sprintf("belongs to cluster %.64q, and backup %s is of cluster %s", record.ClusterID, b.GetId(), b.Cluster()))
+	}
+	t.recognised = true
+	return nil
+}
+
+// checkIndex is the last resort, since the index can only be asked once the backup is loaded.
+func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
+	if t.recognised || t.dropAbsent {
+		return nil
+	}
+	type sample struct {
+		level    uint32
+		location blockobject.Location
+	}
+	var all []sample
+	for block, err := range index.Blocks(ctx) {
+		if err != nil {
+			return err
+		}
+		id, err := metastorev1.ParseID(block.GetId())
+		if err != nil {
+			return err
+		}
+		level := block.GetCompactionLevel()
+		all = append(all, sample{level, blockobject.Of(blockobject.Tenant(block), block.GetShard(), level, id)})
+		if len(all) == maxSampledBlocks {
+			break
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	// Blocks of high levels stay longest, and a result has the time of its oldest source.
+	slices.SortFunc(all, func(a, b sample) int {
+		return cmp.Or(cmp.Compare(b.level, a.level), a.location.ID.Compare(b.location.ID))
+	})
+	samples := make([]blockobject.Location, len(all))
+	for i, s := range all {
+		samples[i] = s.location
+	}
+	return t.checkSamples(ctx, samples, "the index")
+}
+
+func (t *TakeOver) checkSamples(ctx context.Context, samples []blockobject.Location, of string) error {
+	known, err := rebuild.Recognises(ctx, t.bucket, samples)
+	if err != nil {
+		return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
+	}
+	if !known {
+		return t.wrongBucket("does not seem to be the bucket of " + of + ": it has neither its blocks nor blocks that were made of them")
+	}
+	t.recognised = true
+	return nil
+}
