@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"os/exec"
 	"regexp"
 	"testing"
 	"time"
@@ -56,7 +57,14 @@ func TestScaleOutAndIn(t *testing.T) {
 		wantLayout(t, c, 6, 8, 2)
 
 		for _, n := range spares {
-			skerry("decommission "+n.Advertised(), 0, "accepted")
+			// The command says to try again while a group that the one before has changed elects a leader.
+			soon(t, "the decommission of "+n.Advertised(), func() bool {
+				output, err := exec.CommandContext(t.Context(), today, "decommission", n.Advertised(), "-addr", c.Nodes[0].Public()).CombinedOutput()
+				if err != nil {
+					t.Logf("%v: %s", err, output)
+				}
+				return err == nil
+			})
 		}
 		rebalance(`to be removed: groups 6, 7, 8, 9\s+groups with streams: from 2 to 1`)
 		wantLayout(t, c, 3, 4, 1)
