@@ -77,13 +77,11 @@ func (h *history) record(op porcupine.Operation) {
 	h.ops = append(h.ops, op)
 }
 
-func (h *history) check(t *testing.T) (adds, present, absent int) {
-	t.Helper()
-	for i, op := range h.ops {
+// count returns the numbers of acknowledged adds, and of reads that did and did not find their block.
+func (h *history) count() (adds, present, absent int) {
+	for _, op := range h.ops {
 		switch {
-		case op.Input.(blockOp).add && op.Return == unknown:
-			// Concurrent with all that follows.
-			h.ops[i].Return = h.now()
+		case op.Return == unknown:
 		case op.Input.(blockOp).add:
 			adds++
 		case op.Output.(bool):
@@ -92,10 +90,20 @@ func (h *history) check(t *testing.T) (adds, present, absent int) {
 			absent++
 		}
 	}
+	return adds, present, absent
+}
+
+func (h *history) check(t *testing.T) {
+	t.Helper()
+	for i, op := range h.ops {
+		if op.Return == unknown {
+			// Concurrent with all that follows.
+			h.ops[i].Return = h.now()
+		}
+	}
 	if result := porcupine.CheckOperationsTimeout(blockModel, h.ops, time.Minute); result != porcupine.Ok {
 		t.Errorf("the history of %d calls is not linearizable: %s", len(h.ops), result)
 	}
-	return adds, present, absent
 }
 
 // unknown is the return time of a call that nobody knows the outcome of.
@@ -108,20 +116,27 @@ func TestReadsAreLinearizable(t *testing.T) {
 	c := found(t, 3, 1, 10*time.Millisecond)
 	m := rangeMapSoon(t, c.node(0))
 	h := &history{start: time.Now()}
-	ctx, cancel := context.WithTimeout(t.Context(), *historyTime)
-	defer cancel()
-	var clients sync.WaitGroup
-	for id := range 3 {
-		clients.Go(func() { (&historyClient{t: t, c: c, m: m, h: h, id: id}).write(ctx) })
+	transfers, restarts, enough := 0, 0, false
+	// A busy machine needs more than one round to record enough.
+	for round := 0; round < 10 && !enough; round++ {
+		ctx, cancel := context.WithTimeout(t.Context(), *historyTime)
+		var clients sync.WaitGroup
+		for id := range 3 {
+			clients.Go(func() { (&historyClient{t: t, c: c, m: m, h: h, id: id}).write(ctx) })
+		}
+		for id := 3; id < 12; id++ {
+			clients.Go(func() { (&historyClient{t: t, c: c, m: m, h: h, id: id}).read(ctx) })
+		}
+		moreTransfers, moreRestarts := disturb(ctx, t, c)
+		clients.Wait()
+		cancel()
+		transfers, restarts = transfers+moreTransfers, restarts+moreRestarts
+		adds, present, absent := h.count()
+		t.Logf("%d adds, %d reads that found their block, %d that did not; %d transfers of leadership, %d restarts", adds, present, absent, transfers, restarts)
+		enough = adds >= 20 && present >= 100 && absent >= 10 && transfers > 0 && restarts > 0
 	}
-	for id := 3; id < 12; id++ {
-		clients.Go(func() { (&historyClient{t: t, c: c, m: m, h: h, id: id}).read(ctx) })
-	}
-	transfers, restarts := disturb(ctx, t, c)
-	clients.Wait()
-	adds, present, absent := h.check(t)
-	t.Logf("%d adds, %d reads that found their block, %d that did not; %d transfers of leadership, %d restarts", adds, present, absent, transfers, restarts)
-	if adds < 20 || present < 100 || absent < 10 || transfers == 0 || restarts == 0 {
+	h.check(t)
+	if !enough {
 		t.Error("the history is too thin to tell anything")
 	}
 }
