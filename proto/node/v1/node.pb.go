@@ -1882,9 +1882,11 @@ type GroupReplica struct {
 	// The group has no ranges, and still holds tombstones that other groups have to get.
 	Strays bool `protobuf:"varint,16,opt,name=strays,proto3" json:"strays,omitempty"`
 	// Set if the replica has stopped for good (the state is FAILED), or runs on data that it cannot read in full.
-	Failure       *ReplicaFailure `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Failure *ReplicaFailure `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Set by a leader: the members that have not answered it lately, by replica id, with the nanoseconds of their silence.
+	SilentFollowers map[uint64]int64 `protobuf:"bytes,18,rep,name=silent_followers,json=silentFollowers,proto3" json:"silent_followers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GroupReplica) Reset() {
@@ -2032,6 +2034,13 @@ func (x *GroupReplica) GetStrays() bool {
 func (x *GroupReplica) GetFailure() *ReplicaFailure {
 	if x != nil {
 		return x.Failure
+	}
+	return nil
+}
+
+func (x *GroupReplica) GetSilentFollowers() map[uint64]int64 {
+	if x != nil {
+		return x.SilentFollowers
 	}
 	return nil
 }
@@ -3800,7 +3809,9 @@ type NodeLiveness struct {
 	// The last one.
 	Report *NodeReport `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
 	// Nobody knows yet whether it lives: the directory's leader took over a moment ago.
-	Unheard       bool `protobuf:"varint,5,opt,name=unheard,proto3" json:"unheard,omitempty"`
+	Unheard bool `protobuf:"varint,5,opt,name=unheard,proto3" json:"unheard,omitempty"`
+	// Groups whose replica runs on the node, but has not answered its leader for some seconds.
+	CutOffGroups  []uint64 `protobuf:"varint,6,rep,packed,name=cut_off_groups,json=cutOffGroups,proto3" json:"cut_off_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3868,6 +3879,13 @@ func (x *NodeLiveness) GetUnheard() bool {
 		return x.Unheard
 	}
 	return false
+}
+
+func (x *NodeLiveness) GetCutOffGroups() []uint64 {
+	if x != nil {
+		return x.CutOffGroups
+	}
+	return nil
 }
 
 // Finding is something that an operator should know.
@@ -9468,7 +9486,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13GroupStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x128\n" +
 	"\breplicas\x18\x02 \x03(\v2\x1c.skerry.node.v1.GroupReplicaR\breplicas\x12.\n" +
-	"\x04disk\x18\x03 \x01(\v2\x1a.skerry.node.v1.DiskReportR\x04disk\"\x81\x05\n" +
+	"\x04disk\x18\x03 \x01(\v2\x1a.skerry.node.v1.DiskReportR\x04disk\"\xa3\x06\n" +
 	"\fGroupReplica\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x1d\n" +
 	"\n" +
@@ -9490,7 +9508,11 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05state\x18\x0e \x01(\x0e2\x1c.skerry.node.v1.ReplicaStateR\x05state\x12-\n" +
 	"\x05moves\x18\x0f \x03(\v2\x17.skerry.raftlog.v1.MoveR\x05moves\x12\x16\n" +
 	"\x06strays\x18\x10 \x01(\bR\x06strays\x128\n" +
-	"\afailure\x18\x11 \x01(\v2\x1e.skerry.node.v1.ReplicaFailureR\afailure\"s\n" +
+	"\afailure\x18\x11 \x01(\v2\x1e.skerry.node.v1.ReplicaFailureR\afailure\x12\\\n" +
+	"\x10silent_followers\x18\x12 \x03(\v21.skerry.node.v1.GroupReplica.SilentFollowersEntryR\x0fsilentFollowers\x1aB\n" +
+	"\x14SilentFollowersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"s\n" +
 	"\x0eReplicaFailure\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x14\n" +
 	"\x05entry\x18\x02 \x01(\x04R\x05entry\x12\x19\n" +
@@ -9664,14 +9686,15 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\bfindings\x18\x04 \x03(\v2\x17.skerry.node.v1.FindingR\bfindings\x12\x12\n" +
 	"\x04plan\x18\x05 \x03(\tR\x04plan\x12$\n" +
 	"\x0eleader_node_id\x18\x06 \x01(\tR\fleaderNodeId\x12=\n" +
-	"\trebalance\x18\a \x01(\v2\x1f.skerry.node.v1.RebalanceStatusR\trebalance\"\xaa\x01\n" +
+	"\trebalance\x18\a \x01(\v2\x1f.skerry.node.v1.RebalanceStatusR\trebalance\"\xd0\x01\n" +
 	"\fNodeLiveness\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05alive\x18\x02 \x01(\bR\x05alive\x12\x1d\n" +
 	"\n" +
 	"silent_for\x18\x03 \x01(\x03R\tsilentFor\x122\n" +
 	"\x06report\x18\x04 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\x12\x18\n" +
-	"\aunheard\x18\x05 \x01(\bR\aunheard\"\xad\x02\n" +
+	"\aunheard\x18\x05 \x01(\bR\aunheard\x12$\n" +
+	"\x0ecut_off_groups\x18\x06 \x03(\x04R\fcutOffGroups\"\xad\x02\n" +
 	"\aFinding\x12<\n" +
 	"\bseverity\x18\x01 \x01(\x0e2 .skerry.node.v1.Finding.SeverityR\bseverity\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x18\n" +
@@ -10170,7 +10193,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 129)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
@@ -10306,287 +10329,289 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*DescribePlacementResponse)(nil),          // 131: skerry.node.v1.DescribePlacementResponse
 	(*PlacedDataset)(nil),                      // 132: skerry.node.v1.PlacedDataset
 	(*PlacedShard)(nil),                        // 133: skerry.node.v1.PlacedShard
-	nil,                                        // 134: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 135: skerry.node.v1.Membership.LearnersEntry
-	(*v1.RangeRef)(nil),                        // 136: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 137: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 138: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 139: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 140: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 141: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 142: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 143: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 144: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 145: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 146: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 147: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 148: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 149: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 150: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 151: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 152: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 153: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 154: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 155: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 156: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 157: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 158: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 159: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 160: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 161: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 162: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 163: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 164: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 165: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 166: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 167: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 168: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 169: skerry.node.v1.MeasureLoadRequest
-	(*PlanRebalanceRequest)(nil),               // 170: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 171: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 172: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 173: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 174: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 175: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 176: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 177: skerry.node.v1.MeasureLoadResponse
-	(*PlanRebalanceResponse)(nil),              // 178: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 179: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 180: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 181: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 182: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 183: skerry.node.v1.DigestReplicaResponse
+	nil,                                        // 134: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 135: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 136: skerry.node.v1.Membership.LearnersEntry
+	(*v1.RangeRef)(nil),                        // 137: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 138: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 139: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 140: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 141: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 142: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 143: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 144: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 145: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 146: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 147: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 148: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 149: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 150: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 151: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 152: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 153: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 154: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 155: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 156: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 157: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 158: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 159: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 160: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 161: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 162: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 163: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 164: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 165: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 166: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 167: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 168: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 169: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 170: skerry.node.v1.MeasureLoadRequest
+	(*PlanRebalanceRequest)(nil),               // 171: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 172: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 173: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 174: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 175: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 176: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 177: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 178: skerry.node.v1.MeasureLoadResponse
+	(*PlanRebalanceResponse)(nil),              // 179: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 180: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 181: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 182: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 183: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 184: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	136, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	136, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	136, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	137, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	137, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	137, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	19,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	137, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	138, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	19,  // 7: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 8: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	17,  // 9: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	18,  // 10: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	136, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	136, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	138, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	137, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	137, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	139, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 14: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	136, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	138, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	137, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	139, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 17: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	139, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	140, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	30,  // 19: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	51,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	140, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	141, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	32,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	141, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	142, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	31,  // 25: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	134, // 26: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	135, // 27: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	142, // 28: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	142, // 29: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	142, // 30: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	139, // 31: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
-	35,  // 32: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	139, // 33: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	142, // 34: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	139, // 35: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	45,  // 36: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
-	43,  // 37: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	1,   // 38: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	142, // 39: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	30,  // 40: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	51,  // 41: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	49,  // 42: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	44,  // 43: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	48,  // 44: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	47,  // 45: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	46,  // 46: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
-	50,  // 47: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	2,   // 48: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 49: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	139, // 50: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	143, // 51: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	54,  // 52: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	55,  // 53: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	144, // 54: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	45,  // 55: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 56: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	145, // 57: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	57,  // 58: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	58,  // 59: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	59,  // 60: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	69,  // 61: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	146, // 62: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	147, // 63: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	148, // 64: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	60,  // 65: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	62,  // 66: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	61,  // 67: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	149, // 68: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	150, // 69: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	151, // 70: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	151, // 71: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	152, // 72: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 73: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	153, // 74: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	154, // 75: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	143, // 76: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	155, // 77: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	141, // 78: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	156, // 79: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 80: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	32,  // 81: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	157, // 82: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	140, // 83: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	158, // 84: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	159, // 85: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	83,  // 86: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	81,  // 87: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	82,  // 88: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	83,  // 89: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	86,  // 90: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	87,  // 91: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	90,  // 92: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	160, // 93: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	97,  // 94: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	97,  // 95: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	50,  // 96: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	161, // 97: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	162, // 98: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	50,  // 99: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 100: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	136, // 101: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	163, // 102: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	164, // 103: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	104, // 104: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	136, // 105: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	160, // 106: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	165, // 107: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	136, // 108: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	166, // 109: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	167, // 110: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	136, // 111: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	113, // 112: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	114, // 113: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	115, // 114: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	115, // 115: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	124, // 116: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	124, // 117: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	129, // 118: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	132, // 119: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	168, // 120: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	133, // 121: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 122: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 123: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 124: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 125: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 126: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 127: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 128: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 129: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 130: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	79,  // 131: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	84,  // 132: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	88,  // 133: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	91,  // 134: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	93,  // 135: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	94,  // 136: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	109, // 137: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	98,  // 138: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	100, // 139: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	105, // 140: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	107, // 141: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	102, // 142: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	111, // 143: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	116, // 144: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	118, // 145: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	120, // 146: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	122, // 147: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	125, // 148: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	33,  // 149: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	36,  // 150: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	38,  // 151: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	40,  // 152: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	41,  // 153: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	52,  // 154: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	56,  // 155: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	71,  // 156: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	73,  // 157: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	75,  // 158: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	77,  // 159: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	63,  // 160: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	65,  // 161: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	67,  // 162: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	169, // 163: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	170, // 164: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	171, // 165: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	172, // 166: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	173, // 167: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	107, // 168: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	174, // 169: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	175, // 170: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	127, // 171: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	130, // 172: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 173: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 174: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 175: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 176: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 177: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 178: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 179: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 180: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 181: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	80,  // 182: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	85,  // 183: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	89,  // 184: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	92,  // 185: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	96,  // 186: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	95,  // 187: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	110, // 188: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	99,  // 189: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	101, // 190: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	106, // 191: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	108, // 192: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	103, // 193: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	112, // 194: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	117, // 195: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	119, // 196: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	121, // 197: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	123, // 198: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	126, // 199: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	34,  // 200: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	37,  // 201: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	39,  // 202: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	176, // 203: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	42,  // 204: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	53,  // 205: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	70,  // 206: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	72,  // 207: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	74,  // 208: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	76,  // 209: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	78,  // 210: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	64,  // 211: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	66,  // 212: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	68,  // 213: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	177, // 214: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	178, // 215: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	179, // 216: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	180, // 217: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	181, // 218: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	108, // 219: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	182, // 220: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	183, // 221: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	128, // 222: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	131, // 223: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	173, // [173:224] is the sub-list for method output_type
-	122, // [122:173] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	134, // 26: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	135, // 27: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	136, // 28: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	143, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	143, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	143, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	140, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	35,  // 33: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
+	140, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	143, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	140, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	45,  // 37: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
+	43,  // 38: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
+	1,   // 39: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
+	143, // 40: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	30,  // 41: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	51,  // 42: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	49,  // 43: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	44,  // 44: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	48,  // 45: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	47,  // 46: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	46,  // 47: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	50,  // 48: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	2,   // 49: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	3,   // 50: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	140, // 51: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	144, // 52: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	54,  // 53: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	55,  // 54: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	145, // 55: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	45,  // 56: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 57: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	146, // 58: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	57,  // 59: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	58,  // 60: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	59,  // 61: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	69,  // 62: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	147, // 63: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	148, // 64: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	149, // 65: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	60,  // 66: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	62,  // 67: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	61,  // 68: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	150, // 69: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	151, // 70: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	152, // 71: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	152, // 72: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	153, // 73: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 74: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	154, // 75: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	155, // 76: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	144, // 77: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	156, // 78: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	142, // 79: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	157, // 80: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 81: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	32,  // 82: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	158, // 83: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	141, // 84: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	159, // 85: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	160, // 86: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	83,  // 87: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	81,  // 88: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	82,  // 89: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	83,  // 90: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	86,  // 91: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	87,  // 92: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	90,  // 93: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	161, // 94: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	97,  // 95: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	97,  // 96: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	50,  // 97: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	162, // 98: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	163, // 99: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	50,  // 100: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 101: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	137, // 102: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	164, // 103: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	165, // 104: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	104, // 105: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	137, // 106: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	161, // 107: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	166, // 108: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	137, // 109: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	167, // 110: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	168, // 111: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	137, // 112: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	113, // 113: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	114, // 114: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	115, // 115: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	115, // 116: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	124, // 117: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	124, // 118: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	129, // 119: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	132, // 120: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	169, // 121: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	133, // 122: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 123: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 124: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 125: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 126: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 127: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 128: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 129: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 130: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 131: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	79,  // 132: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	84,  // 133: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	88,  // 134: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	91,  // 135: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	93,  // 136: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	94,  // 137: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	109, // 138: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	98,  // 139: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	100, // 140: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	105, // 141: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	107, // 142: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	102, // 143: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	111, // 144: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	116, // 145: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	118, // 146: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	120, // 147: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	122, // 148: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	125, // 149: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	33,  // 150: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	36,  // 151: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	38,  // 152: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	40,  // 153: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	41,  // 154: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	52,  // 155: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	56,  // 156: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	71,  // 157: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	73,  // 158: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	75,  // 159: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	77,  // 160: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	63,  // 161: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	65,  // 162: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	67,  // 163: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	170, // 164: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	171, // 165: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	172, // 166: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	173, // 167: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	174, // 168: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	107, // 169: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	175, // 170: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	176, // 171: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	127, // 172: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	130, // 173: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 174: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 175: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 176: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 177: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 178: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 179: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 180: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 181: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 182: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	80,  // 183: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	85,  // 184: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	89,  // 185: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	92,  // 186: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	96,  // 187: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	95,  // 188: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	110, // 189: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	99,  // 190: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	101, // 191: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	106, // 192: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	108, // 193: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	103, // 194: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	112, // 195: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	117, // 196: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	119, // 197: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	121, // 198: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	123, // 199: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	126, // 200: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	34,  // 201: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	37,  // 202: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	39,  // 203: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	177, // 204: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	42,  // 205: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	53,  // 206: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	70,  // 207: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	72,  // 208: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	74,  // 209: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	76,  // 210: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	78,  // 211: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	64,  // 212: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	66,  // 213: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	68,  // 214: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	178, // 215: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	179, // 216: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	180, // 217: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	181, // 218: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	182, // 219: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	108, // 220: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	183, // 221: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	184, // 222: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	128, // 223: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	131, // 224: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	174, // [174:225] is the sub-list for method output_type
+	123, // [123:174] is the sub-list for method input_type
+	123, // [123:123] is the sub-list for extension type_name
+	123, // [123:123] is the sub-list for extension extendee
+	0,   // [0:123] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -10620,7 +10645,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   128,
+			NumMessages:   129,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
