@@ -2974,8 +2974,10 @@ type NodeReport struct {
 	Bucket *BucketReport `protobuf:"bytes,14,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	// Why the node could not write scheduled backups to their folder if it led the directory; empty if it could.
 	BackupFolderError string `protobuf:"bytes,15,opt,name=backup_folder_error,json=backupFolderError,proto3" json:"backup_folder_error,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The settings, such as grpc.address, of the ports that other machines can use without authentication.
+	OpenPorts     []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts,proto3" json:"open_ports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -3111,6 +3113,13 @@ func (x *NodeReport) GetBackupFolderError() string {
 		return x.BackupFolderError
 	}
 	return ""
+}
+
+func (x *NodeReport) GetOpenPorts() []string {
+	if x != nil {
+		return x.OpenPorts
+	}
+	return nil
 }
 
 // BucketReport says why a node hands out no deletions, takes no dead letters and writes no placement rules.
@@ -3277,11 +3286,12 @@ func (x *ReadReport) GetRefused() uint64 {
 // CertificateReport says when a certificate is valid, in Unix nanoseconds.
 type CertificateReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The certificate that the node shows, or the authority that lasts longest of those
-	// whose certificates it takes.
-	File          string `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	NotBefore     int64  `protobuf:"varint,2,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
-	NotAfter      int64  `protobuf:"varint,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	// The file of the certificate that the node shows, or of an authority that it depends on.
+	File      string `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	NotBefore int64  `protobuf:"varint,2,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
+	NotAfter  int64  `protobuf:"varint,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	// The subject of an intermediate or a root; empty for the node's own certificate.
+	Authority     string `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3335,6 +3345,13 @@ func (x *CertificateReport) GetNotAfter() int64 {
 		return x.NotAfter
 	}
 	return 0
+}
+
+func (x *CertificateReport) GetAuthority() string {
+	if x != nil {
+		return x.Authority
+	}
+	return ""
 }
 
 // RetentionReport says which periods the node follows in the groups that it leads.
@@ -9589,7 +9606,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\xbf\x05\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\xde\x05\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9609,7 +9626,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05reads\x18\f \x01(\v2\x1a.skerry.node.v1.ReadReportR\x05reads\x12\x1b\n" +
 	"\tmove_rest\x18\r \x01(\x01R\bmoveRest\x124\n" +
 	"\x06bucket\x18\x0e \x01(\v2\x1c.skerry.node.v1.BucketReportR\x06bucket\x12.\n" +
-	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\"{\n" +
+	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\x12\x1d\n" +
+	"\n" +
+	"open_ports\x18\x14 \x03(\tR\topenPorts\"{\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +
@@ -9627,12 +9646,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"millicores\x12%\n" +
 	"\x0emillicores_all\x18\x04 \x01(\rR\rmillicoresAll\x12'\n" +
 	"\x0fmillicores_most\x18\x05 \x01(\rR\x0emillicoresMost\x12\x18\n" +
-	"\arefused\x18\x06 \x01(\x04R\arefused\"c\n" +
+	"\arefused\x18\x06 \x01(\x04R\arefused\"\x81\x01\n" +
 	"\x11CertificateReport\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\tR\x04file\x12\x1d\n" +
 	"\n" +
 	"not_before\x18\x02 \x01(\x03R\tnotBefore\x12\x1b\n" +
-	"\tnot_after\x18\x03 \x01(\x03R\bnotAfter\"\xcd\x02\n" +
+	"\tnot_after\x18\x03 \x01(\x03R\bnotAfter\x12\x1c\n" +
+	"\tauthority\x18\x04 \x01(\tR\tauthority\"\xcd\x02\n" +
 	"\x0fRetentionReport\x12%\n" +
 	"\x0edefault_period\x18\x01 \x01(\x03R\rdefaultPeriod\x12\x18\n" +
 	"\atenants\x18\x02 \x01(\rR\atenants\x12\x16\n" +
