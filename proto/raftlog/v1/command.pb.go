@@ -92,6 +92,8 @@ const (
 	Kind_KIND_ADD_TENANT_BLOCK Kind = 27
 	// RemoveBlocks: as KIND_FORGET_BLOCKS, and the ids are remembered for a day. Format 8.
 	Kind_KIND_FORGET_REPLACED_BLOCKS Kind = 28
+	// ConfirmDeletions. Format 8.
+	Kind_KIND_CONFIRM_DELETIONS Kind = 29
 )
 
 // Enum value maps for Kind.
@@ -126,6 +128,7 @@ var (
 		26: "KIND_DECIDE_REMEMBERING_COMPACTION",
 		27: "KIND_ADD_TENANT_BLOCK",
 		28: "KIND_FORGET_REPLACED_BLOCKS",
+		29: "KIND_CONFIRM_DELETIONS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -157,6 +160,7 @@ var (
 		"KIND_DECIDE_REMEMBERING_COMPACTION": 26,
 		"KIND_ADD_TENANT_BLOCK":              27,
 		"KIND_FORGET_REPLACED_BLOCKS":        28,
+		"KIND_CONFIRM_DELETIONS":             29,
 	}
 )
 
@@ -443,7 +447,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69, 0}
 }
 
 type Result_Status int32
@@ -510,7 +514,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76, 0}
 }
 
 // Entry is the payload of one Raft entry: one or more commands that were
@@ -3324,14 +3328,17 @@ type CompactionDecision struct {
 	// The highest token handed out, as the decision saw it.
 	LastToken uint64 `protobuf:"varint,2,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
 	// Applied in this order.
-	Renew         []*JobLease      `protobuf:"bytes,3,rep,name=renew,proto3" json:"renew,omitempty"`
-	Complete      []*JobCompletion `protobuf:"bytes,4,rep,name=complete,proto3" json:"complete,omitempty"`
-	Fail          []*JobFailure    `protobuf:"bytes,5,rep,name=fail,proto3" json:"fail,omitempty"`
-	Release       []*JobRelease    `protobuf:"bytes,6,rep,name=release,proto3" json:"release,omitempty"`
-	Assign        []*JobLease      `protobuf:"bytes,7,rep,name=assign,proto3" json:"assign,omitempty"`
-	Create        []*CompactionJob `protobuf:"bytes,8,rep,name=create,proto3" json:"create,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Renew    []*JobLease      `protobuf:"bytes,3,rep,name=renew,proto3" json:"renew,omitempty"`
+	Complete []*JobCompletion `protobuf:"bytes,4,rep,name=complete,proto3" json:"complete,omitempty"`
+	Fail     []*JobFailure    `protobuf:"bytes,5,rep,name=fail,proto3" json:"fail,omitempty"`
+	Release  []*JobRelease    `protobuf:"bytes,6,rep,name=release,proto3" json:"release,omitempty"`
+	Assign   []*JobLease      `protobuf:"bytes,7,rep,name=assign,proto3" json:"assign,omitempty"`
+	Create   []*CompactionJob `protobuf:"bytes,8,rep,name=create,proto3" json:"create,omitempty"`
+	// Completed jobs do not drop the tombstones of deleted tenants. These wait again, until ConfirmDeletions
+	// drops them. It is ignored before format 8.
+	AwaitConfirmation bool `protobuf:"varint,9,opt,name=await_confirmation,json=awaitConfirmation,proto3" json:"await_confirmation,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *CompactionDecision) Reset() {
@@ -3418,6 +3425,13 @@ func (x *CompactionDecision) GetCreate() []*CompactionJob {
 		return x.Create
 	}
 	return nil
+}
+
+func (x *CompactionDecision) GetAwaitConfirmation() bool {
+	if x != nil {
+		return x.AwaitConfirmation
+	}
+	return false
 }
 
 // JobRef names a job as the decision saw it.
@@ -4024,7 +4038,9 @@ type Tombstone struct {
 	Token uint64 `protobuf:"varint,9,opt,name=token,proto3" json:"token,omitempty"`
 	// It gives way to blocks that come after it: another metastore made it, which did
 	// not know them, or a sweep. False once a job has carried it: objects may be gone then.
-	Yields        bool `protobuf:"varint,10,opt,name=yields,proto3" json:"yields,omitempty"`
+	Yields bool `protobuf:"varint,10,opt,name=yields,proto3" json:"yields,omitempty"`
+	// How often a worker has reported it as done, while the bucket has not confirmed that. Format 8.
+	Reports       uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4129,6 +4145,112 @@ func (x *Tombstone) GetYields() bool {
 	return false
 }
 
+func (x *Tombstone) GetReports() uint32 {
+	if x != nil {
+		return x.Reports
+	}
+	return 0
+}
+
+// ConfirmDeletions names objects that the bucket no longer has. Only tombstones with reports are changed.
+type ConfirmDeletions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gone          []*GoneObjects         `protobuf:"bytes,1,rep,name=gone,proto3" json:"gone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmDeletions) Reset() {
+	*x = ConfirmDeletions{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmDeletions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmDeletions) ProtoMessage() {}
+
+func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmDeletions.ProtoReflect.Descriptor instead.
+func (*ConfirmDeletions) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *ConfirmDeletions) GetGone() []*GoneObjects {
+	if x != nil {
+		return x.Gone
+	}
+	return nil
+}
+
+type GoneObjects struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tombstone's name.
+	Tombstone string `protobuf:"bytes,1,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	// ULIDs to take off the tombstone, which is dropped if none is left. Empty for the tombstone of a partition.
+	Blocks        []string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GoneObjects) Reset() {
+	*x = GoneObjects{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GoneObjects) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GoneObjects) ProtoMessage() {}
+
+func (x *GoneObjects) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GoneObjects.ProtoReflect.Descriptor instead.
+func (*GoneObjects) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *GoneObjects) GetTombstone() string {
+	if x != nil {
+		return x.Tombstone
+	}
+	return ""
+}
+
+func (x *GoneObjects) GetBlocks() []string {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
 // Transfer is the blocks of a tenant that a stream's job made, and that the
 // tenant's group has not taken over yet. It is stored, not proposed. The entries of a
 // stream and tenant form a chain.
@@ -4156,7 +4278,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4290,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4303,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Transfer) GetPrevious() uint64 {
@@ -4252,7 +4374,7 @@ type AcceptTransfers struct {
 
 func (x *AcceptTransfers) Reset() {
 	*x = AcceptTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4386,7 @@ func (x *AcceptTransfers) String() string {
 func (*AcceptTransfers) ProtoMessage() {}
 
 func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4399,7 @@ func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfers.ProtoReflect.Descriptor instead.
 func (*AcceptTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
@@ -4309,7 +4431,7 @@ type OutgoingTransfer struct {
 
 func (x *OutgoingTransfer) Reset() {
 	*x = OutgoingTransfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4321,7 +4443,7 @@ func (x *OutgoingTransfer) String() string {
 func (*OutgoingTransfer) ProtoMessage() {}
 
 func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4334,7 +4456,7 @@ func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutgoingTransfer.ProtoReflect.Descriptor instead.
 func (*OutgoingTransfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *OutgoingTransfer) GetStream() uint32 {
@@ -4396,7 +4518,7 @@ type AcceptOutcomes struct {
 
 func (x *AcceptOutcomes) Reset() {
 	*x = AcceptOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4408,7 +4530,7 @@ func (x *AcceptOutcomes) String() string {
 func (*AcceptOutcomes) ProtoMessage() {}
 
 func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4421,7 +4543,7 @@ func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcomes.ProtoReflect.Descriptor instead.
 func (*AcceptOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
@@ -4445,7 +4567,7 @@ type AcceptOutcome struct {
 
 func (x *AcceptOutcome) Reset() {
 	*x = AcceptOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4457,7 +4579,7 @@ func (x *AcceptOutcome) String() string {
 func (*AcceptOutcome) ProtoMessage() {}
 
 func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4470,7 +4592,7 @@ func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcome.ProtoReflect.Descriptor instead.
 func (*AcceptOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AcceptOutcome) GetIncarnation() uint64 {
@@ -4498,7 +4620,7 @@ type AckTransfers struct {
 
 func (x *AckTransfers) Reset() {
 	*x = AckTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4632,7 @@ func (x *AckTransfers) String() string {
 func (*AckTransfers) ProtoMessage() {}
 
 func (x *AckTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4645,7 @@ func (x *AckTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckTransfers.ProtoReflect.Descriptor instead.
 func (*AckTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AckTransfers) GetAcks() []*TransferAck {
@@ -4546,7 +4668,7 @@ type TransferAck struct {
 
 func (x *TransferAck) Reset() {
 	*x = TransferAck{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4558,7 +4680,7 @@ func (x *TransferAck) String() string {
 func (*TransferAck) ProtoMessage() {}
 
 func (x *TransferAck) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4571,7 +4693,7 @@ func (x *TransferAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferAck.ProtoReflect.Descriptor instead.
 func (*TransferAck) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TransferAck) GetStream() uint32 {
@@ -4615,7 +4737,7 @@ type ImportTombstones struct {
 
 func (x *ImportTombstones) Reset() {
 	*x = ImportTombstones{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4627,7 +4749,7 @@ func (x *ImportTombstones) String() string {
 func (*ImportTombstones) ProtoMessage() {}
 
 func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4640,7 +4762,7 @@ func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstones.ProtoReflect.Descriptor instead.
 func (*ImportTombstones) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ImportTombstones) GetTombstones() []*Tombstone {
@@ -4660,7 +4782,7 @@ type ForgetStrays struct {
 
 func (x *ForgetStrays) Reset() {
 	*x = ForgetStrays{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4672,7 +4794,7 @@ func (x *ForgetStrays) String() string {
 func (*ForgetStrays) ProtoMessage() {}
 
 func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4685,7 +4807,7 @@ func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetStrays.ProtoReflect.Descriptor instead.
 func (*ForgetStrays) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ForgetStrays) GetNames() []string {
@@ -4705,7 +4827,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4717,7 +4839,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4730,7 +4852,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -4759,7 +4881,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4893,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4906,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -4829,7 +4951,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4841,7 +4963,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4854,7 +4976,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -4890,7 +5012,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +5024,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5037,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -4950,7 +5072,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4962,7 +5084,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4975,7 +5097,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -5006,14 +5128,17 @@ type RetentionMark struct {
 	// The sweeper's clock, Unix nanoseconds.
 	At int64 `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
 	// The last entry before the pass: it saw index shards up to that one.
-	Seen          uint64 `protobuf:"varint,2,opt,name=seen,proto3" json:"seen,omitempty"`
+	Seen uint64 `protobuf:"varint,2,opt,name=seen,proto3" json:"seen,omitempty"`
+	// Periods shorter than a partition that an operator has approved, and that are still in use. They have no
+	// moment. Format 8.
+	Standing      []*RetentionApproval `protobuf:"bytes,3,rep,name=standing,proto3" json:"standing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5025,7 +5150,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5163,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -5053,6 +5178,13 @@ func (x *RetentionMark) GetSeen() uint64 {
 		return x.Seen
 	}
 	return 0
+}
+
+func (x *RetentionMark) GetStanding() []*RetentionApproval {
+	if x != nil {
+		return x.Standing
+	}
+	return nil
 }
 
 // RetentionRecord is how far retention has come in a group. It is stored, not proposed.
@@ -5072,7 +5204,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5084,7 +5216,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5097,7 +5229,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -5141,7 +5273,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5285,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5298,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -5193,7 +5325,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5205,7 +5337,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5218,7 +5350,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -5265,7 +5397,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5277,7 +5409,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5290,7 +5422,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5325,7 +5457,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5337,7 +5469,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5350,7 +5482,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5383,7 +5515,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5395,7 +5527,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5408,7 +5540,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5438,7 +5570,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5450,7 +5582,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5463,7 +5595,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5502,7 +5634,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5514,7 +5646,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5527,7 +5659,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5561,7 +5693,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5573,7 +5705,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5586,7 +5718,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5639,7 +5771,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5651,7 +5783,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5664,7 +5796,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -5705,7 +5837,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5717,7 +5849,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5730,7 +5862,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -5757,7 +5889,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5769,7 +5901,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5782,7 +5914,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -6056,7 +6188,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x03 \x01(\x04R\treplicaId\x12!\n" +
-	"\foperation_id\x18\x04 \x01(\x04R\voperationId\"\xa2\x03\n" +
+	"\foperation_id\x18\x04 \x01(\x04R\voperationId\"\xd1\x03\n" +
 	"\x12CompactionDecision\x12!\n" +
 	"\fleader_epoch\x18\x01 \x01(\x04R\vleaderEpoch\x12\x1d\n" +
 	"\n" +
@@ -6066,7 +6198,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x04fail\x18\x05 \x03(\v2\x1d.skerry.raftlog.v1.JobFailureR\x04fail\x127\n" +
 	"\arelease\x18\x06 \x03(\v2\x1d.skerry.raftlog.v1.JobReleaseR\arelease\x123\n" +
 	"\x06assign\x18\a \x03(\v2\x1b.skerry.raftlog.v1.JobLeaseR\x06assign\x128\n" +
-	"\x06create\x18\b \x03(\v2 .skerry.raftlog.v1.CompactionJobR\x06create\"8\n" +
+	"\x06create\x18\b \x03(\v2 .skerry.raftlog.v1.CompactionJobR\x06create\x12-\n" +
+	"\x12await_confirmation\x18\t \x01(\bR\x11awaitConfirmation\"8\n" +
 	"\x06JobRef\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\x88\x01\n" +
@@ -6116,7 +6249,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x10lease_expires_at\x18\x05 \x01(\x03R\x0eleaseExpiresAt\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x1d\n" +
 	"\n" +
-	"created_at\x18\a \x01(\x03R\tcreatedAt\"\xef\x01\n" +
+	"created_at\x18\a \x01(\x03R\tcreatedAt\"\x89\x02\n" +
 	"\tTombstone\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6128,7 +6261,13 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x03job\x18\b \x01(\tR\x03job\x12\x14\n" +
 	"\x05token\x18\t \x01(\x04R\x05token\x12\x16\n" +
 	"\x06yields\x18\n" +
-	" \x01(\bR\x06yields\"\xe0\x01\n" +
+	" \x01(\bR\x06yields\x12\x18\n" +
+	"\areports\x18\v \x01(\rR\areports\"F\n" +
+	"\x10ConfirmDeletions\x122\n" +
+	"\x04gone\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.GoneObjectsR\x04gone\"C\n" +
+	"\vGoneObjects\x12\x1c\n" +
+	"\ttombstone\x18\x01 \x01(\tR\ttombstone\x12\x16\n" +
+	"\x06blocks\x18\x02 \x03(\tR\x06blocks\"\xe0\x01\n" +
 	"\bTransfer\x12\x1a\n" +
 	"\bprevious\x18\x01 \x01(\x04R\bprevious\x12\x16\n" +
 	"\x06blocks\x18\x02 \x03(\tR\x06blocks\x12\x17\n" +
@@ -6183,10 +6322,11 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eRetentionSweep\x12@\n" +
 	"\bdecision\x18\x01 \x01(\v2$.skerry.raftlog.v1.RetentionDecisionR\bdecision\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\x04R\x06record\x124\n" +
-	"\x04mark\x18\x03 \x01(\v2 .skerry.raftlog.v1.RetentionMarkR\x04mark\"3\n" +
+	"\x04mark\x18\x03 \x01(\v2 .skerry.raftlog.v1.RetentionMarkR\x04mark\"u\n" +
 	"\rRetentionMark\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x12\n" +
-	"\x04seen\x18\x02 \x01(\x04R\x04seen\"\xbf\x01\n" +
+	"\x04seen\x18\x02 \x01(\x04R\x04seen\x12@\n" +
+	"\bstanding\x18\x03 \x03(\v2$.skerry.raftlog.v1.RetentionApprovalR\bstanding\"\xbf\x01\n" +
 	"\x0fRetentionRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x124\n" +
 	"\x04mark\x18\x02 \x01(\v2 .skerry.raftlog.v1.RetentionMarkR\x04mark\x12B\n" +
@@ -6248,7 +6388,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\x03\x12\x10\n" +
 	"\fSTATUS_ROUTE\x10\x04\x12\x17\n" +
 	"\x13STATUS_STALE_LEADER\x10\x05\x12\x13\n" +
-	"\x0fSTATUS_CONFLICT\x10\x06*\x80\x06\n" +
+	"\x0fSTATUS_CONFLICT\x10\x06*\x9c\x06\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6279,7 +6419,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x12KIND_FORGET_STRAYS\x10\x19\x12&\n" +
 	"\"KIND_DECIDE_REMEMBERING_COMPACTION\x10\x1a\x12\x19\n" +
 	"\x15KIND_ADD_TENANT_BLOCK\x10\x1b\x12\x1f\n" +
-	"\x1bKIND_FORGET_REPLACED_BLOCKS\x10\x1c*{\n" +
+	"\x1bKIND_FORGET_REPLACED_BLOCKS\x10\x1c\x12\x1a\n" +
+	"\x16KIND_CONFIRM_DELETIONS\x10\x1d*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6299,7 +6440,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6355,67 +6496,69 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*CompactionJob)(nil),         // 51: skerry.raftlog.v1.CompactionJob
 	(*JobState)(nil),              // 52: skerry.raftlog.v1.JobState
 	(*Tombstone)(nil),             // 53: skerry.raftlog.v1.Tombstone
-	(*Transfer)(nil),              // 54: skerry.raftlog.v1.Transfer
-	(*AcceptTransfers)(nil),       // 55: skerry.raftlog.v1.AcceptTransfers
-	(*OutgoingTransfer)(nil),      // 56: skerry.raftlog.v1.OutgoingTransfer
-	(*AcceptOutcomes)(nil),        // 57: skerry.raftlog.v1.AcceptOutcomes
-	(*AcceptOutcome)(nil),         // 58: skerry.raftlog.v1.AcceptOutcome
-	(*AckTransfers)(nil),          // 59: skerry.raftlog.v1.AckTransfers
-	(*TransferAck)(nil),           // 60: skerry.raftlog.v1.TransferAck
-	(*ImportTombstones)(nil),      // 61: skerry.raftlog.v1.ImportTombstones
-	(*ForgetStrays)(nil),          // 62: skerry.raftlog.v1.ForgetStrays
-	(*ImportOutcomes)(nil),        // 63: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 64: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 65: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 66: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 67: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 68: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 69: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 70: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 71: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 72: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 73: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 74: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 75: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 76: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 77: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 78: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 79: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 80: skerry.raftlog.v1.Result
-	(*v1.RangeRef)(nil),           // 81: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 82: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 83: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 84: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 85: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 86: skerry.cluster.v1.Restoration
-	(*v1.Comparison)(nil),         // 87: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 88: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 89: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 90: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 91: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 92: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 93: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 94: metastore.v1.BlockMeta
-	(*v1.RouteError)(nil),         // 95: skerry.cluster.v1.RouteError
+	(*ConfirmDeletions)(nil),      // 54: skerry.raftlog.v1.ConfirmDeletions
+	(*GoneObjects)(nil),           // 55: skerry.raftlog.v1.GoneObjects
+	(*Transfer)(nil),              // 56: skerry.raftlog.v1.Transfer
+	(*AcceptTransfers)(nil),       // 57: skerry.raftlog.v1.AcceptTransfers
+	(*OutgoingTransfer)(nil),      // 58: skerry.raftlog.v1.OutgoingTransfer
+	(*AcceptOutcomes)(nil),        // 59: skerry.raftlog.v1.AcceptOutcomes
+	(*AcceptOutcome)(nil),         // 60: skerry.raftlog.v1.AcceptOutcome
+	(*AckTransfers)(nil),          // 61: skerry.raftlog.v1.AckTransfers
+	(*TransferAck)(nil),           // 62: skerry.raftlog.v1.TransferAck
+	(*ImportTombstones)(nil),      // 63: skerry.raftlog.v1.ImportTombstones
+	(*ForgetStrays)(nil),          // 64: skerry.raftlog.v1.ForgetStrays
+	(*ImportOutcomes)(nil),        // 65: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 66: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 67: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 68: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 69: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 70: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 71: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 72: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 73: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 74: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 75: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 76: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 77: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 78: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 79: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 80: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 81: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 82: skerry.raftlog.v1.Result
+	(*v1.RangeRef)(nil),           // 83: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 84: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 85: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 86: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 87: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 88: skerry.cluster.v1.Restoration
+	(*v1.Comparison)(nil),         // 89: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 90: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 91: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 92: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 93: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 94: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 95: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 96: metastore.v1.BlockMeta
+	(*v1.RouteError)(nil),         // 97: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,  // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,  // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	81, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	82, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	83, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	82, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	82, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	83, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	84, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	85, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	84, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	84, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,  // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	82, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	82, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	82, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	84, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	84, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	84, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13, // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14, // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15, // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,  // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	82, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	82, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	84, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	84, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15, // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16, // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15, // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
@@ -6439,24 +6582,24 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	36, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
 	37, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
 	38, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	84, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	86, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
 	21, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	85, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	87, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
 	19, // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	86, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	88, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
 	20, // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	86, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	88, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
 	26, // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	87, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	88, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	89, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	90, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	90, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	89, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	90, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	91, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	92, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	92, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
 	24, // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	91, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	92, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	93, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	93, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	93, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	94, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	95, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	95, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
 	46, // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
 	47, // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
 	48, // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
@@ -6465,32 +6608,34 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	51, // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
 	45, // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
 	45, // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	94, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	96, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
 	50, // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
 	45, // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
 	45, // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
 	50, // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
 	51, // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	56, // 72: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	94, // 73: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	58, // 74: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	60, // 75: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	53, // 76: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
-	1,  // 77: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	77, // 78: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	66, // 79: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	68, // 80: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	68, // 81: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	72, // 82: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
-	4,  // 83: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	80, // 84: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
-	5,  // 85: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	95, // 86: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	55, // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
+	58, // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	96, // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	60, // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	62, // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	53, // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	1,  // 78: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	79, // 79: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	68, // 80: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	70, // 81: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	74, // 82: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
+	70, // 83: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	74, // 84: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	4,  // 85: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
+	82, // 86: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	5,  // 87: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
+	97, // 88: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -6533,7 +6678,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   75,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
