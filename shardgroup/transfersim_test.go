@@ -200,6 +200,7 @@ func (s *transferSim) replica(node int) *simReplica {
 	machine, err := s.store.machine()
 	must(err)
 	replica := &simReplica{machine: machine, node: node, time: s.clocks.nodes[node].Group()}
+	replica.time.Found()
 	replica.time.Led(true)
 	return replica
 }

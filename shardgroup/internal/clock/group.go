@@ -13,6 +13,8 @@ type Group struct {
 
 	// The replica knows a leader.
 	led bool
+	// The group is one of a new cluster's first, so it may start running time.
+	founding bool
 	// Whether the replica has ever lost a leader, and the clock's lag when it last did.
 	wasLed bool
 	lag    time.Duration
@@ -65,16 +67,25 @@ func (g *Group) Applied(logTime int64) {
 	g.advance(g.clock.now(), logTime)
 }
 
-// Now returns log time as an entry would make it now.
+// Found records that the group is one of those with which the cluster is created.
+func (g *Group) Found() {
+	g.clock.mu.Lock()
+	defer g.clock.mu.Unlock()
+	g.founding = true
+}
+
+// Now returns log time as an entry would make it now. That is 0 for a group that was added later and is still empty,
+// until the node learns the running time. If such a group started from the wall clock, all others would follow it there.
 func (g *Group) Now() time.Time {
 	c := g.clock
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
 	at := g.advance(now, 0)
-	if at == 0 { // the first group of a new cluster
-		at = c.follow(now)
+	if at != 0 || !g.founding && !g.directory {
+		return time.Unix(0, at)
 	}
+	at = c.follow(now)
 	if at == 0 { // the node has not compared clocks yet
 		at = c.guess(now)
 	}

@@ -85,6 +85,26 @@ func TestDataGroupsShareOneTime(t *testing.T) {
 	})
 }
 
+// A group may get its first entry just after all nodes have started, before its node has heard the running time.
+func TestAddedGroupDoesNotMoveTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped := time.Now()
+		time.Sleep(48 * time.Hour)
+		c := newCluster(3)
+		added := c.nodes[2].Group()
+		added.Applied(added.Now().UnixNano())
+		old := c.nodes[0].Group()
+		old.Applied(stopped.UnixNano())
+		c.beat(2)
+		wantPassed(t, "the group with data", stopped, old.Now(), 0)
+		wantPassed(t, "the added group", stopped, added.Now(), 0)
+
+		first := newCluster(3).nodes[0].Group()
+		first.Found()
+		wantPassed(t, "the first group of a new cluster", time.Now(), first.Now(), 0)
+	})
+}
+
 func TestRunningTimeCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped := time.Now()

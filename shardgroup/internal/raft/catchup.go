@@ -91,6 +91,9 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}
 	// A group that was made later begins without ranges, and one that is restored gets them after its data.
 	founding := h.options.Founding()
+	if slices.ContainsFunc(founding.GetGroups(), func(f *clusterv1.Group) bool { return f.GetGroupId() == g.GroupID }) {
+		g.Clock.Found()
+	}
 	for _, r := range founding.GetRanges() {
 		if r.GetGroupId() == g.GroupID && founding.GetCluster().GetRestoration() == nil {
 			init.Ranges = append(init.Ranges, r)
