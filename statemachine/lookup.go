@@ -44,6 +44,8 @@ type view struct {
 	ranges ranges.Table
 	moves  []*raftlogv1.Move
 	index  index.Reader
+	// Nil if nothing is remembered.
+	incarnations *incarnations
 }
 
 func newView(tx *kv.Tx, known *memory) (*view, error) {
@@ -55,7 +57,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &view{tx, h, table, under, index.NewReader(tx, known.index)}, nil
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), known.incarnations.Load()}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {

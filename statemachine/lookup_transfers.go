@@ -214,7 +214,10 @@ func (v *view) watermarks(in points.Set, tenants ...string) (*nodev1.Watermarks,
 		if tenant == "" {
 			continue
 		}
-		for mark, err := range table.WatermarksAt(in, tenant) {
+		for mark, err := range table.ProgressAt(in, tenant) {
+			if err == nil {
+				mark.Incarnation, err = v.incarnations.of(table, mark.Stream)
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -21,6 +21,7 @@ import (
 //	what                                  valid for                 bounded by
 //	what the last update left (group)     the next update           some thousand keys of each table
 //	its ranges (left)                     readers of that state     all of them
+//	incarnations of streams               all states                1,024 streams
 //	what was read of index shards         all states, by version    the node's Cache
 //	the store's own: where queues begin,  all states, by version    the store
 //	buckets that are there
@@ -34,7 +35,8 @@ type memory struct {
 	blocks *metastorev1.BlockDecoder
 	off    bool
 	// What readers need of it.
-	left atomic.Pointer[leftRanges]
+	left         atomic.Pointer[leftRanges]
+	incarnations atomic.Pointer[incarnations]
 }
 
 // leftRanges are the ranges that an update left. Updates replace a table, and never change one.
@@ -63,11 +65,14 @@ type groupState struct {
 }
 
 func newMemory(db *kv.DB, cache *Cache) *memory {
-	return &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
+	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
+	m.incarnations.Store(&incarnations{})
+	return m
 }
 
 // turnOff lets nothing be remembered from here on.
 func (m *memory) turnOff() {
+	m.incarnations.Store(nil)
 	m.forget()
 	m.index, m.off, m.db.NoMemory = index.NewCache(0).Group(), true, true
 }
@@ -75,6 +80,9 @@ func (m *memory) turnOff() {
 func (m *memory) forget() {
 	m.group = nil
 	m.left.Store(nil)
+	if m.incarnations.Load() != nil {
+		m.incarnations.Store(&incarnations{})
+	}
 	m.index.Clear()
 }
 

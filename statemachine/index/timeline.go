@@ -171,8 +171,9 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 	if rows == nil {
 		return nil
 	}
+	// Rows of segments are deleted all the time. Without the prefix, a seek would step over those of later owners, too.
 	prefix := ownerKey(owner)
-	cursor := rows.Cursor()
+	cursor := rows.PrefixCursor(prefix)
 	defer cursor.Release()
 	for level := 0; level <= maxLevel; level++ {
 		first := place{byte(level), earliestStart(query.Min, level)}

@@ -226,6 +226,22 @@ func (v View) Watermarks(spans []*clusterv1.RangeRef, tenant string) iter.Seq2[W
 // WatermarksAt is Watermarks for who asks about many tenants.
 func (v View) WatermarksAt(in points.Set, tenant string) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
+		for mark, err := range v.ProgressAt(in, tenant) {
+			if err == nil {
+				var stream Stream
+				stream, err = v.Stream(mark.Stream)
+				mark.Incarnation = stream.Incarnation
+			}
+			if !yield(mark, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// ProgressAt is WatermarksAt without the incarnations, each of which takes a read of another row.
+func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, error] {
+	return func(yield func(Watermark, error) bool) {
 		prefix := ownerKey(tenant)
 		for k, stored := range v.scan(prefix) {
 			shard, rest, err := shardOf(k[len(prefix)-1:])
@@ -238,11 +254,6 @@ func (v View) WatermarksAt(in points.Set, tenant string) iter.Seq2[Watermark, er
 			mark := Watermark{Stream: shard, Tenant: tenant}
 			if err == nil {
 				mark.Progress, err = decodeProgress(stored)
-			}
-			if err == nil {
-				var stream Stream
-				stream, err = v.Stream(shard)
-				mark.Incarnation = stream.Incarnation
 			}
 			if !yield(mark, err) || err != nil {
 				return

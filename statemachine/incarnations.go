@@ -1,0 +1,32 @@
+package statemachine
+
+import (
+	"math"
+	"sync/atomic"
+
+	"github.com/skerrydb/skerry/statemachine/outbox"
+)
+
+// incarnations caches the incarnations of streams. Without it, each query reads one row for each stream that has ever
+// held data of its tenant. An incarnation is set only by a restore, before any group owns the stream, and it moves with
+// the stream. So it is the same in all states in which a query may read it.
+//
+// A slot holds a stream's number in its upper half and the incarnation, which is never 0, in its lower half.
+type incarnations [1024]atomic.Uint64
+
+// of returns the incarnation of a stream that the group owns. A nil cache reads it each time.
+func (c *incarnations) of(table outbox.View, shard uint32) (uint64, error) {
+	if c == nil {
+		stream, err := table.Stream(shard)
+		return stream.Incarnation, err
+	}
+	slot := &c[shard%uint32(len(c))]
+	if held := slot.Load(); held != 0 && uint32(held>>32) == shard {
+		return held & math.MaxUint32, nil
+	}
+	stream, err := table.Stream(shard)
+	if err == nil && stream.Incarnation <= math.MaxUint32 {
+		slot.Store(uint64(shard)<<32 | stream.Incarnation)
+	}
+	return stream.Incarnation, err
+}

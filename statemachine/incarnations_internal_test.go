@@ -1,0 +1,41 @@
+package statemachine
+
+import (
+	"testing"
+
+	"github.com/skerrydb/skerry/statemachine/outbox"
+	"github.com/skerrydb/skerry/storage/kv"
+	"github.com/skerrydb/skerry/storage/kv/kvtest"
+)
+
+// Streams 0, 1024 and 2048 share a slot, and the incarnation of stream 7 does not fit into one.
+func TestIncarnationsAreCached(t *testing.T) {
+	stored := map[uint32]uint64{0: 2, 1024: 3, 2048: 4, 5: 6, 7: 1 << 40}
+	err := kvtest.DB(t, 1).Update(func(tx *kv.Tx) error {
+		w, err := outbox.NewWriter(tx)
+		if err != nil {
+			return err
+		}
+		for shard, incarnation := range stored {
+			if err := w.Reincarnate(shard, "acme", incarnation); err != nil {
+				return err
+			}
+		}
+		if err := w.Flush(); err != nil {
+			return err
+		}
+		cache := &incarnations{}
+		for _, shard := range []uint32{0, 0, 1024, 1024, 0, 2048, 5, 7, 7} {
+			if got, err := cache.of(outbox.NewView(tx), shard); got != stored[shard] || err != nil {
+				t.Errorf("stream %d: got %d, %v, want %d", shard, got, err, stored[shard])
+			}
+		}
+		if got, err := cache.of(outbox.View{}, 5); got != stored[5] || err != nil {
+			t.Errorf("without the table: got %d, %v, want the cached %d", got, err, stored[5])
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
