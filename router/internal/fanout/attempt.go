@@ -174,6 +174,7 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			defer func() { results <- r }()
 			defer j.leave()
 			defer j.background.Recover(panicText, j.name, &r.err)
+			growStack(0)
 			r = j.send(ctx, m, p, node, bound)
 		}()
 	}
@@ -205,6 +206,15 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			}
 		}
 	}
+}
+
+// growStack gives a new goroutine the stack that a read needs, while the stack has few frames. Otherwise it grows two or
+// three times deep inside gRPC or Pebble, and each time the runtime adjusts every frame.
+//
+//go:noinline
+func growStack(at int) byte {
+	var frame [16 << 10]byte
+	return frame[at]
 }
 
 // second chooses another replica for a slow call, or none, and enters for it.
