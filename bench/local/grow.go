@@ -31,6 +31,23 @@ func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, 
 			return even, err
 		}
 	}
+	return c.awaitCalm(ctx)
+}
+
+// Restart stops all nodes, starts them again, and waits until the leaders are spread.
+func (c *Cluster) Restart(ctx context.Context) error {
+	if err := c.Stop(); err != nil {
+		return err
+	}
+	if err := c.Start(ctx); err != nil {
+		return err
+	}
+	_, err := c.awaitCalm(ctx)
+	return err
+}
+
+// awaitCalm waits until no replica or leader has moved for a while, and returns the moment of the last change.
+func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 	even = time.Now()
 	for last := ""; len(c.nodes) > 1 && time.Since(even) < calm; {
 		state, err := c.state(ctx)

@@ -99,12 +99,32 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	if err := r.awaitIdle(ctx); err != nil {
 		return err
 	}
+	if err := r.restart(ctx); err != nil {
+		return err
+	}
 	// The first queries fill the caches of all replicas.
 	r.Step("warm-up")
 	o := r.paced(r.queryCallers())
 	o.Duration = r.Duration / 2
 	m, err := r.session.SmallQueries(ctx, o)
 	return errors.Join(r.noteCalls(queries+", warm-up", o.Callers, m, err), r.limit())
+}
+
+// restart makes all nodes write their memtables to disk. All sizes get the same blocks, so three nodes have flushed
+// most of them by now and nine nodes none, and a read of a memtable steps over every earlier version of its rows.
+func (r *run) restart(ctx context.Context) error {
+	if r.cluster == nil {
+		return nil
+	}
+	r.Step("restart")
+	if err := r.cluster.Restart(ctx); err != nil {
+		return err
+	}
+	r.PIDs = r.cluster.PIDs()
+	for _, conn := range r.conns {
+		conn.ResetConnectBackoff()
+	}
+	return nil
 }
 
 // awaitIdle waits until the nodes have delivered and flushed the results of compaction, which would otherwise count
