@@ -123,12 +123,13 @@ const listPage = 1000
 
 var errListStalled = errors.New("the list does not go on")
 
-// walk lists, without a bound of its whole time, but with one until the next name.
+// walk lists, without a bound of its whole time, but with one until the next name or page.
 func (r *Recovery) walk(ctx context.Context, options objects.ListOptions, each func(objects.Entry)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watchdog := time.AfterFunc(r.options.ListTimeout, func() { cancel(errListStalled) })
 	defer watchdog.Stop()
+	ctx = objects.WithListProgress(ctx, func() { watchdog.Reset(r.options.ListTimeout) })
 	names := 0
 	r.metrics.lists.Inc()
 	for entry, err := range r.bucket.List(ctx, options) {

@@ -59,7 +59,7 @@ type Options struct {
 	// Bounds of reading an object, adding a block, and of changing an object, with
 	// what the object store repeats by itself. Default 30 s.
 	Timeout time.Duration
-	// Bounds the time until a list tells the next name. Default 45 s.
+	// Bounds the time until a list returns the next name or page. Default 45 s.
 	ListTimeout time.Duration
 	// An entry that fails waits for that long, twice as long each time. Default one
 	// and 40 intervals.

@@ -21,6 +21,7 @@ func check(ctx context.Context, bucket Bucket) error { return checkAs(ctx, bucke
 func newCheckName() string { return "skerry-check-" + rand.Text() }
 
 func checkAs(ctx context.Context, bucket Bucket, name string) (err error) {
+	ctx = checking(ctx)
 	defer func() {
 		// A Put that failed may have left the object, and whoever asked may be
 		// gone by now. The first fault says more than a second one here.

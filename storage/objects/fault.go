@@ -31,7 +31,7 @@ var remedies = map[Cause]string{
 	CauseClock:       "set the machine's clock, and keep it right with NTP",
 	CauseRegion:      "set the region and the endpoint of the bucket",
 	CauseMissing:     "create the bucket, or correct its name in the settings",
-	CauseThrottled:   "see who else loads the bucket, or have its limits raised",
+	CauseThrottled:   "see who else loads the bucket, or have its limits raised; to wait longer for it, raise -objects.max-attempts",
 	CauseSlow:        "look at the store's load and the network; if it cannot be faster, raise -objects.timeout",
 	CauseFailing:     "check the endpoint, the network, the certificates, and whether the store is up",
 }

@@ -1,7 +1,9 @@
 package objects
 
 import (
+	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 )
@@ -9,41 +11,99 @@ import (
 // pageEntries is how many entries one request asks for: the most there are.
 const pageEntries = 1000
 
-// pagedList yields the pages of a service as Bucket promises.
-type pagedList struct {
-	options ListOptions
-	yield   func(Entry, error) bool
-	page    []Entry
-	last    string // that was yielded, or what to begin after
-	over    bool   // the caller wants no more
+// A pageFunc fetches one page of a list, in any order, and returns the token of the next page.
+// The token is empty for the first page and after the last. A page may be empty although more follow.
+type pageFunc func(ctx context.Context, options ListOptions, token string) (page []Entry, next string, err error)
+
+// paged is a bucket whose lists can be resumed at a page's token.
+type paged interface {
+	listPage(ctx context.Context, options ListOptions, token string) (page []Entry, next string, err error)
 }
 
-// add takes an entry into the page. It leaves out what is no name, such as the
-// empty objects that stand for directories.
-func (l *pagedList) add(entry Entry) {
-	if checkName(strings.TrimSuffix(entry.Name, "/")) != nil || !entry.Prefix && strings.HasSuffix(entry.Name, "/") {
-		return
-	}
-	l.page = append(l.page, entry)
+type listProgressKey struct{}
+
+// WithListProgress returns a context whose lists call progress after each page that a store returns, on the
+// goroutine that reads the list. A store may return many pages without an entry, so a caller that watches
+// for stalled lists cannot go by entries alone.
+func WithListProgress(ctx context.Context, progress func()) context.Context {
+	return context.WithValue(ctx, listProgressKey{}, progress)
 }
 
-// flush yields a whole page. In it, prefixes follow all objects; over all pages,
-// each must come after the one before.
-func (l *pagedList) flush() error {
-	slices.SortStableFunc(l.page, func(a, b Entry) int { return strings.Compare(a.Name, b.Name) })
-	for _, entry := range l.page {
-		if entry.Name <= l.last {
-			if entry.Name < l.last && l.last != l.options.After {
-				return fmt.Errorf("%w: it lists %q after %q: entries would be lost", ErrUnsupported, entry.Name, l.last)
-			}
-			continue // a prefix of several pages, or of what comes before
+// listPages yields the pages of a store as Bucket promises. It keeps one page in memory.
+func listPages(ctx context.Context, options ListOptions, fetch pageFunc) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		if err := yieldPages(ctx, options, fetch, yield); err != nil {
+			yield(Entry{}, err)
 		}
-		l.last = entry.Name
-		if !l.yield(entry, nil) {
-			l.over = true
+	}
+}
+
+func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield func(Entry, error) bool) error {
+	if err := checkList(options); err != nil {
+		return err
+	}
+	progress, _ := ctx.Value(listProgressKey{}).(func())
+	var last, token, earlierToken string
+	for number := 1; ; number++ {
+		page, next, err := fetch(ctx, options, token)
+		if err != nil {
+			return err
+		}
+		if progress != nil {
+			progress()
+		}
+		for _, entry := range sortedEntries(page, options.After) {
+			if entry.Name < last {
+				return fmt.Errorf("%w: it lists %q after %q: entries would be lost", ErrUnsupported, entry.Name, last)
+			}
+			// A common prefix may appear on several pages.
+			if entry.Name != last && !yield(entry, nil) {
+				return nil
+			}
+			last = entry.Name
+		}
+		if next == "" {
 			return nil
 		}
+		// Remembering the tokens of pages 1, 2, 4, 8, ... finds a cycle of any length.
+		if next == token || next == earlierToken {
+			return fmt.Errorf("%w: it returns the same pages of a list again and again", ErrUnsupported)
+		}
+		if number&(number-1) == 0 {
+			earlierToken = next
+		}
+		token = next
 	}
-	l.page = l.page[:0]
-	return nil
+}
+
+// sortedEntries returns the entries of a page that come after a name. It sorts them, because stores list
+// common prefixes after all objects. It drops invalid names, such as the empty objects that stand for directories.
+func sortedEntries(page []Entry, after string) []Entry {
+	page = slices.DeleteFunc(page, func(entry Entry) bool {
+		name, slash := strings.CutSuffix(entry.Name, "/")
+		return entry.Name <= after || checkName(name) != nil || slash && !entry.Prefix
+	})
+	slices.SortStableFunc(page, func(a, b Entry) int { return strings.Compare(a.Name, b.Name) })
+	return page
+}
+
+// pagesOf returns the pages of any bucket. If the bucket has no tokens, the last name of a page is the token.
+func pagesOf(bucket Bucket) pageFunc {
+	if store, ok := bucket.(paged); ok {
+		return store.listPage
+	}
+	return func(ctx context.Context, options ListOptions, token string) (page []Entry, next string, err error) {
+		options.After = max(options.After, token)
+		for entry, err := range bucket.List(ctx, options) {
+			if err != nil && len(page) == 0 {
+				return nil, "", err
+			}
+			// The entries before an error are right. If the error lasts, the next page returns it.
+			if err != nil || len(page) == pageEntries {
+				return page, page[len(page)-1].Name, nil
+			}
+			page = append(page, entry)
+		}
+		return page, "", nil
+	}
 }

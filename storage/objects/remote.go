@@ -174,34 +174,10 @@ func (r *remote) read(ctx context.Context, name string, wanted Span) (answered, 
 }
 
 func (r *remote) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		if err := checkList(options); err != nil {
-			yield(Entry{}, err)
-			return
-		}
-		if err := r.list(ctx, &pagedList{options: options, last: options.After, yield: yield}); err != nil {
-			yield(Entry{}, r.translate(ctx, err, operationList, options.Prefix))
-		}
-	}
+	return listPages(ctx, options, r.listPage)
 }
 
-func (r *remote) list(ctx context.Context, list *pagedList) error {
-	for token := ""; ; {
-		page, next, err := r.service.Page(ctx, list.options, token, r.page)
-		if err != nil {
-			return err
-		}
-		for _, entry := range page {
-			if entry.Name > list.options.After {
-				list.add(entry)
-			}
-		}
-		if err := list.flush(); err != nil || list.over || next == "" {
-			return err
-		}
-		if next == token {
-			return fmt.Errorf("%w: it answers the same page of a list again and again", ErrUnsupported)
-		}
-		token = next
-	}
+func (r *remote) listPage(ctx context.Context, options ListOptions, token string) ([]Entry, string, error) {
+	page, next, err := r.service.Page(ctx, options, token, r.page)
+	return page, next, r.translate(ctx, err, operationList, options.Prefix)
 }

@@ -12,16 +12,20 @@ import (
 )
 
 // RetryOptions bound how long an operation may take: Attempts times Timeout, and
-// the waits between them. Zeros mean the defaults: 10 s, 3 attempts, waits of up
-// to 100 ms, 200 ms, and so on up to 2 s.
+// the waits between them, plus ThrottleLimit. Zeros mean the defaults: 10 s, 3 attempts,
+// waits of up to 100 ms, 200 ms, and so on up to 2 s.
 type RetryOptions struct {
-	// Timeout is for one attempt; of lists, for what comes next.
+	// Timeout is for one attempt; of lists, for one page.
 	Timeout  time.Duration
 	Attempts int
 	// FirstWait is the longest first wait. Each is drawn from nothing to its
 	// longest, which doubles each time: many who failed together do not come back
 	// together.
 	FirstWait time.Duration
+	// ThrottleLimit is how long an operation is repeated while the store throttles it. Those
+	// attempts do not count against Attempts. Zero is four times Attempts times Timeout. With
+	// a negative limit, throttling counts like any other failure.
+	ThrottleLimit time.Duration
 }
 
 const longestWait = 2 * time.Second
@@ -38,9 +42,8 @@ type retrying struct {
 
 // Retrying returns a bucket that tries again what failed for reasons that pass,
 // and bounds how long it takes. It tries all of it again except PutIfAbsent: that
-// may have been done, and would be refused then for what it did itself. A list
-// goes on behind the last entry that it yielded; each entry gives it new
-// attempts.
+// may have been done, and would be refused then for what it did itself. Each page
+// of a list is an operation of its own, so a list resumes at the page that failed.
 func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer) (Bucket, error) {
 	if options.Timeout <= 0 {
 		options.Timeout = 10 * time.Second
@@ -50,6 +53,9 @@ func Retrying(bucket Bucket, options RetryOptions, metrics prometheus.Registerer
 	}
 	if options.FirstWait <= 0 {
 		options.FirstWait = 100 * time.Millisecond
+	}
+	if options.ThrottleLimit == 0 {
+		options.ThrottleLimit = 4 * time.Duration(options.Attempts) * options.Timeout
 	}
 	retries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_objects_retries_total", Help: "Attempts at operations on the object store after one that failed, by operation.",
@@ -67,19 +73,14 @@ func passes(err error) bool {
 	return err != nil
 }
 
-// wait lets time pass before another attempt; false if there is to be none.
-func (r *retrying) wait(ctx context.Context, operation string, failed int) bool {
-	if failed >= r.options.Attempts {
-		return false
-	}
-	longest := min(longestWait, r.options.FirstWait<<(failed-1))
-	timer := time.NewTimer(rand.N(longest))
+// sleep reports whether the context has outlasted the wait.
+func sleep(ctx context.Context, wait time.Duration) bool {
+	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return false
 	case <-timer.C:
-		r.retries.WithLabelValues(operation).Inc()
 		return true
 	}
 }
@@ -91,12 +92,54 @@ func (r *retrying) once(ctx context.Context, operation func(ctx context.Context)
 }
 
 func (r *retrying) do(ctx context.Context, name string, operation func(ctx context.Context) error) error {
-	for failed := 1; ; failed++ {
-		err := r.once(ctx, operation)
-		if !passes(err) || ctx.Err() != nil || !r.wait(ctx, name, failed) {
+	started := time.Now()
+	failed, throttled := 0, 0
+	for {
+		var header retryAfter
+		err := r.once(context.WithValue(ctx, retryAfterKey{}, &header), operation)
+		if !passes(err) || ctx.Err() != nil {
 			return err
 		}
+		asked := time.Duration(header.wait.Load())
+		if asked > 0 && CauseOf(err) == CauseFailing {
+			err = CauseThrottled.Mark(err)
+		}
+		var wait time.Duration
+		if CauseOf(err) == CauseThrottled && r.options.ThrottleLimit > 0 && !isCheck(ctx) {
+			throttled++
+			wait = throttledWait(r.options.FirstWait, throttled, asked)
+			if wait > r.timeLeft(ctx, started) {
+				return stillThrottled(err, time.Since(started), asked)
+			}
+		} else {
+			failed++
+			if failed >= r.options.Attempts {
+				return err
+			}
+			wait = rand.N(doubled(r.options.FirstWait, failed-1, longestWait))
+		}
+		if !sleep(ctx, wait) {
+			return err
+		}
+		r.retries.WithLabelValues(name).Inc()
 	}
+}
+
+// timeLeft returns how much longer an operation may wait for throttling to end.
+func (r *retrying) timeLeft(ctx context.Context, started time.Time) time.Duration {
+	left := r.options.ThrottleLimit - time.Since(started)
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(left, time.Until(deadline))
+	}
+	return left
+}
+
+func stillThrottled(err error, tried, asked time.Duration) error {
+	err = fmt.Errorf("%w; gave up after %s of throttling", err, tried.Round(time.Second))
+	if asked > 0 {
+		return fmt.Errorf("%w, as the store asks to wait another %s", err, asked.Round(time.Second))
+	}
+	return err
 }
 
 func (r *retrying) Get(ctx context.Context, name string, limit int64) (content []byte, err error) {
@@ -136,48 +179,14 @@ func (r *retrying) Attributes(ctx context.Context, name string) (attributes Attr
 }
 
 func (r *retrying) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		options := options
-		for failed := 1; ; failed++ {
-			last, over, err := r.listOnce(ctx, options, yield)
-			if over {
-				return
-			}
-			if last != options.After {
-				options.After, failed = last, 1
-			}
-			if passes(err) && ctx.Err() == nil && r.wait(ctx, operationList, failed) {
-				continue
-			}
-			if err != nil {
-				yield(Entry{}, err)
-			}
-			return
-		}
-	}
-}
-
-// listOnce yields what comes, up to a fault, and returns the last entry's name;
-// over if the caller wants no more.
-func (r *retrying) listOnce(ctx context.Context, options ListOptions, yield func(Entry, error) bool) (last string, over bool, err error) {
-	last = options.After
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	// It runs while the store is to answer, not while the caller works.
-	timer := time.AfterFunc(r.options.Timeout, func() { cancel(fmt.Errorf("%w: %s", errTimeout, r.options.Timeout)) })
-	defer timer.Stop()
-	for entry, err := range r.inner.List(ctx, options) {
-		timer.Stop()
-		if err != nil {
-			return last, false, err
-		}
-		last = entry.Name
-		if !yield(entry, nil) {
-			return last, true, nil
-		}
-		timer.Reset(r.options.Timeout)
-	}
-	return last, false, nil
+	fetch := pagesOf(r.inner)
+	return listPages(ctx, options, func(ctx context.Context, options ListOptions, token string) (page []Entry, next string, err error) {
+		err = r.do(ctx, operationList, func(ctx context.Context) error {
+			page, next, err = fetch(ctx, options, token)
+			return err
+		})
+		return page, next, err
+	})
 }
 
 // Check tries its own operations again, by way of the others.

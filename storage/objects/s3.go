@@ -77,6 +77,8 @@ var _ Bucket = (*S3)(nil)
 
 // OpenS3 uses a bucket. It does not try to reach it: see Check.
 func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
+	// A user and a password before the host are never sent, and must not reach messages.
+	options.Endpoint = options.Endpoint[strings.LastIndex(options.Endpoint, "@")+1:]
 	lookup, known := s3Lookups[options.Lookup]
 	switch {
 	case options.Endpoint == "":
@@ -107,7 +109,7 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 		// One attempt: what it retries by itself includes what may have happened
 		// already, such as conditional puts, and leaves out bodies that end early.
 		MaxRetries: 1,
-		Transport:  dated{skew, transport},
+		Transport:  singlePage{dated{skew, transport}},
 	})
 	if err != nil {
 		return nil, err

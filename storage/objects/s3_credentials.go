@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"regexp"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -49,13 +50,19 @@ func (f *credentialsFile) RetrieveWithCredContext(cc *credentials.CredContext) (
 	return value, nil
 }
 
+// quotesLine matches the errors of the library's parser that quote a line of the file, which may hold the secret.
+var quotesLine = regexp.MustCompile(`^(key-value delimiter not found|empty key name|missing closing key quote|unclosed section)`)
+
 // explain names a cause that the library does not see.
 func (f *credentialsFile) explain(info os.FileInfo, err error) error {
-	if !info.Mode().IsRegular() || info.Size() > 1<<20 {
-		return err
+	if info.Mode().IsRegular() && info.Size() <= 1<<20 {
+		content, readErr := os.ReadFile(f.Filename)
+		if readErr == nil && bytes.IndexByte(content, 0) >= 0 {
+			return fmt.Errorf("credentials file %s is in UTF-16, or no text: save it as UTF-8", f.Filename)
+		}
 	}
-	if content, fault := os.ReadFile(f.Filename); fault == nil && bytes.IndexByte(content, 0) >= 0 {
-		return fmt.Errorf("credentials file %s is in UTF-16, or no text: save it as UTF-8", f.Filename)
+	if problem := quotesLine.FindString(err.Error()); problem != "" {
+		return fmt.Errorf("credentials file %s: %s: want the line [default], and lines of the form NAME = VALUE", f.Filename, problem)
 	}
 	return err
 }

@@ -48,6 +48,12 @@ func TestCredentialsComeFromAFileThatChanges(t *testing.T) {
 	if err := bucket.Check(t.Context()); !errors.Is(err, objects.ErrRefused) {
 		t.Errorf("with a wrong secret again: %v", err)
 	}
+	if err := os.WriteFile(file, []byte("[default]\naws_secret_access_key hush\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := openS3(t, fromFile).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "NAME = VALUE") || strings.Contains(err.Error(), "hush") {
+		t.Errorf("with a line that lacks its equals sign: %v", err)
+	}
 	if err := os.WriteFile(file, []byte("\xff\xfe[\x00d\x00"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -75,5 +81,11 @@ func TestOpenS3RefusesWhatCannotBe(t *testing.T) {
 		if _, err := objects.OpenS3(options, prometheus.NewRegistry()); err == nil {
 			t.Errorf("%+v", options)
 		}
+	}
+}
+
+func TestS3DoesNotShowAPasswordInItsEndpoint(t *testing.T) {
+	if got := openS3(t, objects.S3Options{Endpoint: "key:hush@127.0.0.1:1", Bucket: "bucket"}).String(); got != "s3://bucket at 127.0.0.1:1" {
+		t.Error(got)
 	}
 }

@@ -64,6 +64,7 @@ var s3Causes = map[string]Cause{
 	"NoSuchBucket": CauseMissing, "SignatureDoesNotMatch": CauseCredentials, "RequestTimeTooSkewed": CauseClock,
 	"PermanentRedirect": CauseRegion, "InvalidRegion": CauseRegion, "IllegalLocationConstraintException": CauseRegion,
 	"SlowDown": CauseThrottled, "Throttling": CauseThrottled, "ThrottlingException": CauseThrottled, "RequestThrottled": CauseThrottled, "RequestLimitExceeded": CauseThrottled,
+	"SlowDownRead": CauseThrottled, "SlowDownWrite": CauseThrottled, // MinIO's
 }
 
 // keyErrors are about keys that are being replaced, or were not yet known everywhere.

@@ -131,7 +131,7 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 	}
 	does := f.operations(content)
 	faults := map[string]objectstest.Fault{
-		"500": {Status: 500}, "503": {Status: 503}, "429": {Status: 429}, "408": {Status: 408}, "409": {Status: 409}, "lost": {Lost: true},
+		"500": {Status: 500}, "503": {Status: 503}, "408": {Status: 408}, "409": {Status: 409}, "lost": {Lost: true},
 		"old keys": {Status: 400, Page: "<Error><Code>ExpiredToken</Code></Error>"}, "new keys": {Status: 403, Page: "<Error><Code>InvalidAccessKeyId</Code></Error>"},
 		"slow request": {Status: 400, Page: "<Error><Code>RequestTimeout</Code></Error>"},
 		"no route":     {Status: 404, Page: page}, "no words": {Status: 404}, "other XML": {Status: 404, Page: "<?xml version='1.0'?><html><Code>NoSuchKey</Code></html>"},

@@ -2,8 +2,10 @@ package objects
 
 import (
 	"context"
+	"encoding/xml"
+	"io"
 	"iter"
-	"net/http/httptrace"
+	"net/http"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -11,46 +13,70 @@ import (
 
 // List is Bucket's. It keeps one page in memory.
 func (s *S3) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		if err := checkList(options); err != nil {
-			yield(Entry{}, err)
-			return
-		}
-		list := pagedList{options: options, last: options.After, yield: yield}
-		if err := s.list(ctx, &list); err != nil && !list.over {
-			yield(Entry{}, s.s3Error(ctx, err, "list", ""))
-		}
-	}
+	return listPages(ctx, options, s.listPage)
 }
 
-// list fails unless it came to the end.
-func (s *S3) list(ctx context.Context, list *pagedList) error {
-	// Where a page ends cannot be seen otherwise. Requests are made by the
-	// goroutine that asks for the next entry.
-	page := 0
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GetConn: func(string) { page++ }})
-	noOwner, seen := false, page
-	for found := range s.core.ListObjectsIter(traced, s.bucket, minio.ListObjectsOptions{
-		Prefix: list.options.Prefix, Recursive: !list.options.Delimited, StartAfter: list.options.After, MaxKeys: s.page, FetchOwner: &noOwner,
+func (s *S3) listPage(ctx context.Context, options ListOptions, token string) ([]Entry, string, error) {
+	wanted := &wantedPage{token: token}
+	var page []Entry
+	for found := range s.core.ListObjectsIter(context.WithValue(ctx, wantedPageKey{}, wanted), s.bucket, minio.ListObjectsOptions{
+		Prefix: options.Prefix, Recursive: !options.Delimited, StartAfter: options.After, MaxKeys: s.page, FetchOwner: new(false),
 	}) {
-		// Also if it failed to get another page: what came before is right, and who
-		// tries again goes on behind it.
-		if page != seen || found.Err != nil {
-			if err := list.flush(); err != nil || list.over {
-				return err
-			}
-			seen = page
-		}
 		if found.Err != nil {
-			return found.Err
+			return nil, "", s.s3Error(ctx, found.Err, operationList, "")
 		}
 		// Common prefixes have nothing but their name.
-		common := list.options.Delimited && strings.HasSuffix(found.Key, "/") && found.LastModified.IsZero()
-		list.add(Entry{Name: found.Key, Prefix: common, Size: found.Size, Modified: found.LastModified})
+		common := options.Delimited && strings.HasSuffix(found.Key, "/") && found.LastModified.IsZero()
+		page = append(page, Entry{Name: found.Key, Prefix: common, Size: found.Size, Modified: found.LastModified})
 	}
-	// It ends without a word if it was cancelled.
-	if err := context.Cause(ctx); err != nil {
-		return err
+	// The library ends a cancelled list without an error.
+	if err := ctx.Err(); err != nil {
+		return nil, "", s.s3Error(ctx, err, operationList, "")
 	}
-	return list.flush()
+	return page, wanted.next, nil
+}
+
+// wantedPage is the state of one call of listPage.
+type wantedPage struct {
+	token, next string
+	requested   bool
+}
+
+type wantedPageKey struct{}
+
+// singlePage makes the client library's list fetch one page, at a given token. The library's iterator neither takes
+// nor returns a token, and its call that does takes no context. So this transport answers the iterator's other requests
+// itself: the first with an empty page that leads to the wanted one, and the one after that with an empty last page.
+type singlePage struct{ next http.RoundTripper }
+
+func (s singlePage) RoundTrip(request *http.Request) (*http.Response, error) {
+	wanted, listing := request.Context().Value(wantedPageKey{}).(*wantedPage)
+	if !listing || !request.URL.Query().Has("list-type") {
+		return s.next.RoundTrip(request)
+	}
+	token := request.URL.Query().Get("continuation-token")
+	switch {
+	case wanted.requested:
+		wanted.next = token
+		return emptyPage(request, "")
+	case token != wanted.token:
+		return emptyPage(request, wanted.token)
+	}
+	wanted.requested = true
+	return s.next.RoundTrip(request)
+}
+
+func emptyPage(request *http.Request, next string) (*http.Response, error) {
+	body, err := xml.Marshal(struct {
+		XMLName               xml.Name `xml:"ListBucketResult"`
+		IsTruncated           bool
+		NextContinuationToken string
+	}{IsTruncated: next != "", NextContinuationToken: next})
+	if err != nil {
+		return nil, err
+	}
+	return &http.Response{
+		StatusCode: http.StatusOK, Header: http.Header{}, Request: request,
+		Body: io.NopCloser(strings.NewReader(string(body))), ContentLength: int64(len(body)),
+	}, nil
 }

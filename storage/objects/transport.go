@@ -19,7 +19,7 @@ const (
 // newTransport is made for many small requests to one host.
 func newTransport(insecureSkipVerify bool) *http.Transport {
 	return &http.Transport{
-		Proxy:               http.ProxyFromEnvironment,
+		Proxy:               proxyFor,
 		DialContext:         (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
 		TLSClientConfig:     &tls.Config{InsecureSkipVerify: insecureSkipVerify},
 		TLSHandshakeTimeout: 10 * time.Second,
@@ -47,7 +47,7 @@ func (s *skew) explain(cause Cause, err error) error {
 	return CauseClock.Mark(fmt.Errorf("%w; this machine's clock is %s %s the store's", err, ahead.Abs(), way))
 }
 
-// dated notes the dates of answers.
+// dated notes what responses say about time: their date, and Retry-After.
 type dated struct {
 	skew *skew
 	next http.RoundTripper
@@ -61,5 +61,6 @@ func (d dated) RoundTrip(request *http.Request) (*http.Response, error) {
 	if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
 		d.skew.ahead.Store(int64(time.Since(date)))
 	}
+	noteRetryAfter(request.Context(), response)
 	return response, nil
 }

@@ -105,3 +105,20 @@ func TestCertificatesAreVerified(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Retry-After must get from each service's response to the retries, whatever library is in between.
+func TestRetryAfterIsReadFromEveryService(t *testing.T) {
+	m := newMock(t)
+	m.serve(xmlError(503, "Busy", "", "Retry-After", "3600"))
+	for service, connector := range m.connectors() {
+		remote := &objects.RemoteOptions{Connector: confined{connector, m}, Bucket: "b", InsecureSkipVerify: true}
+		if service == "cos" {
+			remote.Bucket = ""
+		}
+		for operation, err := range tryAll(t, open(t, objects.Options{Remote: remote})) {
+			if objects.CauseOf(err) != objects.CauseThrottled || !strings.Contains(err.Error(), "asks to wait another 1h0m0s") {
+				t.Errorf("%s, %s: %v", service, operation, err)
+			}
+		}
+	}
+}

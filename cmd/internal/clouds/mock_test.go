@@ -132,7 +132,7 @@ func (m *mock) open(t *testing.T, connector objects.Connector) objects.Bucket {
 	if _, ok := connector.(cos.Options); ok {
 		remote.Bucket = ""
 	}
-	return open(t, objects.Options{Remote: remote, Retry: objects.RetryOptions{Attempts: attempts, FirstWait: time.Millisecond}})
+	return open(t, objects.Options{Remote: remote, Retry: objects.RetryOptions{Attempts: attempts, FirstWait: time.Millisecond, ThrottleLimit: -1}})
 }
 
 // confined lets requests for tokens trust the mock, and reach nothing else.

@@ -64,6 +64,7 @@ func TestListsThatCannotBeTrusted(t *testing.T) {
 	m := newMock(t)
 	for kind, pages := range map[string]http.HandlerFunc{
 		"without end":  azurePage("", "same"),
+		"in a circle":  inTurn(azurePage("", "a"), azurePage("", "b"), azurePage("", "c"), azurePage("", "b")),
 		"out of order": inTurn(azurePage("<Blob><Name>a/x</Name></Blob>", "2"), azurePage("<Blob><Name>a-b/x</Name></Blob>", "")),
 	} {
 		m.serve(pages)

@@ -49,6 +49,7 @@ func setUpCheckBucket(set *flag.FlagSet) cli.Action {
 		if _, err := os.Stat(options.Folder); err == nil {
 			options.Existing = false
 		}
+		options.Retry.ThrottleLimit = -1 // a check reports throttling, and does not wait for its end
 		store, err := objects.Open(options, prometheus.NewRegistry())
 		if err != nil {
 			return err

@@ -1,0 +1,69 @@
+package objects
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"sync/atomic"
+	"time"
+)
+
+// longestThrottledWait caps the backoff for a store that throttles. Retry-After may ask for more.
+const longestThrottledWait = 10 * time.Second
+
+// retryAfter carries the header Retry-After from the transport to the attempt that made the request,
+// because the errors of the clouds' libraries drop it.
+type retryAfter struct{ wait atomic.Int64 }
+
+type retryAfterKey struct{}
+
+// noteRetryAfter records how long a failed response asks the client to wait.
+func noteRetryAfter(ctx context.Context, response *http.Response) {
+	asked, ok := ctx.Value(retryAfterKey{}).(*retryAfter)
+	if ok && response.StatusCode >= http.StatusBadRequest {
+		asked.wait.Store(int64(parseRetryAfter(response.Header)))
+	}
+}
+
+// parseRetryAfter returns 0 if the header is missing or invalid. A date counts by the store's clock.
+func parseRetryAfter(header http.Header) time.Duration {
+	value := header.Get("Retry-After")
+	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	until, err := http.ParseTime(value)
+	if err != nil {
+		return 0
+	}
+	now, err := http.ParseTime(header.Get("Date"))
+	if err != nil {
+		now = time.Now()
+	}
+	return min(max(0, until.Sub(now)), math.MaxUint32*time.Second) // so that sums cannot overflow
+}
+
+// throttledWait returns the wait after the nth throttled attempt. It is at least what the store asked for.
+// The random part keeps callers that were throttled together from coming back together.
+func throttledWait(first time.Duration, n int, asked time.Duration) time.Duration {
+	backoff := doubled(first, n, longestThrottledWait)
+	return max(asked, backoff/2) + rand.N(backoff/2+1)
+}
+
+// doubled doubles a wait n times, up to a cap.
+func doubled(wait time.Duration, n int, most time.Duration) time.Duration {
+	for ; n > 0 && wait < most; n-- {
+		wait *= 2
+	}
+	return min(wait, most)
+}
+
+type checkingKey struct{}
+
+// checking marks the operations of a check. They do not wait for throttling to end: the check is to report it.
+func checking(ctx context.Context) context.Context {
+	return context.WithValue(ctx, checkingKey{}, true)
+}
+
+func isCheck(ctx context.Context) bool { return ctx.Value(checkingKey{}) != nil }
