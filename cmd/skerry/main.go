@@ -32,6 +32,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/redact"
 	"github.com/skerrydb/skerry/cmd/internal/server"
 )
 
@@ -68,7 +69,7 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 	if err == nil || errors.Is(err, config.ErrPrinted) {
 		return exitOK
 	}
-	fmt.Fprintln(std.Err, "skerry:", output.OneLine(err.Error()))
+	fmt.Fprintln(std.Err, "skerry:", output.OneLine(redact.Message(err.Error(), args)))
 	var usage *flags.UsageError
 	if errors.As(err, &usage) {
 		return exitUsage

@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/clouds/cos"
 	"github.com/skerrydb/skerry/cmd/internal/clouds/gcs"
 	"github.com/skerrydb/skerry/cmd/internal/clouds/swift"
+	"github.com/skerrydb/skerry/cmd/internal/redact"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -188,7 +189,7 @@ func together(v, other *string, name string) func() error {
 }
 
 // hidden is what is shown of secrets.
-const hidden = "********"
+const hidden = redact.Hidden
 
 // secret is a text that is not shown.
 type secret string

@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skerrydb/skerry/cmd/internal/redact"
 	"github.com/skerrydb/skerry/cmd/internal/textfile"
 )
 
@@ -75,6 +76,9 @@ func (r *yamlReader) document(source []byte) error {
 	var document, second yaml.Node
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
 		return nil
+	} else if err != nil && strings.Contains(err.Error(), "unknown anchor") {
+		// The parser's error quotes the value, which may be a secret.
+		return errors.New("a value starts with *, but no anchor (&NAME) has that name: define the anchor, or put the value in quotes")
 	} else if err != nil {
 		return err
 	}
@@ -88,6 +92,12 @@ func (r *yamlReader) document(source []byte) error {
 }
 
 func (r *yamlReader) fault(node *yaml.Node, format string, args ...any) {
+	// A secret may have become part of a key or of another value, for want of a space after its colon.
+	for i, arg := range args {
+		if text, ok := arg.(string); ok {
+			args[i] = redact.Value(text)
+		}
+	}
 	if len(r.faults) < faultsMax {
 		r.faults = append(r.faults, fmt.Errorf("%s: line %d: %w", r.name, node.Line, fmt.Errorf(format, args...)))
 	}

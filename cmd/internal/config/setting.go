@@ -5,11 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/redact"
 )
 
 // setting is one row of a command's table.
@@ -31,12 +31,9 @@ type value interface {
 	yamlTag() string
 }
 
-// Where an address may hold a secret: before its host, and in its query.
-var addressUser, addressQuery = regexp.MustCompile(`://[^,]*@`), regexp.MustCompile(`(://[^,?]*\?)[^,]*`)
-
 // shown is the value for people.
 func (s setting) shown() string {
-	return addressQuery.ReplaceAllString(addressUser.ReplaceAllString(s.value.String(), "://"+hidden+"@"), "${1}"+hidden)
+	return redact.Value(s.value.String())
 }
 
 type settings []setting

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
@@ -21,6 +22,9 @@ import (
 // mark tells its encoding, else as it was written. See Check.
 func Read(path string, bytesMax int) ([]byte, error) {
 	file, err := os.Open(path)
+	if err != nil && looksLikeContent.MatchString(path) {
+		return nil, errors.New("the path looks like a key or a token: write that into a file, and give the file's path")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: check that the path is right and that this user may read it", err)
 	}
@@ -38,6 +42,9 @@ func Read(path string, bytesMax int) ([]byte, error) {
 	}
 	return text, nil
 }
+
+// looksLikeContent matches PEM, JSON and tokens. An error must not repeat them if they are given in place of a path.
+var looksLikeContent = regexp.MustCompile(`-----BEGIN|^\s*\{|\n.|^[\w+=-]{32,}\s*$`)
 
 var errZeros = errors.New("is no text, or in UTF-16 without a byte-order mark: save it as UTF-8")
 

@@ -1,0 +1,130 @@
+// Package redact hides secrets in what users wrote, before it is repeated in a message.
+//
+// It goes by the look of a text, because a secret that is quoted in an error is usually in the wrong
+// place: after a flag that lost its value, in a key without a space after the colon, or in an address.
+package redact
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Hidden is shown in place of a secret.
+const Hidden = "********"
+
+// secretName matches the end of the name of every secret setting, and of secret fields in key files and connection strings.
+const secretName = `(?i:secret[-_]?(?:access[-_]?)?key|client[-_]?secret|password|account[-_]?key|connection[-_]?string|service[-_]account|` +
+	`SharedAccessSignature|private_key)`
+
+// The first group of each pattern is the secret.
+var patterns = []*regexp.Regexp{
+	regexp.MustCompile(`(?s)` + secretName + `"?\s*[=:]\s*(.+)`),
+	regexp.MustCompile(`(?s)^\p{Pd}\S*` + secretName + `\s+(.+)`),
+	regexp.MustCompile(`(?s)PRIVATE KEY-----(.+)`),
+	regexp.MustCompile(`://([^,]*)@`),
+	regexp.MustCompile(`^([\w.-]+:/?[^/\s,][^\s,]*)@`),
+	regexp.MustCompile(`://[^,?]*\?([^,]+)`),
+}
+
+// secretFlag matches an argument whose value, a secret, is the next argument.
+var secretFlag = regexp.MustCompile(`^(?:\p{Pd}|storage\.)\S*` + secretName + `[=:]?$`)
+
+// Value hides the secrets in one value or argument.
+func Value(text string) string {
+	for _, pattern := range patterns {
+		// From the end, so that earlier positions stay valid.
+		for _, at := range slices.Backward(pattern.FindAllStringSubmatchIndex(text, -1)) {
+			text = text[:at[2]] + Hidden + text[at[3]:]
+		}
+	}
+	return text
+}
+
+// Args returns a command line with its secrets hidden.
+func Args(args []string) []string {
+	shown := make([]string, len(args))
+	for i, arg := range args {
+		shown[i] = Value(arg)
+		if followsSecretFlag(args, i) {
+			shown[i] = Hidden
+		}
+	}
+	return shown
+}
+
+func followsSecretFlag(args []string, i int) bool {
+	if i == 0 || !secretFlag.MatchString(args[i-1]) {
+		return false
+	}
+	// After NAME= the next flag is no value: the secret is empty.
+	return !strings.HasSuffix(args[i-1], "=") || !strings.HasPrefix(args[i], "-")
+}
+
+// Message hides the secrets of a command line wherever an error message repeats them.
+func Message(message string, args []string) string {
+	afterSecret := false
+	for i, arg := range args {
+		secrets := secretsIn(arg)
+		if followsSecretFlag(args, i) {
+			secrets = []string{arg}
+		}
+		for _, secret := range secrets {
+			quoted := strconv.Quote(secret)
+			message = hideWord(hideWord(message, secret), quoted[1:len(quoted)-1])
+		}
+		if afterSecret {
+			// The shell has split a secret that contains spaces.
+			message = strings.ReplaceAll(message, "unexpected argument "+strconv.Quote(arg), "unexpected argument after a secret: put the secret in quotes")
+		}
+		afterSecret = len(secrets) > 0 || afterSecret && !strings.HasPrefix(arg, "-")
+	}
+	return message
+}
+
+func secretsIn(text string) []string {
+	var secrets []string
+	for _, pattern := range patterns {
+		for _, match := range pattern.FindAllStringSubmatch(text, -1) {
+			secrets = append(secrets, match[1])
+			// Package flag cuts an unknown flag at its first equals sign, and base64 ends with some.
+			if unpadded := strings.TrimRight(match[1], "="); unpadded != match[1] {
+				secrets = append(secrets, unpadded)
+			}
+		}
+	}
+	return secrets
+}
+
+// hideWord hides a secret unless it is part of a longer word: a short one, such as "key", must not garble the names of settings.
+func hideWord(message, secret string) string {
+	if strings.TrimSpace(secret) == "" {
+		return message
+	}
+	var shown strings.Builder
+	for {
+		before, after, found := strings.Cut(message, secret)
+		shown.WriteString(before)
+		if !found {
+			return shown.String()
+		}
+		previous, _ := utf8.DecodeLastRuneInString(shown.String())
+		next, _ := utf8.DecodeRuneInString(after)
+		if len(secret) < shortSecretBytes && (inWord(previous) || inWord(next)) {
+			shown.WriteString(secret)
+		} else {
+			shown.WriteString(Hidden)
+		}
+		message = after
+	}
+}
+
+// A secret of this length does not occur in other words by chance.
+const shortSecretBytes = 12
+
+func inWord(r rune) bool {
+	return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.", r)
+}
