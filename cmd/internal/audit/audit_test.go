@@ -204,6 +204,9 @@ func TestWho(t *testing.T) {
 			t.Errorf("record %d is\n%+v, want\n%+v", i, got, want)
 		}
 	}
+	if records[0].Action != "split" || records[1].Action != "split" {
+		t.Errorf("the action is %q, then %q", records[0].Action, records[1].Action)
+	}
 	if records[2].RequestID == "" || records[2].RequestID != records[3].RequestID {
 		t.Errorf("an attempt %q and its outcome %q do not belong together", records[2].RequestID, records[3].RequestID)
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/access"
 )
@@ -44,8 +45,8 @@ func (l *Log) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo
 		return nil, err
 	}
 	defer action.end(&err)
-	answer, err = handler(ctx, request)
-	action.returned = true
+	answer, err = handler(forwardActor(ctx, action.record), request)
+	action.returned, action.response = true, answer
 	return answer, err
 }
 
@@ -91,6 +92,8 @@ type action struct {
 	record Record
 	// Whether the handler returned; else it panicked.
 	returned bool
+	// What a unary handler returned.
+	response any
 }
 
 // begin writes the attempt. Its error is for the caller: the action must not
@@ -102,6 +105,7 @@ func (l *Log) begin(ctx context.Context, method string, request any) (*action, e
 	}
 	record := Record{
 		Time: time.Now(), Phase: Attempt, RequestID: requestID(ctx), Who: identity.Name, How: string(identity.How), Method: method,
+		Actor: claimedActor(ctx, request), Action: summarize(request),
 	}
 	if caller, ok := peer.FromContext(ctx); ok && caller.Addr != nil {
 		record.Peer = caller.Addr.String()
@@ -124,6 +128,9 @@ func (a *action) end(err *error) {
 	outcome.Code, outcome.Message = result.Code().String(), shorten(result.Message(), messageBytesMax)
 	if !a.returned {
 		outcome.Code, outcome.Message = codes.Internal.String(), "panic"
+	}
+	if response, ok := a.response.(proto.Message); ok && *err == nil && proto.Size(response) > 0 {
+		outcome.Response, _ = describe(response)
 	}
 	_ = a.log.write(outcome) // logged and counted
 }

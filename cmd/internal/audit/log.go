@@ -7,7 +7,7 @@
 //	           │              │
 //	      denied line     UNAVAILABLE
 //
-// It holds no answers, and no requests that were only read.
+// It holds no calls that only read.
 package audit
 
 import (
@@ -43,8 +43,8 @@ type Options struct {
 	// 0 is DefaultKeep, 100 the most.
 	Keep int
 	// Audited tells whether calls of a method are kept; nil: those that take the
-	// role operate, and those of nodes that people can make, too, and that change
-	// the cluster.
+	// role operate, and those of the node API that change the cluster or delete data
+	// for an operator, whichever router sends them.
 	Audited func(fullMethod string) bool
 }
 
@@ -59,6 +59,9 @@ func (o Options) withDefaults() Options {
 		o.Audited = func(method string) bool {
 			switch method {
 			case nodev1.NodeService_Found_FullMethodName, nodev1.NodeService_Operate_FullMethodName, nodev1.NodeService_Retire_FullMethodName:
+				return true
+			case nodev1.NodeService_DeleteTenant_FullMethodName, nodev1.NodeService_ApproveRetention_FullMethodName,
+				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName:
 				return true
 			case adminv1.AdminService_ReadTable_FullMethodName:
 				return false // there is one for each megabyte of a backup, and Pin comes first

@@ -39,12 +39,19 @@ type Record struct {
 	// How the caller was identified: token, certificate, anonymous.
 	How  string `json:"how"`
 	Peer string `json:"peer,omitempty"`
+	// Actor is for whom the caller says that it acts: the user of a command, or the caller
+	// of a router. It is as trustworthy as the caller.
+	Actor string `json:"actor,omitempty"`
 	// Method is the full name.
 	Method string `json:"method"`
+	// Action says what is done, where the method's name does not.
+	Action string `json:"action,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
 	// Request is the request as protobuf's JSON, in an Attempt. One that is long is
 	// a string with its beginning, or only its size.
 	Request json.RawMessage `json:"request,omitempty"`
+	// Response is the response in the same form, in the Outcome of a call that succeeded.
+	Response json.RawMessage `json:"response,omitempty"`
 	// Code is a gRPC code's name, in an Outcome; OK if it succeeded.
 	Code    string `json:"code,omitempty"`
 	Message string `json:"message,omitempty"`
@@ -62,16 +69,22 @@ const loggedRequestBytesMax = 500
 // fields are a record's for the log of a process, which has a time of its own.
 func (r Record) fields() []zap.Field {
 	fields := []zap.Field{zap.String("method", r.Method), zap.String("who", r.Who), zap.String("how", r.How), zap.String("peer", r.Peer)}
-	for _, text := range [][2]string{{"request_id", r.RequestID}, {"code", r.Code}, {"message", r.Message}, {"reason", r.Reason}} {
+	for _, text := range [][2]string{
+		{"actor", r.Actor}, {"action", r.Action}, {"request_id", r.RequestID}, {"code", r.Code}, {"message", r.Message}, {"reason", r.Reason},
+	} {
 		if text[1] != "" {
 			fields = append(fields, zap.String(text[0], text[1]))
 		}
 	}
+	name, message := "request", r.Request
+	if r.Phase == Outcome {
+		name, message = "response", r.Response
+	}
 	switch {
-	case len(r.Request) > loggedRequestBytesMax:
-		fields = append(fields, zap.String("request", shorten(string(r.Request), loggedRequestBytesMax)))
-	case len(r.Request) > 0:
-		fields = append(fields, zap.Reflect("request", r.Request))
+	case len(message) > loggedRequestBytesMax:
+		fields = append(fields, zap.String(name, shorten(string(message), loggedRequestBytesMax)))
+	case len(message) > 0:
+		fields = append(fields, zap.Reflect(name, message))
 	}
 	if r.DryRun {
 		fields = append(fields, zap.Bool("dry_run", true))

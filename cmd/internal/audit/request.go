@@ -9,6 +9,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
@@ -20,7 +23,24 @@ const (
 	nestingMax = 8
 )
 
-// describe returns a request for the log and whether it is a dry run.
+// summarize says in a few words what a request does, where the name of its method does not. A long request is cut
+// off in the log, but its summary is not.
+func summarize(request any) string {
+	const tenantBytesMax = 1 << 10
+	switch request := request.(type) {
+	case *metastorev1.DeleteTenantRequest:
+		return fmt.Sprintf("delete tenant %q", shorten(request.GetTenantId(), tenantBytesMax))
+	case *nodev1.DeleteTenantRequest:
+		return fmt.Sprintf("delete tenant %q in group %d", shorten(request.GetTenant(), tenantBytesMax), request.GetGroupId())
+	}
+	operation := operationOf(request).ProtoReflect()
+	if action := operation.WhichOneof(operation.Descriptor().Oneofs().ByName("action")); action != nil {
+		return strings.ReplaceAll(string(action.Name()), "_", " ")
+	}
+	return ""
+}
+
+// describe returns a request or a response for the log, and whether it is a dry run.
 func describe(request any) (json.RawMessage, bool) {
 	message, ok := request.(proto.Message)
 	if !ok {

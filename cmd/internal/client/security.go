@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/access"
+	"github.com/skerrydb/skerry/cmd/internal/audit"
 	"github.com/skerrydb/skerry/cmd/internal/certs"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 )
@@ -60,5 +61,5 @@ func (s *Security) DialOptions() ([]grpc.DialOption, error) {
 	if err != nil {
 		return nil, fmt.Errorf("-token-file: %w", err)
 	}
-	return options, nil
+	return append(options, grpc.WithChainUnaryInterceptor(audit.ActingFor(Actor()))), nil
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/access"
 	"github.com/skerrydb/skerry/cmd/internal/audit"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
@@ -29,7 +31,7 @@ func auditCommand() cli.Command {
 		Detail: `FILE is what -audit.file names where a router or node runs, not its log; files that it
 was rotated into are read, too. Each process has a log of its own: of what was asked of it. An
 action is one row, oldest first. One that is unfinished may have taken effect, unless
-it is under way. The JSON output has the lines of the log.
+it is under way. The JSON output has the lines of the log, with the responses.
 `,
 		Setup: setUpAudit,
 	}
@@ -68,7 +70,7 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 func ofCaller(records []audit.Record, who string) []audit.Record {
 	var found []audit.Record
 	for _, record := range records {
-		if record.Who == who {
+		if record.Who == who || record.Actor == who || strings.HasPrefix(record.Actor, who+" (") {
 			found = append(found, record)
 		}
 	}
@@ -123,20 +125,30 @@ func writeAudit(w io.Writer, records []audit.Record) error {
 		if !d.Time.IsZero() {
 			at = d.Time.UTC().Format(time.RFC3339)
 		}
-		what := path.Base(d.Method)
-		if d.Method == "" {
-			what = ""
+		what := d.Action
+		if what == "" && d.Method != "" {
+			what = path.Base(d.Method)
 		}
 		if d.DryRun {
 			what += " (dry run)"
 		}
-		table.Row(at, output.OneLine(d.Who), output.OneLine(d.How), output.OneLine(d.Peer), output.OneLine(what), output.OneLine(d.result), d.took, output.OneLine(readable(string(d.Request))))
+		table.Row(at, output.OneLine(whoActed(d.Record)), output.OneLine(d.How), output.OneLine(d.Peer), output.OneLine(what),
+			output.OneLine(d.result), d.took, output.OneLine(readable(string(d.Request))))
 	}
 	if len(table.Rows) == 0 {
 		_, err := io.WriteString(w, "actions: none\n")
 		return err
 	}
 	return table.Write(w)
+}
+
+// whoActed prefers the authenticated caller, unless that is a node or a router that acts for somebody.
+func whoActed(record audit.Record) string {
+	role, _ := access.MethodRole(record.Method)
+	if role == access.Node && record.Who != "" && record.Actor != "" {
+		return record.Actor + " via " + record.Who
+	}
+	return cmp.Or(record.Who, record.Actor)
 }
 
 // Fields of operators' requests that are nanoseconds: periods, and moments in Unix time.
