@@ -47,5 +47,5 @@ func ends(c *nodev1.CertificateReport, left time.Duration) string {
 	if left <= 0 {
 		word = "ended"
 	}
-	return fmt.Sprintf("the certificate in %s %s at %s", c.GetFile(), word, time.Unix(0, c.GetNotAfter()).UTC().Format("2006-01-02 15:04 MST"))
+	return fmt.Sprintf("%s %s at %s", c.Name(), word, time.Unix(0, c.GetNotAfter()).UTC().Format("2006-01-02 15:04 MST"))
 }

@@ -22,8 +22,10 @@ type material struct {
 	certificate *tls.Certificate
 	leaf        *x509.Certificate
 	authorities *x509.CertPool
-	// The authority that lasts longest.
-	authority *x509.Certificate
+	// The certificates that follow the leaf in its file, and all of the CA file, also expired ones.
+	intermediates, bundle []*x509.Certificate
+	// The authorities that connections depend on; see findChain.
+	chain []*x509.Certificate
 }
 
 // content is the bytes of the files; those that are not named are empty.
@@ -88,7 +90,11 @@ func readFile(what, path string, into *[]byte) error {
 // parse checks what was read and reports every fault.
 func (o Options) parse(read content, now time.Time) (*material, error) {
 	m := &material{content: read}
-	return m, errors.Join(o.parsePair(m, now), o.parseAuthorities(m, now))
+	if err := errors.Join(o.parsePair(m, now), o.parseAuthorities(m, now)); err != nil {
+		return nil, err
+	}
+	m.chain = m.findChain(now)
+	return m, nil
 }
 
 func (o Options) parsePair(m *material, now time.Time) error {
@@ -102,6 +108,13 @@ func (o Options) parsePair(m *material, now time.Time) error {
 	leaf, err := x509.ParseCertificate(pair.Certificate[0])
 	if err != nil {
 		return fmt.Errorf("certificate %s: %w", o.CertFile, err)
+	}
+	for i, der := range pair.Certificate[1:] {
+		intermediate, err := x509.ParseCertificate(der)
+		if err != nil {
+			return fmt.Errorf("certificate %s: entry %d: %w: peers refuse such a chain, so replace the file", o.CertFile, i+2, err)
+		}
+		m.intermediates = append(m.intermediates, intermediate)
 	}
 	pair.Leaf = leaf
 	m.certificate, m.leaf = &pair, leaf
@@ -150,15 +163,13 @@ func (o Options) parseAuthorities(m *material, now time.Time) error {
 		if err != nil {
 			return fmt.Errorf("CA %s: %w: replace the file", o.CAFile, err)
 		}
+		m.bundle = append(m.bundle, authority)
 		if now.After(authority.NotAfter) {
 			expired = authority.NotAfter
 			continue
 		}
 		pool.AddCert(authority)
 		usable++
-		if m.authority == nil || authority.NotAfter.After(m.authority.NotAfter) {
-			m.authority = authority
-		}
 	}
 	switch {
 	case usable > 0:

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"time"
@@ -24,6 +25,12 @@ type Options struct {
 	// ServerName is what a server's certificate must be for, whatever address was
 	// called. Empty: the host that was called.
 	ServerName string
+	// Hosts are the names that this process advertises. A reload keeps the certificate
+	// valid for them, and for the names that callers have used.
+	Hosts []string
+	// CheckRole, unless nil, returns why peers would refuse a verified certificate. A
+	// reload does not replace a certificate that passes with one that fails.
+	CheckRole func(*x509.Certificate) error
 	// ReloadInterval is the time between two looks at the files; 0 is
 	// DefaultReloadInterval, less is never.
 	ReloadInterval time.Duration

@@ -1,7 +1,7 @@
 // Package certs keeps the certificates of a process current. Files that changed
 // are taken without a restart, by every port and every connection made from then
-// on; connections that exist stay as they are. What is wrong changes nothing: the
-// last good files serve on.
+// on; connections that exist stay as they are. Files that are wrong, or that
+// peers would refuse, change nothing: the last good files serve on.
 //
 //	files ──poll──► Reloader ──► Server config: gRPC, HTTP, Raft
 //	                    │
@@ -11,7 +11,9 @@
 package certs
 
 import (
+	"bytes"
 	"context"
+	"crypto/x509"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -29,6 +31,8 @@ type Reloader struct {
 	reloads    *prometheus.CounterVec
 	expiry     prometheus.Gauge
 	caExpiry   prometheus.Gauge
+	handshakes handshakes
+	called     calledNames
 
 	current atomic.Pointer[material]
 	clock   atomic.Pointer[func() time.Time]
@@ -37,8 +41,8 @@ type Reloader struct {
 	polling sync.Mutex
 	// The last fault that was logged, so that it is logged once; empty after success.
 	fault string
-	// Ends that were warned of, by file.
-	warned map[string]int64
+	// The certificates in use whose end was warned of.
+	warned map[certificateEnd]bool
 
 	stop    context.CancelFunc
 	stopped chan struct{}
@@ -58,7 +62,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		return nil, err
 	}
 	r := &Reloader{
-		options: options, log: log, registerer: registerer, stopped: make(chan struct{}), warned: map[string]int64{},
+		options: options, log: log, registerer: registerer, stopped: make(chan struct{}), handshakes: newHandshakes(log),
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_tls_reloads_total",
 			Help: "Changed certificate files that were taken (success), and looks at files that could not be (failure).",
@@ -69,7 +73,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		}),
 		caExpiry: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_tls_ca_expiry_seconds",
-			Help: "When the last of the authorities in use ends, in Unix seconds; 0 without one.",
+			Help: "When the first intermediate or root that the certificate in use depends on ends, in Unix seconds; 0 without one.",
 		}),
 	}
 	r.reloads.WithLabelValues("success")
@@ -79,7 +83,13 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	}
 	r.use(first)
 	for _, report := range r.Report() {
-		log.Info("TLS goes by a certificate", zap.String("file", report.GetFile()), zap.Time("ends", time.Unix(0, report.GetNotAfter())))
+		log.Info("TLS goes by a certificate", describe(report)...)
+	}
+	if first.leaf != nil && first.authorities != nil {
+		if _, err := first.verify(first.authorities, x509.ExtKeyUsageAny, time.Now()); err != nil {
+			log.Warn("peers that have the same CA file will refuse this process's certificate: append its intermediates to it, and add its root to the CA file",
+				zap.String("file", options.CertFile), zap.Error(err))
+		}
 	}
 	r.warnOfEnds(time.Now())
 	ctx, stop := context.WithCancel(context.Background())
@@ -114,7 +124,7 @@ func (r *Reloader) register() error {
 }
 
 func (r *Reloader) metrics() []prometheus.Collector {
-	return []prometheus.Collector{r.reloads, r.expiry, r.caExpiry}
+	return []prometheus.Collector{r.reloads, r.expiry, r.caExpiry, r.handshakes.failures}
 }
 
 // Close ends the following. Configs that were given out work on, with the last
@@ -155,16 +165,19 @@ func (r *Reloader) Reload() error {
 	if err != nil {
 		return r.fail(err)
 	}
-	if used := r.current.Load(); read.equal(used.content) {
-		return r.checkExpiry(used)
+	used, now := r.current.Load(), r.now()
+	if read.equal(used.content) {
+		return r.checkExpiry(now)
 	}
+	// While new files are refused, those in use still come to their end.
+	defer r.warnOfEnds(now)
 	// The same content as of a failure before is parsed again: it may have become
 	// valid with time.
-	next, err := r.options.parse(read, r.now())
+	next, err := r.options.parse(read, now)
 	if err != nil {
 		return r.fail(err)
 	}
-	if err := keepsUsages(r.current.Load().leaf, next.leaf); err != nil {
+	if err := r.checkReplacement(used, next, now); err != nil {
 		return r.fail(err)
 	}
 	r.use(next)
@@ -175,16 +188,23 @@ func (r *Reloader) Reload() error {
 		fields = append(fields, zap.Stringer("subject", next.leaf.Subject), zap.Time("expires", next.leaf.NotAfter))
 	}
 	r.log.Info("certificates reloaded", fields...)
+	if next.leaf != nil && !bytes.Equal(next.content.ca, used.content.ca) {
+		_, before := used.verify(used.authorities, x509.ExtKeyUsageAny, now)
+		if _, err := next.verify(used.authorities, x509.ExtKeyUsageAny, now); before == nil && err != nil {
+			r.log.Warn("the certificate and the CA file changed together: peers refuse this process until they have the new CA file")
+		}
+	}
 	return nil
 }
 
 // checkExpiry finds out that the files in use, unchanged, have come to their end.
 // They stay in use: a peer with a wrong clock, or one that is told to, may still
 // take them, and there is nothing better.
-func (r *Reloader) checkExpiry(used *material) error {
-	now := r.now()
-	if used.leaf != nil && now.After(used.leaf.NotAfter) {
-		return r.fail(fmt.Errorf("certificate %s, which is in use, expired at %s, %s", r.options.CertFile, stamp(used.leaf.NotAfter), orRenew(now)))
+func (r *Reloader) checkExpiry(now time.Time) error {
+	for _, report := range r.Report() {
+		if end := time.Unix(0, report.GetNotAfter()); now.After(end) {
+			return r.fail(fmt.Errorf("%s, which is in use, expired at %s, %s", report.Name(), stamp(end), orRenew(now)))
+		}
 	}
 	r.fault = ""
 	r.warnOfEnds(now)
@@ -203,10 +223,13 @@ func (r *Reloader) fail(err error) error {
 
 func (r *Reloader) use(m *material) {
 	r.current.Store(m)
+	r.warned = map[certificateEnd]bool{}
 	if m.leaf != nil {
 		r.expiry.Set(float64(m.leaf.NotAfter.Unix()))
 	}
-	if m.authority != nil {
-		r.caExpiry.Set(float64(m.authority.NotAfter.Unix()))
+	if authority := firstToEnd(m.chain, nil); authority != nil {
+		r.caExpiry.Set(float64(authority.NotAfter.Unix()))
+	} else {
+		r.caExpiry.Set(0)
 	}
 }

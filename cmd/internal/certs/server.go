@@ -51,17 +51,20 @@ func (r *Reloader) Server(port Port) (*tls.Config, error) {
 		return nil, errors.New("the port requires client certificates but no CA could have issued them: name the CA's file")
 	}
 	base := r.serverNow(port)
-	base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return r.serverNow(port), nil }
+	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		r.called.note(hello, r.current.Load().leaf)
+		return r.serverNow(port), nil
+	}
 	return base, nil
 }
 
-// GRPC returns credentials for a gRPC server.
+// GRPC returns credentials for a gRPC server. They log and count failed handshakes.
 func (r *Reloader) GRPC(port Port) (credentials.TransportCredentials, error) {
 	config, err := r.Server(port)
 	if err != nil {
 		return nil, err
 	}
-	return credentials.NewTLS(config), nil
+	return reportingCredentials{credentials.NewTLS(config), r.handshakes}, nil
 }
 
 func (r *Reloader) serverNow(port Port) *tls.Config {
@@ -96,15 +99,4 @@ func (r *Reloader) serverNow(port Port) *tls.Config {
 func usableFor(leaf *x509.Certificate, usage x509.ExtKeyUsage) bool {
 	return len(leaf.ExtKeyUsage) == 0 && len(leaf.UnknownExtKeyUsage) == 0 ||
 		slices.Contains(leaf.ExtKeyUsage, usage) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
-}
-
-// keepsUsages refuses a certificate that peers would not take for all that they took
-// the one before for.
-func keepsUsages(before, next *x509.Certificate) error {
-	for usage, name := range map[x509.ExtKeyUsage]string{x509.ExtKeyUsageServerAuth: "serverAuth", x509.ExtKeyUsageClientAuth: "clientAuth"} {
-		if before != nil && next != nil && usableFor(before, usage) && !usableFor(next, usage) {
-			return fmt.Errorf("the new certificate may not be used for %s, as the one in use may: renew it with the same extended key usages", name)
-		}
-	}
-	return nil
 }

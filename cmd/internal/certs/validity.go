@@ -4,6 +4,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -11,31 +13,58 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Report says when what is in use ends: the certificate, and the authorities.
+// Report says when the certificate in use ends, and each authority that it depends on.
 func (r *Reloader) Report() []*nodev1.CertificateReport {
 	used := r.current.Load()
 	var reports []*nodev1.CertificateReport
-	for _, file := range []struct {
-		path        string
-		certificate *x509.Certificate
-	}{{r.options.CertFile, used.leaf}, {r.options.CAFile, used.authority}} {
-		if c := file.certificate; c != nil {
-			reports = append(reports, &nodev1.CertificateReport{File: file.path, NotBefore: c.NotBefore.UnixNano(), NotAfter: c.NotAfter.UnixNano()})
+	add := func(c *x509.Certificate, file, authority string) {
+		reports = append(reports, &nodev1.CertificateReport{File: file, Authority: authority, NotBefore: unixNano(c.NotBefore), NotAfter: unixNano(c.NotAfter)})
+	}
+	if used.leaf != nil {
+		add(used.leaf, r.options.CertFile, "")
+	}
+	for _, authority := range used.chain {
+		file := "the system's store"
+		switch {
+		case slices.ContainsFunc(used.bundle, authority.Equal):
+			file = r.options.CAFile
+		case slices.ContainsFunc(used.intermediates, authority.Equal):
+			file = r.options.CertFile
 		}
+		add(authority, file, strings.ToValidUTF8(fmt.Sprintf("%.200s", authority.Subject), "?"))
 	}
 	return reports
 }
 
-// warnOfEnds logs which files should have been renewed by now, once for each content.
+// unixNano clamps a time to the years 1970 to 2200. Certificates that never end name the year 9999, which would overflow.
+func unixNano(t time.Time) int64 {
+	latest := time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
+	return min(max(t.Unix(), 0), latest.Unix()) * int64(time.Second)
+}
+
+func describe(report *nodev1.CertificateReport) []zap.Field {
+	fields := []zap.Field{zap.String("file", report.GetFile()), zap.Time("ends", time.Unix(0, report.GetNotAfter()))}
+	if report.GetAuthority() != "" {
+		fields = append(fields, zap.String("authority", report.GetAuthority()))
+	}
+	return fields
+}
+
+type certificateEnd struct {
+	name string
+	at   int64
+}
+
+// warnOfEnds logs which certificates should have been renewed by now, once for each content of the files.
 func (r *Reloader) warnOfEnds(now time.Time) {
 	for _, report := range r.Report() {
-		if now.UnixNano() < report.RenewBy() || r.warned[report.GetFile()] == report.GetNotAfter() {
+		end := certificateEnd{report.Name(), report.GetNotAfter()}
+		if now.UnixNano() < report.RenewBy() || r.warned[end] {
 			continue
 		}
-		r.warned[report.GetFile()] = report.GetNotAfter()
-		end := time.Unix(0, report.GetNotAfter())
+		r.warned[end] = true
 		r.log.Warn("a certificate ends soon, and no connection is made after that: renew it, the file is read again by itself",
-			zap.String("file", report.GetFile()), zap.Time("ends", end), zap.Duration("in", end.Sub(now).Round(time.Second)))
+			append(describe(report), zap.Duration("in", time.Unix(0, end.at).Sub(now).Round(time.Second)))...)
 	}
 }
 

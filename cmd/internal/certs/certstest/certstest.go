@@ -53,13 +53,27 @@ func NewCA(t testing.TB) *CA {
 // NewCAUntil makes an authority that ends at a time, which may have passed.
 func NewCAUntil(t testing.TB, notAfter time.Time) *CA {
 	t.Helper()
+	return newCA(t, nil, "test authority", notAfter)
+}
+
+// Intermediate makes an authority that this one has signed.
+func (ca *CA) Intermediate(t testing.TB, notAfter time.Time) *CA {
+	t.Helper()
+	return newCA(t, ca, "test intermediate", notAfter)
+}
+
+func newCA(t testing.TB, issuer *CA, name string, notAfter time.Time) *CA {
+	t.Helper()
 	key := newKey(t)
 	template := &x509.Certificate{
-		SerialNumber: serial(t), Subject: pkix.Name{CommonName: "test authority"},
+		SerialNumber: serial(t), Subject: pkix.Name{CommonName: name},
 		NotBefore: notAfter.Add(-48 * time.Hour), NotAfter: notAfter,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	if issuer == nil {
+		issuer = &CA{certificate: template, key: key}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, issuer.certificate, &key.PublicKey, issuer.key)
 	must(t, err)
 	certificate, err := x509.ParseCertificate(der)
 	must(t, err)

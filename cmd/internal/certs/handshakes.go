@@ -1,0 +1,94 @@
+package certs
+
+import (
+	"log"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"google.golang.org/grpc/credentials"
+)
+
+// handshakeReasons classifies failed handshakes by their text, which is all that net/http passes on.
+// The first match counts. A failure without a match is a caller that left or stayed silent, such as a probe of the port.
+var handshakeReasons = []struct{ text, reason string }{
+	{"client didn't provide a certificate", "no_certificate"},
+	{"x509: ", "bad_certificate"},
+	{"remote error: ", "refused_by_caller"},
+	{"does not look like a TLS handshake", "not_tls"},
+	{"HTTP request to an HTTPS server", "not_tls"},
+	{"tls: ", "other"},
+}
+
+// Each reason is logged this many times a minute at most. The metric counts every failure.
+const handshakeLinesMax = 3
+
+// handshakes reports the failed handshakes of the gRPC and HTTP ports. Raft's transport reports its own.
+type handshakes struct {
+	log      *zap.Logger
+	failures *prometheus.CounterVec
+}
+
+func newHandshakes(logger *zap.Logger) handshakes {
+	h := handshakes{
+		log: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
+			return zapcore.NewSamplerWithOptions(core, time.Minute, handshakeLinesMax, 0)
+		})),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_tls_handshake_failures_total",
+			Help: "Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. Growth: the log names the caller.",
+		}, []string{"reason"}),
+	}
+	for _, known := range handshakeReasons {
+		h.failures.WithLabelValues(known.reason)
+	}
+	return h
+}
+
+func (h handshakes) failed(peer, message string) {
+	for _, known := range handshakeReasons {
+		if strings.Contains(message, known.text) {
+			h.failures.WithLabelValues(known.reason).Inc()
+			// The sampler counts by message, so a flood of one reason hides no other. The caller can choose parts of the error.
+			h.log.Warn("TLS handshake failed: "+known.reason, zap.String("peer", peer), zap.String("error", message[:min(len(message), 500)]))
+			return
+		}
+	}
+}
+
+// reportingCredentials reports failed handshakes, which gRPC drops silently.
+type reportingCredentials struct {
+	credentials.TransportCredentials
+	handshakes handshakes
+}
+
+func (c reportingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := c.TransportCredentials.ServerHandshake(raw)
+	if err != nil {
+		c.handshakes.failed(raw.RemoteAddr().String(), err.Error())
+	}
+	return conn, info, err
+}
+
+func (c reportingCredentials) Clone() credentials.TransportCredentials {
+	return reportingCredentials{c.TransportCredentials.Clone(), c.handshakes}
+}
+
+// HTTPErrorLog is for http.Server.ErrorLog. Without it, net/http writes every failed handshake to standard error.
+func (r *Reloader) HTTPErrorLog() *log.Logger { return log.New(httpErrors{r.handshakes}, "", 0) }
+
+type httpErrors struct{ handshakes handshakes }
+
+func (e httpErrors) Write(line []byte) (int, error) {
+	text := strings.TrimSpace(string(line))
+	if rest, ok := strings.CutPrefix(text, "http: TLS handshake error from "); ok {
+		peer, message, _ := strings.Cut(rest, ": ")
+		e.handshakes.failed(peer, message)
+	} else {
+		e.handshakes.log.Warn("the HTTP server reports an error", zap.String("error", text))
+	}
+	return len(line), nil
+}

@@ -1,0 +1,79 @@
+package certs
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// checkReplacement refuses new files if peers would reject them for something that the files in use pass.
+// A check that the files in use fail, too, is no reason to keep those.
+func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
+	if used.leaf == nil || now.After(used.leaf.NotAfter) {
+		return nil
+	}
+	file := r.options.CertFile
+	for _, usage := range []struct {
+		x509.ExtKeyUsage
+		name string
+	}{{x509.ExtKeyUsageServerAuth, "serverAuth"}, {x509.ExtKeyUsageClientAuth, "clientAuth"}} {
+		if usableFor(used.leaf, usage.ExtKeyUsage) && !usableFor(next.leaf, usage.ExtKeyUsage) {
+			return fmt.Errorf("the new certificate %s may not be used for %s, as the one in use may: renew it with the same extended key usages", file, usage.name)
+		}
+		_, usedErr := used.verify(used.authorities, usage.ExtKeyUsage, now)
+		_, nextErr := next.verify(next.authorities, usage.ExtKeyUsage, now)
+		if usedErr == nil && nextErr != nil {
+			return fmt.Errorf("peers would refuse the certificate %s: %w: append its intermediates to it, and keep its root in the CA file", file, nextErr)
+		}
+	}
+	for _, host := range slices.Concat(r.options.Hosts, r.called.all()) {
+		if used.leaf.VerifyHostname(host) == nil && next.leaf.VerifyHostname(host) != nil {
+			return fmt.Errorf("the new certificate %s is not valid for %s, by which peers call this process: "+
+				"renew it with that name, or restart the process to drop the name", file, host)
+		}
+	}
+	if r.options.CheckRole == nil || r.options.CheckRole(used.leaf) != nil {
+		return nil
+	}
+	if err := r.options.CheckRole(next.leaf); err != nil {
+		return fmt.Errorf("peers would refuse the new certificate %s: %w", file, err)
+	}
+	return nil
+}
+
+// calledNamesMax bounds the names that are remembered: a certificate with a wildcard is valid for any number.
+const calledNamesMax = 256
+
+// calledNames are the names and IP addresses by which callers have reached this process.
+type calledNames struct {
+	mu    sync.Mutex
+	names []string
+}
+
+// note remembers the name that a caller expects, if the certificate is valid for it.
+func (c *calledNames) note(hello *tls.ClientHelloInfo, shown *x509.Certificate) {
+	name := strings.ToLower(hello.ServerName)
+	if name == "" {
+		// Callers of an IP address send no name.
+		name, _, _ = net.SplitHostPort(hello.Conn.LocalAddr().String())
+	}
+	if shown.VerifyHostname(name) != nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.names) < calledNamesMax && !slices.Contains(c.names, name) {
+		c.names = append(c.names, name)
+	}
+}
+
+func (c *calledNames) all() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.names)
+}
