@@ -22,6 +22,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Reads:           n.limits.usage.report(),
 		MoveRest:        n.moveRest(),
 		Bucket:          n.bucketGuard.Load().Report(),
+		OpenPorts:       n.options.OpenPorts,
 	}
 	if damage := n.host.DiskDamage(); report.Disk != nil {
 		report.Disk.Damage = damage

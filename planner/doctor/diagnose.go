@@ -33,6 +33,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.nodes()
 	d.clocks()
 	d.certificates()
+	d.openPorts()
 	d.bucket()
 	d.retention()
 	d.groups()

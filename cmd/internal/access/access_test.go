@@ -255,6 +255,11 @@ func TestTokens(t *testing.T) {
 	if n := logs.FilterMessage("call refused").Len(); n == 0 || n > 6 {
 		t.Errorf("%d lines about some 80 denials", n)
 	}
+	for _, entry := range logs.FilterMessage("call refused").All() {
+		if !strings.HasPrefix(fmt.Sprint(entry.ContextMap()["peer"]), "127.0.0.1:") {
+			t.Errorf("the caller's address is missing: %v", entry.ContextMap())
+		}
+	}
 }
 
 // A header that is larger than any of ours ends the call, not the server.

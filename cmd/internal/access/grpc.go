@@ -14,6 +14,10 @@ import (
 	"google.golang.org/grpc/tap"
 )
 
+// OpenPortsHeader lists, in a router's response to a health check, the settings of its ports that other machines can
+// use without authentication.
+const OpenPortsHeader = "skerry-open-ports"
+
 // headerBytesMax bounds the headers of a call. The library's own bound is 16 MB.
 const headerBytesMax = 64 << 10
 
@@ -104,12 +108,13 @@ func (g *Gate) refuse(ctx context.Context, identity Identity, method string, ref
 	if refused.reason == reasonUnknownMethod && len(method) > 200 {
 		method = method[:200]
 	}
-	g.log.Warn("call refused", zap.String("reason", refused.reason), zap.String("method", method), zap.Stringer("caller", identity))
+	denial := Denial{Method: method, Identity: identity, Reason: refused.reason}
+	if caller, ok := peer.FromContext(ctx); ok && caller.Addr != nil {
+		denial.Peer = caller.Addr.String()
+	}
+	g.log.Warn("call refused", zap.String("reason", refused.reason), zap.String("method", method), zap.Stringer("caller", identity),
+		zap.String("peer", denial.Peer))
 	if g.options.Denied != nil {
-		denial := Denial{Method: method, Identity: identity, Reason: refused.reason}
-		if caller, ok := peer.FromContext(ctx); ok && caller.Addr != nil {
-			denial.Peer = caller.Addr.String()
-		}
 		g.options.Denied(denial)
 	}
 	if refused.unauthenticated {

@@ -41,7 +41,7 @@ func (g *Gate) HTTP(next http.Handler) http.Handler {
 			return
 		}
 		g.denied.WithLabelValues(refused.reason).Inc()
-		g.log.Warn("request refused", zap.String("reason", refused.reason), zap.Stringer("caller", identity))
+		g.log.Warn("request refused", zap.String("reason", refused.reason), zap.Stringer("caller", identity), zap.String("peer", request.RemoteAddr))
 		if refused.unauthenticated {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="skerry"`)
 			http.Error(w, refused.text, http.StatusUnauthorized)

@@ -154,6 +154,14 @@ func howToPermit(identity Identity, role Roles) string {
 	return "give it the role in the access file, or use other credentials"
 }
 
+// CheckNode returns an error unless a certificate has the role node. Unlike CheckPeer, it counts no denial.
+func (g *Gate) CheckNode(leaf *x509.Certificate) error {
+	if refused := permit(g.policy.Load().byCertificate(leaf), Node, "a call to a node"); refused != nil {
+		return errors.New(refused.text)
+	}
+	return nil
+}
+
 // CheckPeer returns an error unless a verified certificate is that of a node: for
 // connections that carry no calls, such as Raft's.
 func (g *Gate) CheckPeer(leaf *x509.Certificate) error {

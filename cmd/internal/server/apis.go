@@ -114,7 +114,8 @@ func (s *server) addAPI(name string, listener *connections.Listener, options []g
 		return nil, err
 	}
 	answers := []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(signpost.Identify(s.processIdentity), s.markIncomplete, s.answers.Unary), experimental.BufferPool(s.answers.Pool()),
+		grpc.ChainUnaryInterceptor(signpost.Identify(s.processIdentity), s.reportOpenPorts, s.markIncomplete, s.answers.Unary),
+		experimental.BufferPool(s.answers.Pool()),
 	}
 	a := &api{name, listener, grpc.NewServer(slices.Concat(listener.ServerOptions(), secured, answers, options)...)}
 	s.apis = append(s.apis, a)

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/pprof"
+	"os"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/build"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/redact"
 )
 
 // serveHTTP starts the operator's endpoints. They work from the very start on:
@@ -38,7 +41,7 @@ func (s *server) serveHTTP(failed chan<- error) error {
 		}
 	})
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+	mux.HandleFunc("/debug/pprof/cmdline", commandLine)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
@@ -46,6 +49,9 @@ func (s *server) serveHTTP(failed chan<- error) error {
 		Handler: impatient(s.security.gate.HTTP(mux)), ConnState: bounded.ConnState,
 		// Profiles may take what they were asked for on top.
 		ReadHeaderTimeout: httpPatience, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
+	}
+	if s.security.certs != nil {
+		s.http.ErrorLog = s.security.certs.HTTPErrorLog()
 	}
 	go func() {
 		if err := s.http.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -68,6 +74,13 @@ func impatient(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// commandLine answers in the format of pprof.Cmdline, but without the secrets that were given as flags.
+func commandLine(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	fmt.Fprint(w, strings.Join(redact.Args(os.Args), "\x00"))
 }
 
 func index(w http.ResponseWriter, _ *http.Request) {

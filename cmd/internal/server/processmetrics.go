@@ -54,7 +54,8 @@ func (s *server) describeCertificates() {
 		return
 	}
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_tls_renewal_due_timestamp_seconds", Help: "When the certificate, or its authority, should have been renewed. In the past: it ends soon.",
+		Name: "skerry_tls_renewal_due_timestamp_seconds",
+		Help: "When the certificate, or an authority that it depends on, should have been renewed. In the past: it ends soon.",
 	}, func() float64 {
 		due := math.Inf(1)
 		for _, report := range reports() {

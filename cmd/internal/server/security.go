@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -31,22 +32,37 @@ type security struct {
 func openSecurity(settings config.Server, log *zap.Logger, metrics prometheus.Registerer) (security, error) {
 	var s security
 	var err error
-	if settings.TLS.Enabled() {
-		s.certs, err = certs.Open(certs.Options{
-			CertFile: settings.TLS.CertFile, KeyFile: settings.TLS.KeyFile, CAFile: settings.TLS.CAFile,
-			RequireClientCert: settings.TLS.RequireClientCert,
-		}, log.Named("tls"), metrics)
-		if err != nil {
-			return s, err
-		}
-	}
 	if s.audit, err = audit.Open(audit.Options{Path: settings.AuditFile}, log.Named("audit"), metrics); err != nil {
 		return s, err
 	}
 	if settings.AccessFile != "" {
 		s.gate, err = access.New(access.Options{File: settings.AccessFile, Denied: counted(s.audit.Denied, metrics)}, log.Named("access"), metrics)
+		if err != nil {
+			return s, err
+		}
+	}
+	if settings.TLS.Enabled() {
+		s.certs, err = certs.Open(s.certificateOptions(settings), log.Named("tls"), metrics)
 	}
 	return s, err
+}
+
+// certificateOptions also say what peers expect of this process's certificate.
+func (s security) certificateOptions(settings config.Server) certs.Options {
+	options := certs.Options{
+		CertFile: settings.TLS.CertFile, KeyFile: settings.TLS.KeyFile, CAFile: settings.TLS.CAFile, RequireClientCert: settings.TLS.RequireClientCert,
+	}
+	if settings.HasNode() {
+		for _, address := range []string{cmp.Or(settings.NodeAdvertiseAddress, settings.NodeAddress), settings.RaftAdvertised()} {
+			host, _, _ := net.SplitHostPort(address)
+			options.Hosts = append(options.Hosts, host)
+		}
+	}
+	// A router with a token needs no role in its certificate. Raft always does.
+	if s.gate != nil && (settings.HasNode() || settings.TokenFile == "") {
+		options.CheckRole = s.gate.CheckNode
+	}
+	return options
 }
 
 // counted counts denials of Pyroscope's calls, which the router never sees.
@@ -169,22 +185,4 @@ func (s security) close() {
 // alone does not ask them.
 func (s security) strangersKnown(settings config.Server) bool {
 	return s.gate != nil || s.certs != nil && settings.TLS.RequireClientCert
-}
-
-// warnOfOpenPorts says which ports strangers may use.
-func (s *server) warnOfOpenPorts() {
-	// Raft asks for certificates of nodes wherever there is TLS, and never for tokens.
-	if s.settings.HasNode() && s.security.certs == nil && !config.OnLoopback(s.settings.RaftAddress) {
-		s.log.Warn("whoever reaches this port may take part in Raft, and so change everything: secure it with TLS, or by the network",
-			zap.String("setting", "raft.address"), zap.String("address", s.settings.RaftAddress))
-	}
-	if s.security.strangersKnown(s.settings) {
-		return
-	}
-	for name, listener := range map[string]net.Listener{"grpc.address": s.ports.public, "node.address": s.ports.node, "admin.address": s.ports.admin} {
-		if listener != nil && !loopback(listener.Addr()) {
-			s.log.Warn("whoever reaches this port may read, change and delete everything: secure it with TLS and -auth.file or -tls.require-client-cert, or by the network",
-				zap.String("setting", name), zap.Stringer("address", listener.Addr()))
-		}
-	}
 }

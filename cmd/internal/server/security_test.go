@@ -3,8 +3,12 @@ package server
 import (
 	"context"
 	"crypto/tls"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,9 +17,14 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/skerrydb/skerry/cmd/internal/access"
+	"github.com/skerrydb/skerry/cmd/internal/audit"
+	"github.com/skerrydb/skerry/cmd/internal/certs"
 	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
+	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -73,6 +82,73 @@ func TestActorOfOperations(t *testing.T) {
 				t.Errorf("operations %v, want one of %s", got, test.want)
 			}
 		})
+	}
+}
+
+// elsewhere is a listener that claims to be reachable from other machines.
+type elsewhere struct{ net.Listener }
+
+func (elsewhere) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero, Port: 1} }
+
+func TestOpenPorts(t *testing.T) {
+	const all = "grpc.address node.address admin.address raft.address http.address"
+	for name, test := range map[string]struct {
+		security  security
+		certified bool
+		want      string
+	}{
+		"nothing":             {security{}, false, all},
+		"TLS alone":           {security{certs: &certs.Reloader{}}, false, "grpc.address node.address admin.address http.address"},
+		"client certificates": {security{certs: &certs.Reloader{}}, true, "http.address"},
+		"roles":               {security{certs: &certs.Reloader{}, gate: &access.Gate{}}, false, ""},
+	} {
+		s := &server{settings: config.Default(config.CommandServe), security: test.security}
+		s.settings.RaftAddress, s.settings.TLS.RequireClientCert = ":1", test.certified
+		s.ports = ports{public: elsewhere{}, node: elsewhere{}, admin: elsewhere{}, http: elsewhere{}}
+		if got := strings.Join(s.openPortSettings(), " "); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+// The router keeps no audit log. The node's log says who deleted which tenant.
+func TestNodesAuditDeletionsOfAnyRouter(t *testing.T) {
+	settings := testSettings(t, config.CommandServe)
+	settings.AuditFile = filepath.Join(t.TempDir(), "audit.log")
+	node := startProcess(t, settings)
+	other := testSettings(t, config.CommandRouter)
+	other.Join, other.AllowTenantDeletion = []string{node.ports.nodeAdvertised}, true
+	router := startProcess(t, other)
+	eventually(t, "the router to be ready", func() bool { return router.ready() == nil && node.ready() == nil })
+	conn, err := (&client.Client{Addr: router.ports.public.Addr().String(), Timeout: time.Minute}).Dial()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	eventually(t, "the deletion", func() bool {
+		_, err := metastorev1.NewTenantServiceClient(conn).DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: "acme"})
+		return err == nil
+	})
+	records, err := audit.Read(settings.AuditFile, 1000)
+	if err != nil || !slices.ContainsFunc(records, func(r audit.Record) bool { return r.Code == "OK" }) {
+		t.Fatalf("%+v, %v", records, err)
+	}
+	for _, r := range records {
+		if r.Actor != client.Actor()+" (not authenticated, from 127.0.0.1)" || !strings.HasPrefix(r.Action, `delete tenant "acme" in group `) {
+			t.Errorf("%+v", r)
+		}
+	}
+}
+
+func TestCommandLineIsServedWithoutSecrets(t *testing.T) {
+	settings := testSettings(t, config.CommandRouter)
+	settings.Join = []string{freeAddress(t)}
+	s := startProcess(t, settings)
+	defer func(args []string) { os.Args = args }(os.Args)
+	os.Args = []string{"skerry", "serve", "-storage.s3.secret-access-key", "hush", "-zone=a"}
+	_, got := getTest(t, http.DefaultClient, "http://"+s.ports.http.Addr().String()+"/debug/pprof/cmdline")
+	if want := "skerry serve -storage.s3.secret-access-key ******** -zone=a"; strings.ReplaceAll(got, "\x00", " ") != want {
+		t.Errorf("got %q", got)
 	}
 }
 

@@ -11,7 +11,8 @@
 // not change, faults and tenants in doubt; nothing: its overrides file cannot be used.
 // For data past a period it may ask in some groups.
 // A clock is ahead by so much, or split: no majority agrees.
-// certificate=24h/6h is one for a day that ends in 6 hours.
+// certificate=24h/6h is one for a day that ends in 6 hours, and authority= the same for its issuer.
+// open=grpc.address,http.address names ports without authentication.
 // reads=acme/blocks/900/1200/7: of the 1.2 processors that reads keep busy, blocks for acme take 0.9; 7 were refused.
 // stopped=2:7 is a replica that has stopped at entry 7, damaged=2 one that runs on, again=2 not the first on its node.
 // A group has a million blocks, unless it is small.

@@ -154,12 +154,15 @@ func (d *Drawing) node(id string, words []string) error {
 			if value != "split" {
 				view.Report.Clock = &nodev1.ClockReport{Verdict: nodev1.ClockReport_VERDICT_WRONG, Ahead: int64(span(value))}
 			}
-		case "certificate": // LIFE/LEFT
+		case "certificate", "authority": // LIFE/LEFT
 			life, left, _ := strings.Cut(value, "/")
 			end := Now.Add(span(left))
 			view.Report.Certificates = append(view.Report.Certificates, &nodev1.CertificateReport{
 				File: "/etc/skerry/tls.crt", NotBefore: int64(end.Add(-span(life))), NotAfter: int64(end),
+				Authority: map[string]string{"authority": "CN=issuer"}[key],
 			})
+		case "open": // settings of ports
+			view.Report.OpenPorts = strings.Split(value, ",")
 		case "unmounted":
 			view.Report.BackupFolderError = "the folder /backups lacks the last backup"
 		case "bucket": // owned, superseded or unreadable

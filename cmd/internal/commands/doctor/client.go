@@ -48,6 +48,7 @@ func (d *doctor) examine() error {
 	}
 	d.examineNodes()
 	d.examineVersions()
+	d.examineRouterPorts()
 	if err := d.examineLetters(); err != nil {
 		return err
 	}
