@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -66,6 +67,7 @@ func TestParseNothing(t *testing.T) {
 		"overrides: {}\n---\n{":                                       "yaml:",
 		"overrides:\n  retention_period: 90d\n  a: {}\n":              "line 2: retention_period stands there for no tenant",
 		"retention_period: 90d\noverrides: {}\n":                      "line 1: retention_period stands there for no tenant",
+		"overrides:\n  a:\n\u00a0\u00a0retention_period: 90d\n":       `line 3: "\u00a0\u00a0retention_period" has white space`,
 		"overrides:\n  caf\xe9: {retention_period: 1d}\n":             "line 2 is not in UTF-8",
 		"x: &x {a: {}, b: {}}\noverrides: {<<: *x, <<: *x, <<: *z}\n": "unknown anchor",
 	} {
@@ -99,6 +101,8 @@ func TestParseDoubts(t *testing.T) {
 		"a: {retention_period: 1d, retention_period: 2d}":        {"a": `"retention_period" of tenant "a" stands there for a second time`},
 		"a: &a\n    retention_period: 1d\n    <<: {no: *a}":      {"a": `unknown limit "no"`},
 		// Wrong indentation.
+		"a:\n    symbolizer: 1\n  \u00a0\u00a0retention_period: 90d":         {"a": `line 4: "\u00a0\u00a0retention_period" has white space`},
+		"b: {}\n\u00a0\u00a0a:\n    retention_period: 90d":                   {"a": "has limits of a tenant", "\u00a0\u00a0a": "has limits of a tenant"},
 		"a:\n  retention_period: 90d":                                        {"a": "line 3: retention_period stands beside the tenants", "retention_period": "indent it"},
 		"b: {}\n  a:\n    symbolizer: 1\n  retention_period: 90d":            {"a": "line 5: retention_period stands beside", "retention_period": "indent it"},
 		"a:\n  retention-period: 90d":                                        {"a": `line 3: tenant "retention-period" is followed by no limits`, "retention-period": "line 3"},
@@ -121,6 +125,39 @@ func TestParseDoubts(t *testing.T) {
 		}
 		if len(got.Doubts) != len(want) || got.FaultCount == 0 || len(got.Faults) != got.FaultCount {
 			t.Errorf("%s: got %+v, want %v", content, got, want)
+		}
+	}
+}
+
+// A name that no tenant of Pyroscope can have is a fault. It holds back the tenants that were probably meant, and no others.
+func TestImpossibleNames(t *testing.T) {
+	for _, test := range []struct{ key, cause, meant string }{
+		{"“acme”", "a curly quote (U+201C)", "acme"},
+		{"‘acme’", "a curly quote (U+2018)", "acme"},
+		{"acme\u00a0", "a no-break space (U+00A0)", "acme"},
+		{`" acme"`, "a space", "acme"},
+		{"ac\u200bme", "an invisible character (U+200B)", "acme"},
+		{"one, two", "','", "one two"},
+		{"one|two", "'|'", "one two"},
+		{"[one, two]", "'['", "one two"},
+		{"team a", "a space", "a team team-a team_a teama"},
+		{"team–a", "U+2013", "team-a"},
+		{"\u0430cme", "U+0430", "acme"},
+		{"café", "U+00E9", "cafe"},
+		{`""`, "it is empty", ""},
+		{"..", "a folder", ""},
+		{strings.Repeat("a", 151), "more than 150 characters", ""},
+	} {
+		got, err := overrides.Parse([]byte("overrides:\n  " + test.key + ": {retention_period: 1y}\n  Az09!-_.*'(): {retention_period: 1d}\n"))
+		if err != nil {
+			t.Errorf("%q: %v", test.key, err)
+			continue
+		}
+		if got.FaultCount != 1 || !strings.HasPrefix(got.Faults[0], "line 2: no tenant") || !strings.Contains(got.Faults[0], test.cause) {
+			t.Errorf("%q: faults %q, want one about %s", test.key, got.Faults, test.cause)
+		}
+		if held := strings.Join(slices.Sorted(maps.Keys(got.Doubts)), " "); held != test.meant || got.Periods["Az09!-_.*'()"] != day {
+			t.Errorf("%q: holds back %q, want %q; periods %v", test.key, held, test.meant, got.Periods)
 		}
 	}
 }
@@ -342,7 +379,7 @@ func TestFileInUTF16(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := file.Periods(); err != nil || !maps.Equal(got, map[string]time.Duration{"Zoë": 7 * day}) {
+		if got, err := file.Periods(); err != nil || !maps.Equal(got, map[string]time.Duration{"Zoë": 7 * day, "Zoe": 0}) {
 			t.Errorf("%s: got %v, %v", order, got, err)
 		}
 		file.Close()

@@ -136,6 +136,8 @@ func (r *reader) document(document *yaml.Node) error {
 		switch {
 		case e.name != "overrides" && known[e.name]:
 			return fmt.Errorf("line %d: %s stands there for no tenant: write it below one, below `overrides`", e.line, e.name)
+		case disguisedLimit(e.name):
+			return fmt.Errorf("line %d: %s", e.line, disguisedLimitText(e.name))
 		case e.name != "overrides":
 			// Of others, or tenants that were not indented.
 			r.strays(e)
@@ -169,6 +171,12 @@ func (r *reader) tenants(entries []entry) error {
 			// It was not indented, and belongs to the tenant above.
 			r.doubt(e.line, fmt.Sprintf("%s stands beside the tenants: indent it, below the tenant that it is for", e.name), e.name, above)
 			continue
+		case disguisedLimit(e.name):
+			r.doubt(e.line, disguisedLimitText(e.name), above)
+			continue
+		}
+		r.checkName(e)
+		switch {
 		case e.again != 0:
 			r.doubt(e.again, fmt.Sprintf("tenant %.64q stands there for a second time, first in line %d: join the two", e.name, e.line), e.name)
 		case !empty(e.value) && e.value.Kind != yaml.MappingNode:
@@ -229,7 +237,8 @@ func (r *reader) strays(e entry) {
 	below := r.entries(e.value)
 	for _, limit := range below {
 		if known[limit.name] {
-			r.doubt(e.line, fmt.Sprintf("%.64q has limits of a tenant, but does not stand right below `overrides`: correct its indentation", e.name), e.name)
+			text := fmt.Sprintf("%.64q has limits of a tenant, but does not stand right below `overrides`: correct its indentation", e.name)
+			r.doubt(e.line, text, append(probablyMeant(e.name), e.name)...)
 			return
 		}
 	}

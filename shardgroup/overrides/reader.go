@@ -2,6 +2,7 @@ package overrides
 
 import (
 	"fmt"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -47,11 +48,12 @@ func (r *reader) merge(mapping *yaml.Node, at map[string]int, merged map[*yaml.N
 			others = append(others, value)
 			continue
 		}
-		first, twice := at[key.Value]
+		name := r.keyName(key)
+		first, twice := at[name]
 		switch {
 		case !twice:
-			at[key.Value] = len(*entries)
-			*entries = append(*entries, entry{name: key.Value, line: mapping.Content[i].Line, value: value})
+			at[name] = len(*entries)
+			*entries = append(*entries, entry{name: name, line: mapping.Content[i].Line, value: value})
 		case first >= own:
 			(*entries)[first].again = mapping.Content[i].Line
 		}
@@ -65,6 +67,19 @@ func (r *reader) merge(mapping *yaml.Node, at map[string]int, merged map[*yaml.N
 		}
 		r.merge(other, at, merged, entries)
 	}
+}
+
+// keyName returns the text of a key. YAML also takes a list for a key, which people write to give tenants the same limits.
+func (r *reader) keyName(key *yaml.Node) string {
+	if key.Kind == yaml.ScalarNode {
+		return key.Value
+	}
+	r.left -= len(key.Content)
+	var items []string
+	for _, item := range key.Content {
+		items = append(items, item.Value)
+	}
+	return "[" + strings.Join(items, ", ") + "]"
 }
 
 // resolve returns what an alias stands for.

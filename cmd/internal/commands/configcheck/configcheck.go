@@ -13,7 +13,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
-	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
 // Command is skerry config check.
@@ -36,6 +35,8 @@ type view struct {
 	Settings []config.InForce `json:"settings"`
 	Unused   []config.Unused  `json:"unused"`
 	Notes    []string         `json:"notes"`
+	// Nil for a router, and if the overrides cannot be read.
+	Retention *retentionView `json:"retention,omitempty"`
 }
 
 func setUp(set *flag.FlagSet) cli.Action {
@@ -71,22 +72,7 @@ func (v *view) examine(node config.Node) error {
 	if !node.ObjectsChosen() {
 		v.Notes = append(v.Notes, "no bucket is set, so dead letters are not found: set storage.backend, or storage.filesystem.dir")
 	}
-	if doubt := node.Retention.Doubt(); doubt != "" {
-		v.Notes = append(v.Notes, doubt)
-	}
-	if node.Retention.OverridesFile == "" {
-		return nil
-	}
-	said, err := overrides.Load(node.Retention.OverridesFile)
-	if err != nil {
-		return fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
-	}
-	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods of %s, placement limits of %d, read limits of %d",
-		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
-	if said.FaultCount > 0 {
-		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "fault"), strings.Join(said.Faults, "; "))
-	}
-	return nil
+	return v.examineRetention(node.Retention)
 }
 
 // write ends with what was set: that stays on the screen.
@@ -104,6 +90,11 @@ func (v view) write(w io.Writer) error {
 	}
 	if err := output.WriteAll(w, output.Titled("Defaults", defaults), output.Titled("Without effect", unused), output.Titled("Set", given)); err != nil {
 		return err
+	}
+	if v.Retention != nil {
+		if err := output.Titled("Retention", v.Retention.table())(w); err != nil {
+			return err
+		}
 	}
 	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(append(v.Notes, fmt.Sprintf("skerry %s accepts these settings", v.Command)), "\n"))
 	return err

@@ -1,0 +1,102 @@
+package configcheck
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/planner/retention"
+	"github.com/skerrydb/skerry/shardgroup/overrides"
+)
+
+// retentionView shows which tenant gets which period. A period of 0 is for ever.
+type retentionView struct {
+	Default string         `json:"default_period"`
+	Tenants []tenantPeriod `json:"tenants"`
+}
+
+type tenantPeriod struct {
+	Tenant string `json:"tenant"`
+	Period string `json:"period"`
+	// The mistake because of which nothing of the tenant expires.
+	HeldBack string `json:"held_back,omitempty"`
+	Note     string `json:"note,omitempty"`
+}
+
+// examineRetention lists the periods that a node would follow. It fails if the overrides have mistakes.
+func (v *view) examineRetention(settings config.Retention) error {
+	if doubt := settings.Doubt(); doubt != "" {
+		v.Notes = append(v.Notes, doubt)
+	}
+	if settings.Interval == 0 {
+		v.Notes = append(v.Notes, "metastore.index.cleanup-interval is 0, so nothing expires, whatever the periods are")
+	}
+	if settings.OverridesFile == "" {
+		v.Retention = newRetentionView(settings.Period, &overrides.Overrides{})
+		return nil
+	}
+	said, err := overrides.Load(settings.OverridesFile)
+	if err != nil {
+		return fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
+	}
+	v.Retention = newRetentionView(settings.Period, said)
+	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods of %s, placement limits of %d, read limits of %d",
+		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
+	if said.FaultCount > 0 {
+		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "fault"), strings.Join(said.Faults, "; "))
+	}
+	return nil
+}
+
+func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retentionView {
+	r := &retentionView{Default: periodText(fallback), Tenants: []tenantPeriod{}}
+	for _, tenant := range slices.Sorted(maps.Keys(said.Periods)) {
+		period := said.Periods[tenant]
+		row := tenantPeriod{Tenant: tenant, Period: periodText(period), HeldBack: said.Doubts[tenant]}
+		switch {
+		case strings.Contains(tenant, "*"):
+			row.Note = "applies only to a tenant of exactly this name: * is not a wildcard"
+		case period > 0 && period < retention.PartitionDuration:
+			row.Note = "shorter than a partition of 6h: it waits for skerry retention approve"
+		}
+		r.Tenants = append(r.Tenants, row)
+	}
+	return r
+}
+
+func periodText(period time.Duration) string {
+	if period == 0 {
+		return "0"
+	}
+	return config.Period(&period).String()
+}
+
+func (r *retentionView) table() *output.Grid {
+	kept := func(period string) string {
+		if period == "0" {
+			return "for ever"
+		}
+		return period
+	}
+	table := output.NewGrid("TENANT", "KEPT", "NOTE")
+	for _, row := range r.Tenants {
+		// Quoting shows the characters that make a name differ from the one that it looks like.
+		name := strconv.QuoteToASCII(row.Tenant)
+		if name == `"`+row.Tenant+`"` && row.Tenant != "" && !strings.Contains(row.Tenant, " ") {
+			name = row.Tenant
+		}
+		if row.HeldBack != "" {
+			line, _, _ := strings.Cut(row.HeldBack, ":")
+			table.Row(name, "held back", "nothing expires until the mistake in "+line+" is corrected")
+			continue
+		}
+		table.Row(name, kept(row.Period), row.Note)
+	}
+	table.Row("all other tenants", kept(r.Default), "retention-period")
+	return table
+}

@@ -1,0 +1,116 @@
+package overrides
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/norm"
+)
+
+// Pyroscope refuses requests whose tenant has a longer name, or other characters than these and ASCII letters and digits.
+const (
+	nameBytesMax    = 150
+	namePunctuation = "!-_.*'()"
+)
+
+func allowedInName(r rune) bool {
+	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune(namePunctuation, r)
+}
+
+// whyImpossible explains why no tenant of Pyroscope can have a name. It is empty for a valid name.
+func whyImpossible(name string) string {
+	for _, r := range name {
+		if !allowedInName(r) {
+			return fmt.Sprintf("it contains %s, but names consist of ASCII letters, digits and %s", describeRune(r), namePunctuation)
+		}
+	}
+	switch {
+	case name == "":
+		return "it is empty"
+	case name == "." || name == "..":
+		return "it names a folder"
+	case len(name) > nameBytesMax:
+		return fmt.Sprintf("it has more than %d characters", nameBytesMax)
+	}
+	return ""
+}
+
+// describeRune names a character in words where an editor would not show the difference.
+func describeRune(r rune) string {
+	switch {
+	case r == ' ':
+		return "a space"
+	case r == '\u00a0' || r == '\u202f':
+		return fmt.Sprintf("a no-break space (%U)", r)
+	case unicode.In(r, unicode.Pi, unicode.Pf):
+		return fmt.Sprintf("a curly quote (%U)", r)
+	case !unicode.IsPrint(r):
+		return fmt.Sprintf("an invisible character (%U)", r)
+	case r > unicode.MaxASCII:
+		return fmt.Sprintf("%q (%U)", r, r)
+	}
+	return fmt.Sprintf("%q", r)
+}
+
+// probablyMeant returns the valid names that an impossible one may stand for, sorted. A wrong guess only keeps data
+// longer, so it guesses generously: the name may be a list, or one name with stray characters.
+func probablyMeant(name string) []string {
+	if whyImpossible(name) == "" {
+		return nil
+	}
+	parts := strings.FieldsFunc(strings.Map(toASCII, norm.NFKD.String(name)), func(r rune) bool { return !allowedInName(r) })
+	guesses := slices.Clone(parts)
+	for _, part := range parts {
+		guesses = append(guesses, strings.Trim(part, namePunctuation))
+	}
+	if !strings.ContainsAny(name, ",;|") {
+		guesses = append(guesses, strings.Join(parts, ""), strings.Join(parts, "-"), strings.Join(parts, "_"))
+	}
+	guesses = slices.DeleteFunc(guesses, func(guess string) bool { return whyImpossible(guess) != "" })
+	slices.Sort(guesses)
+	return slices.Compact(guesses)
+}
+
+// Cyrillic and Greek letters that look like the Latin letters at the same positions.
+var (
+	lookalikes = []rune("аеіјорсѕухАВЕКМНОРСТХοΑΒΕΖΗΙΚΜΝΟΡΤΥΧ")
+	latin      = []rune("aeijopcsyxABEKMHOPCTXoABEZHIKMNOPTYX")
+)
+
+// toASCII replaces a character by the one that it looks like, and drops accents and invisible characters.
+func toASCII(r rune) rune {
+	switch {
+	case unicode.In(r, unicode.Mn, unicode.Cf):
+		return -1
+	case unicode.Is(unicode.Dash, r):
+		return '-'
+	}
+	if i := slices.Index(lookalikes, r); i >= 0 {
+		return latin[i]
+	}
+	return r
+}
+
+// checkName reports a name that no tenant can have, and holds back retention for the tenants that were probably meant.
+// The limits still apply to the name as it is written, since other clients than Pyroscope may use it.
+func (r *reader) checkName(e entry) {
+	why := whyImpossible(e.name)
+	if why == "" {
+		return
+	}
+	text := fmt.Sprintf("no tenant of Pyroscope can be named %+.64q: %s; write each tenant as a key of its own", e.name, why)
+	meant := probablyMeant(e.name)
+	if len(meant) > 0 {
+		text += fmt.Sprintf(" (probably meant: %.200s)", strings.Join(meant, ", "))
+	}
+	r.doubt(e.line, text, meant...)
+}
+
+// disguisedLimit reports whether a key is the name of a limit after white space that YAML does not take for indentation.
+func disguisedLimit(name string) bool { return !known[name] && known[strings.TrimSpace(name)] }
+
+func disguisedLimitText(name string) string {
+	return fmt.Sprintf("%+.64q has white space that YAML takes for part of the key, such as no-break spaces: write ordinary spaces", name)
+}
