@@ -76,6 +76,7 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {eighth, addBlock},
 	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {eighth, decidePackedCompaction},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {eighth, removeBlocks},
+	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {eighth, confirmDeletions},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{

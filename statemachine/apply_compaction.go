@@ -58,6 +58,7 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 	}
 	d := &decided{update: u, compaction: tables, packs: packs, seen: map[string]*raftlogv1.JobState{}}
 	d.remembers = command.GetKind() == raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
+	d.awaitsConfirmation = d.remembers && decision.GetAwaitConfirmation()
 	if refused, err := d.check(decision); refused != nil || err != nil {
 		return refused, err
 	}
@@ -82,6 +83,8 @@ type decided struct {
 	packs bool
 	// Whether the ids of replaced blocks are remembered beyond their tombstone.
 	remembers bool
+	// Whether tombstones of deleted tenants outlast their jobs.
+	awaitsConfirmation bool
 	// Jobs that the decision names, as they were before.
 	seen map[string]*raftlogv1.JobState
 }

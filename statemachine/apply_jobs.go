@@ -225,7 +225,8 @@ func (u *update) tooLate(tenant string, shard, level uint32, ids []string) error
 	})
 }
 
-// dropTombstones forgets those that a job carried out.
+// dropTombstones forgets those that a job carried out. Workers report success before they delete, so the tombstones of
+// deleted tenants wait again until the bucket confirms it (see confirmDeletions).
 func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 	for _, name := range job.GetTombstones() {
 		held, err := d.tombstones.Get(name)
@@ -235,7 +236,13 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 		if held.GetJob() != job.GetName() {
 			continue
 		}
-		if err := d.tombstones.Delete(held); err != nil {
+		if d.awaitsConfirmation && d.ofDeletedTenant(held) {
+			held.Reports++
+			err = d.tombstones.Release(held, d.header.logTime)
+		} else {
+			err = d.tombstones.Delete(held)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,84 @@
+package statemachine
+
+import (
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+	"google.golang.org/protobuf/proto"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/results"
+)
+
+// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant: they were created before
+// the deletion of their tenant or, if they are segments, of any tenant.
+//
+// The tombstone of a partition counts only if the deletion covers the whole partition. Otherwise blocks could be added
+// to it again, and a repeated tombstone would delete their objects.
+func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
+	if len(u.deleted) == 0 || t.GetTenant() == "" && len(t.GetBlocks()) == 0 {
+		return false
+	}
+	created := (t.GetPartition() + index.PartitionSeconds) * 1000
+	if len(t.GetBlocks()) > 0 {
+		oldest, err := ulid.ParseStrict(slices.Min(t.GetBlocks()))
+		if err != nil {
+			return false // the table holds only valid ids
+		}
+		created = oldest.Time()
+	}
+	if t.GetTenant() == "" {
+		for _, until := range u.deleted.Hidden() {
+			if created <= until {
+				return true
+			}
+		}
+		return false
+	}
+	for _, tenants := range u.deleted {
+		if until, deleted := tenants[t.GetTenant()]; deleted && created <= until {
+			return true
+		}
+	}
+	return false
+}
+
+// confirmDeletions takes objects that the bucket no longer has off their tombstones, and drops tombstones that have
+// none left. It skips tombstones that no worker has reported, and those of ranges that are moving.
+func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
+	request := &raftlogv1.ConfirmDeletions{}
+	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
+		return results.Invalid(err), nil
+	}
+	tables, err := u.openCompaction()
+	if err != nil {
+		return nil, err
+	}
+	for _, gone := range request.GetGone() {
+		held, err := tables.tombstones.Get(gone.GetTombstone())
+		if err != nil {
+			return nil, err
+		}
+		if held.GetReports() == 0 || u.decides(held.GetTenant(), held.GetShard()) != nil {
+			continue
+		}
+		confirmed := slices.Sorted(slices.Values(gone.GetBlocks()))
+		rest := proto.CloneOf(held)
+		rest.Blocks = slices.DeleteFunc(rest.Blocks, func(id string) bool {
+			_, found := slices.BinarySearch(confirmed, id)
+			return found
+		})
+		switch {
+		case len(rest.GetBlocks()) == 0:
+			err = tables.tombstones.Delete(held)
+		case held.GetJob() == "":
+			// A worker has limited time for a tombstone, so the next one must not start with what is gone.
+			err = tables.tombstones.Add(rest)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results.OK(), nil
+}
