@@ -135,6 +135,7 @@ func (i *Import) paused(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	i.announceExpired(ctx)
 	if err := i.add(ctx, there); err != nil {
 		return err
 	}

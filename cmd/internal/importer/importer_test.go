@@ -51,7 +51,7 @@ type fakeCluster struct {
 	refuse     map[string]bool // blocks and tombstones, by id and name
 	live       map[string]bool // tombstones, by name
 	tombstones []string
-	expiring   []*nodev1.RetentionVerdict
+	plan       *nodev1.PlanRetentionResponse
 	// Answers of groups that are about a fault, until it is over.
 	leaderless int
 	// Transfers that wait; each look finds one less.
@@ -182,7 +182,7 @@ func (f *fakeCluster) TransferStatus(context.Context, *adminv1.TransferStatusReq
 func (f *fakeCluster) PlanRetention(context.Context, *adminv1.PlanRetentionRequest, ...grpc.CallOption) (*adminv1.PlanRetentionResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return &adminv1.PlanRetentionResponse{Groups: []*adminv1.GroupRetention{{GroupId: 2, Plan: &nodev1.PlanRetentionResponse{Remove: f.expiring}}}}, f.called("plan")
+	return &adminv1.PlanRetentionResponse{Groups: []*adminv1.GroupRetention{{GroupId: 2, Plan: f.plan}}}, f.called("plan")
 }
 
 func open(t *testing.T, fill func(w *pyroscopedbtest.Writer)) *pyroscopedb.DB {
@@ -205,7 +205,10 @@ func open(t *testing.T, fill func(w *pyroscopedbtest.Writer)) *pyroscopedb.DB {
 }
 
 func newCluster() *fakeCluster {
-	return &fakeCluster{blocks: map[string]*metastorev1.BlockMeta{}, refuse: map[string]bool{}, live: map[string]bool{}}
+	return &fakeCluster{
+		blocks: map[string]*metastorev1.BlockMeta{}, refuse: map[string]bool{}, live: map[string]bool{},
+		plan: &nodev1.PlanRetentionResponse{Periods: &nodev1.RetentionPeriods{}},
+	}
 }
 
 // run imports in small batches; it returns what was told, too.
@@ -261,7 +264,7 @@ func TestOrder(t *testing.T) {
 	if f.paused {
 		t.Error("compaction is still paused")
 	}
-	if got := strings.Join(slices.Compact(f.calls), " "); got != "state pause count add get count moving bury plan resume" {
+	if got := strings.Join(slices.Compact(f.calls), " "); got != "state pause count plan add get count moving bury plan resume" {
 		t.Errorf("calls: %s", got)
 	}
 }
@@ -406,7 +409,7 @@ func TestFailures(t *testing.T) {
 func TestExpiring(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(1, "acme", 1)) })
 	f := newCluster()
-	f.expiring = []*nodev1.RetentionVerdict{{Blocks: 3}, {Blocks: 4}}
+	f.plan.Remove = []*nodev1.RetentionVerdict{{Blocks: 3}, {Blocks: 4}}
 	report, notes, err := run(t, db, f, nil)
 	if err != nil || report.Expiring != (importer.ExpiringReport{Shards: 2, Blocks: 7}) || len(notes) != 1 || !strings.Contains(notes[0], "-retention-period") {
 		t.Errorf("%v, %+v, %q", err, report.Expiring, notes)
@@ -418,8 +421,38 @@ func TestExpiring(t *testing.T) {
 		}
 		return nil
 	}
-	if _, notes, err = run(t, db, f, nil); err != nil || len(notes) != 1 || !strings.Contains(notes[0], "no plan") {
+	if _, notes, err = run(t, db, f, nil); err != nil || len(notes) != 2 || !strings.Contains(notes[0], "no plan") || !strings.Contains(notes[1], "no plan") {
 		t.Errorf("%v, %q", err, notes)
+	}
+}
+
+// Before the first block is added, the import says how much is past its period, or that older nodes will not ask.
+func TestExpiredDataIsAnnounced(t *testing.T) {
+	db := open(t, func(w *pyroscopedbtest.Writer) {
+		recent := newBlock(4, "late", 1)
+		recent.MaxTime = time.Now().UnixMilli()
+		for _, block := range []*metastorev1.BlockMeta{newBlock(1, "acme", 1), newBlock(2, "acme", 2), newBlock(3, "kept", 1), recent} {
+			w.Add(block)
+		}
+	})
+	periods := &nodev1.RetentionPeriods{DefaultPeriod: int64(31 * 24 * time.Hour), Tenants: []*nodev1.TenantPeriod{{Tenant: "kept"}}}
+	for want, periods := range map[string]*nodev1.RetentionPeriods{"2 of the 4 blocks are already past": periods, "without asking": nil} {
+		f := newCluster()
+		f.plan = &nodev1.PlanRetentionResponse{Periods: periods, Questions: []*nodev1.RetentionQuestion{{IndexShards: 2, Blocks: 2}}}
+		var early []string
+		report, _, err := run(t, db, f, func(o *importer.Options) {
+			o.Note = func(line string) {
+				if len(f.blocks) == 0 {
+					early = append(early, line)
+				}
+			}
+		})
+		if err != nil || len(early) != 1 || !strings.Contains(early[0], want) || !strings.Contains(early[0], "cleanup-interval") {
+			t.Errorf("%v, %q, want %q", err, early, want)
+		}
+		if report.AwaitingApproval != (importer.ExpiringReport{Shards: 2, Blocks: 2}) {
+			t.Errorf("awaiting approval: %+v", report.AwaitingApproval)
+		}
 	}
 }
 

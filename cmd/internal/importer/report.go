@@ -11,6 +11,8 @@ type Report struct {
 	Tombstones TombstonesReport `json:"tombstones"`
 	// What the next sweeps of retention would remove, of all that the cluster holds.
 	Expiring ExpiringReport `json:"retention_removes_next"`
+	// What retention removes only after an approval. Segments of tenants with different periods count once for each period.
+	AwaitingApproval ExpiringReport `json:"retention_awaits_approval"`
 	// Groups whose compaction the import paused and did not resume; and those that
 	// were paused before, and stay so.
 	PausedHere   []uint64 `json:"paused_by_import,omitempty"`

@@ -26,6 +26,9 @@ deleted. Use the files of the metastore that leads, and stop it before. Compacti
 paused meanwhile. An import that was interrupted is begun again: what is there is left
 out. Jobs and the queue are not taken over: they arise anew from the blocks.
 
+Blocks that are already past their retention period are counted first. They are imported,
+and stay until their removal is approved; see: skerry retention plan
+
 A cluster with blocks that the source does not have is refused, since they may be what
 became of the source's: -merge accepts them. The role operate is needed.
 `,

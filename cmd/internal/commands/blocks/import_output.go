@@ -126,6 +126,10 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 	if e := report.Expiring; e.Blocks > 0 {
 		fmt.Fprintf(&text, "retention   %s of %s are past their period, and go with the next sweeps: see skerry retention plan\n", output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
+	if e := report.AwaitingApproval; e.Blocks > 0 {
+		fmt.Fprintf(&text, "retention   %s of %s are past their period, and stay until you approve: see skerry retention plan\n",
+			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
+	}
 	if n := len(report.PausedBefore); n > 0 {
 		fmt.Fprintf(&text, "compaction  was paused in %s before, and is: see skerry compaction resume\n", output.Plural(uint64(n), "group"))
 	}
