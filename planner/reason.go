@@ -119,6 +119,12 @@ const (
 	PeriodShortened
 	// RemovalUndone: past a period of For, but an operator undid what retention removed, at At.
 	RemovalUndone
+	// ArrivedExpired: already past a period of For at the last sweep, at At, which did not see it. At is 0 before the first sweep.
+	ArrivedExpired
+	// PeriodShort: past a period of For, which is shorter than a partition and was never approved.
+	PeriodShort
+	// ClockJumped: past a period of For, but the wall clock has jumped ahead by Have nanoseconds.
+	ClockJumped
 )
 
 // String prints the reason as a clause.
@@ -231,6 +237,15 @@ func (r Reason) retention() string {
 		return fmt.Sprintf("needs approval: past its period of %v, but the last sweep was at %v", r.For, r.At)
 	case RemovalUndone:
 		return fmt.Sprintf("needs approval: past its period of %v, but removals were undone at %v", r.For, r.At)
+	case ArrivedExpired:
+		if r.At == 0 {
+			return fmt.Sprintf("needs approval: already past its period of %v before the first sweep, as after an import or a rebuild", r.For)
+		}
+		return fmt.Sprintf("needs approval: already past its period of %v when it was imported, rebuilt or added", r.For)
+	case PeriodShort:
+		return fmt.Sprintf("needs approval: its period of %v is shorter than a partition; m are minutes, not months", r.For)
+	case ClockJumped:
+		return fmt.Sprintf("needs approval: past its period of %v, but the clock has jumped ahead by %v", r.For, time.Duration(r.Have).Round(time.Second))
 	case PeriodShortened:
 		return fmt.Sprintf("needs approval: by its period of %v it had to go long before the sweep of %v, which left it", r.For, r.At)
 	}

@@ -116,6 +116,85 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	}
 }
 
+// awaitPasses waits until two more sweeps have ended, so that one has run from start to end.
+func awaitPasses(t *testing.T, node *shardgroup.Node) {
+	t.Helper()
+	from := node.Sweeps()
+	await(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
+}
+
+// wantQuestion checks that a tenant's block stays through several passes, and that retention gives the reason.
+func wantQuestion(t *testing.T, node *shardgroup.Node, left, reason string) {
+	t.Helper()
+	awaitPasses(t, node)
+	awaitPasses(t, node)
+	questions := planRetention(t, node, 0).GetQuestions()
+	if got := blocksLeft(t, node); got != left || len(questions) != 1 || !strings.Contains(questions[0].GetReason(), reason) {
+		t.Fatalf("left: %q, asked: %v; want %q and a question about %q", got, questions, left, reason)
+	}
+}
+
+// Data that arrives past its period waits for an approval, even if it is only an hour overdue.
+func TestExpiredArrivalsAsk(t *testing.T) {
+	clock := newClock(blockTime.Add(31*24*time.Hour + 13*time.Hour))
+	node, m, _ := openAt(t, func(o *shardgroup.Options) { o.Now, o.RetentionInterval = clock.now, time.Millisecond })
+	for serial, tenant := range []string{"anna", "bert"} { // an approval does not cover the next import
+		awaitPasses(t, node)
+		add(t, node, m, testBlock(serial, tenant, 1, 3))
+		wantQuestion(t, node, tenant, "imported, rebuilt or added")
+		approveAsked(t, node)
+		await(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
+	}
+	if periods := planRetention(t, node, 0).GetPeriods(); periods.GetDefaultPeriod() != int64(31*24*time.Hour) || periods.GetGrace() != int64(6*time.Hour) {
+		t.Errorf("periods %v", periods)
+	}
+}
+
+// A period that is shorter than a partition waits for one approval, which later partitions do not need again.
+func TestShortPeriodsAskOnce(t *testing.T) {
+	node, m, clock := openAt(t, func(o *shardgroup.Options) {
+		o.RetentionInterval, o.Retention = time.Millisecond, retention.Defaults()
+		o.Retention.Periods.Default = 12 * time.Minute
+	})
+	const sixHours = int(6 * time.Hour / time.Millisecond)
+	add(t, node, m, testBlock(0, "anna", 1, 3))
+	add(t, node, m, testBlock(sixHours, "anna", 1, 3))
+	awaitPasses(t, node)
+	clock.advance(13 * time.Hour)
+	wantQuestion(t, node, "anna", "shorter than a partition")
+	approveAsked(t, node)
+	await(t, "the removal", func() bool { return len(tombstones(t, node)) == 1 })
+	awaitPasses(t, node)
+	clock.advance(6 * time.Hour)
+	await(t, "the next removal", func() bool { return len(tombstones(t, node)) == 2 })
+}
+
+// The wall clock jumps by less than the day after which retention asks anyway.
+func TestJumpOfTheClockAsks(t *testing.T) {
+	var off atomic.Int64
+	node, m, clock := openAt(t, func(o *shardgroup.Options) {
+		o.ClockOff = func() time.Duration { return time.Duration(off.Load()) }
+		o.RetentionInterval, o.Retention = time.Millisecond, retention.Defaults()
+		o.Retention.Periods = retention.Periods{Default: 6 * time.Hour, Overrides: map[string]time.Duration{"bert": 12 * time.Hour}}
+	})
+	add(t, node, m, testBlock(0, "anna", 1, 3))
+	add(t, node, m, testBlock(1, "bert", 1, 3))
+	awaitPasses(t, node)
+	off.Store(int64(20 * time.Hour))
+	wantQuestion(t, node, "anna bert", "jumped ahead by 20h")
+	off.Store(0)
+	await(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
+
+	// This time the new time is right. After the approval, data expires by it.
+	off.Store(int64(20 * time.Hour))
+	wantQuestion(t, node, "anna bert", "jumped ahead by 20h")
+	approveAsked(t, node)
+	await(t, "the removal", func() bool { return blocksLeft(t, node) == "bert" })
+	awaitPasses(t, node)
+	clock.advance(6 * time.Hour)
+	await(t, "the next removal", func() bool { return blocksLeft(t, node) == "" })
+}
+
 // What a sweep asks far behind the first one's budget is shown and can be approved.
 func TestApprovalsReachAll(t *testing.T) {
 	var shorter atomic.Bool

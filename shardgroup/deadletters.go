@@ -65,6 +65,15 @@ func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration)
 	return nil
 }
 
+// bucket returns Pyroscope's bucket, or nil if the node has none.
+func (n *Node) bucket() objects.Bucket {
+	d := n.letters.Load()
+	if d == nil || n.options.ObjectsUnset {
+		return nil
+	}
+	return d.folders.Bucket
+}
+
 // useBucket follows the bucket's owner record and recovers dead letters, until the node is closed.
 func (n *Node) useBucket(d *deadLetters) {
 	if guard := n.bucketGuard.Load(); guard != nil {

@@ -157,7 +157,7 @@ func (n *Node) start(id cluster.Identity) error {
 		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.acceptOwnTransfers, RemoveBlocks: service{node: n}.removeBlocks,
 		ImportTombstones: service{node: n}.ImportTombstones, StrayInterval: 5 * n.options.HeartbeatInterval,
 		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
-		MayDelete: func() bool { return n.bucketGuard.Load().Allows() },
+		MayDelete: func() bool { return n.bucketGuard.Load().Allows() }, Bucket: n.bucket,
 	}, n.log)
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), n.duties.State(), clockState{n.clock}, n.limits.usage} {
 		if err := n.metrics.registerer.Register(collector); err != nil {

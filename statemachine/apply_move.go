@@ -232,7 +232,7 @@ func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	}
 	switch {
 	case at != 0:
-		record.Mark = &raftlogv1.RetentionMark{At: at, Seen: u.header.applied}
+		record.Mark = &raftlogv1.RetentionMark{At: at, Seen: u.header.applied, Standing: record.GetMark().GetStanding()}
 	case record.GetUndone() == 0:
 		return nil // it has not begun on either side
 	}

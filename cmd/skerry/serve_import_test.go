@@ -162,6 +162,10 @@ func TestImport(t *testing.T) {
 	if done.Blocks.Added != want || done.Blocks.Known != 0 || !strings.Contains(done.Error, "not everything") {
 		t.Errorf("imported: %+v, %s", done.Blocks, done.Error)
 	}
+	// The blocks are years old, and the groups have not swept yet.
+	if done.Expiring.Blocks != 0 || done.AwaitingApproval.Blocks < uint64(len(made)) {
+		t.Errorf("retention removes %+v, and asks about %+v", done.Expiring, done.AwaitingApproval)
+	}
 	if v := done.Verified; v == nil || v.Equal != want || v.Others != 0 || v.SourceSum != v.ClusterSum || v.PlacesDiffer != 0 {
 		t.Errorf("verified: %+v", v)
 	}

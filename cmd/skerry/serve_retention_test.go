@@ -105,7 +105,14 @@ func TestServeUndoesRetention(t *testing.T) {
 	begin := time.Now().UTC().Add(-time.Minute).Format(time.RFC3339)
 	storeAndAdd(t, folder, s, blocks)
 	const sweeps, asked = "skerry_retention_sweeps_total", "skerry_retention_index_shards_awaiting_approval"
-	s.await("removal", func() bool { return s.blocksHeld() == 0 })
+	// The blocks came past their period, as from an import or a rebuild.
+	s.await("question", func() bool { return s.metric(asked) > 0 })
+	if left := s.blocksHeld(); left != uint64(len(blocks)) {
+		t.Fatalf("%d blocks of %d are left before anybody approved", left, len(blocks))
+	}
+	until := time.Now().UTC().Add(-3 * 24 * time.Hour).Format(time.RFC3339)
+	mustSkerry(t, "retention", "approve", "-period", "3d", "-until", until, "-addr", s.conn.Target())
+	s.await("removal", func() bool { return s.blocksHeld() == 0 && s.metric(asked) == 0 })
 
 	if list := mustSkerry(t, "tombstones", "list", "-addr", s.conn.Target()); !strings.Contains(list, "in 23h") {
 		t.Errorf("objects are not kept for a day: %s", list)

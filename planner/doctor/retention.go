@@ -23,6 +23,7 @@ func (d *diagnosis) retention() {
 			continue
 		}
 		d.unanswered(r.GetQuestions())
+		d.undeleted(r.GetUndeleted())
 		faults := strings.Join(r.GetFaults(), "; ")
 		if more := int(r.GetFaultCount()) - len(r.GetFaults()); more > 0 {
 			faults += fmt.Sprintf("; and %d more", more)
@@ -68,8 +69,23 @@ func (d *diagnosis) retention() {
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
-			fmt.Sprintf("more is past its period of %s than time explains: a clock has jumped, sweeps stood still for long, or the period has become shorter", days(q.GetPeriod())),
+			fmt.Sprintf("more is past its period of %s than time explains: old data was imported or rebuilt, a clock has jumped, "+
+				"sweeps stood still for long, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
 			"it stays until that is approved", "see what it is, and how to approve it: skerry retention plan")
+	}
+}
+
+// undeleted reports objects of deleted tenants that workers have reported as deleted, if the bucket does not confirm that.
+func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
+	const consequence = "data of a deleted tenant may remain in the bucket; the tombstones stay, and workers get them again"
+	for _, u := range groups {
+		cause := fmt.Sprintf("a worker reported objects as deleted, but %s still exists", u.GetObject())
+		remedy := `look for "failed to delete block" in the compaction-workers' logs, and let them delete in the bucket`
+		if u.GetError() != "" {
+			cause = "a worker reported objects as deleted, but the bucket cannot be checked: " + u.GetError()
+			remedy = "let the nodes read and list blocks/ and segments/ in the bucket; see: skerry check bucket"
+		}
+		d.findTogether(u.GetGroupId(), warning, "objects-not-deleted", cause, consequence, remedy)
 	}
 }
 

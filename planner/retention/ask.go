@@ -21,7 +21,21 @@ type Record struct {
 	Approvals []Approval
 	// When an operator undid removals since then; 0 if nobody did.
 	Undone planner.Time
+	// How far the wall clock has jumped ahead of the monotonic clock since the last pass.
+	Jump time.Duration
+	// Periods shorter than a partition that were approved before the last pass; see Plan.Standing.
+	Standing []Approval
 }
+
+const (
+	// jumpMax is the largest jump of the clock that needs no approval. Time daemons correct clocks by small steps.
+	jumpMax = 10 * time.Minute
+	// firstPassSlack is how long data may have been due at a group's first pass without an approval. A cluster that
+	// leaves data format 1 has data that became due since its last sweep.
+	firstPassSlack = time.Hour
+	// standingMax bounds Plan.Standing.
+	standingMax = 100
+)
 
 // Approval lets data go that ended before a moment, by a period, of one tenant or of all.
 type Approval struct {
@@ -53,42 +67,75 @@ type claim struct {
 
 func (c claim) due() planner.Time { return c.ended.Add(c.period) }
 
-// stoodStill tells whether more time has passed since the last pass than may, or what was
-// removed since then came back.
+// stoodStill reports whether the last pass is no basis for this one: it was too long ago, the clock has jumped since,
+// or removals were undone.
 func (s *sweep) stoodStill() bool {
 	r := s.config.Record
-	return r != nil && (r.Undone != 0 || r.At != 0 && r.At.Add(s.config.Leap) < s.Now)
+	return r != nil && (r.Undone != 0 || r.Jump > jumpMax || r.At != 0 && r.At.Add(s.config.Leap) < s.Now)
 }
 
 // confirmed tells whether the time may be believed after a sweep that went to the end: an
 // operator said so, or there is a partition that no marker has passed, written by clocks
-// that agree. What comes back after an undo has a day for that.
+// that agree. What comes back after an undo has a day for that. After a jump only an operator
+// confirms the time, since the writers' clocks may have jumped too.
 func (s *sweep) confirmed() bool {
 	r := s.config.Record
-	return len(r.Approvals) > 0 || s.Stopped.Code == planner.PartitionOpen && (r.Undone == 0 || r.Undone.Add(s.config.Leap) < s.Now)
+	if len(r.Approvals) > 0 {
+		return true
+	}
+	return r.Jump <= jumpMax && s.Stopped.Code == planner.PartitionOpen && (r.Undone == 0 || r.Undone.Add(s.config.Leap) < s.Now)
 }
 
-// leaps tells why a claim needs an approval; Unknown if it does not. What came since the
-// last pass, as from an import, may be due for as long as it likes; and so may what had
-// to wait for an older partition, which was due at the moment given.
+// leaps returns why a claim needs an approval, or Unknown if it needs none. If the index shard had to wait for an older
+// partition, waited is when that one became due.
 func (s *sweep) leaps(row Row, c claim, waited planner.Time) planner.Reason {
 	r := s.config.Record
-	switch {
-	case r != nil && r.Undone != 0:
-		return planner.Reason{Code: planner.RemovalUndone, At: r.Undone, For: c.period}
-	case r == nil || r.At == 0:
+	if r == nil {
 		return planner.Reason{}
+	}
+	due, unseen := max(c.due(), waited), row.Blocks > 0 && row.Born > r.Seen
+	switch {
+	case r.Undone != 0:
+		return planner.Reason{Code: planner.RemovalUndone, At: r.Undone, For: c.period}
+	case r.Jump > jumpMax:
+		return planner.Reason{Code: planner.ClockJumped, Have: int64(r.Jump), For: c.period}
 	case s.stoodStill():
 		return planner.Reason{Code: planner.SweepsStoodStill, At: r.At, For: c.period}
-	case row.Born <= r.Seen && max(c.due(), waited).Add(s.config.Leap) < r.At:
+	case row.Blocks > 0 && c.period < PartitionDuration && !slices.ContainsFunc(r.Standing, c.matches):
+		return planner.Reason{Code: planner.PeriodShort, For: c.period}
+	case r.At == 0 && row.Blocks > 0 && due.Add(firstPassSlack) < s.Now, r.At != 0 && unseen && due < r.At:
+		return planner.Reason{Code: planner.ArrivedExpired, At: r.At, For: c.period}
+	case r.At != 0 && row.Born <= r.Seen && due.Add(s.config.Leap) < r.At:
 		return planner.Reason{Code: planner.PeriodShortened, At: r.At, For: c.period}
 	}
 	return planner.Reason{}
 }
 
+// matches reports whether an approval is for the claim's period and tenant, whatever its moment.
+func (c claim) matches(a Approval) bool {
+	return a.Period == c.period && (a.Tenant == "" || a.Tenant == c.tenant)
+}
+
+// standing returns the approvals of short periods that are still in use, the newest last.
+func (s *sweep) standing() []Approval {
+	r, periods := s.config.Record, s.config.Periods
+	if r == nil {
+		return nil
+	}
+	var kept []Approval
+	for _, a := range slices.Concat(r.Standing, r.Approvals) {
+		a.Until = 0
+		inUse := periods.Of(a.Tenant) == a.Period || a.Tenant == "" && periods.overridesWith(a.Period)
+		if a.Period < PartitionDuration && inUse && !slices.Contains(kept, a) {
+			kept = append(kept, a)
+		}
+	}
+	return kept[max(0, len(kept)-standingMax):]
+}
+
 func (s *sweep) approved(c claim) bool {
 	return slices.ContainsFunc(s.config.Record.Approvals, func(a Approval) bool {
-		return a.Period == c.period && c.ended <= a.Until && (a.Tenant == "" || a.Tenant == c.tenant)
+		return c.matches(a) && c.ended <= a.Until
 	})
 }
 

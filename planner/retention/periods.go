@@ -42,6 +42,16 @@ func (p Periods) Shortest() time.Duration {
 	return shortest
 }
 
+// overridesWith reports whether some tenant has the period as its own.
+func (p Periods) overridesWith(period time.Duration) bool {
+	for _, own := range p.Overrides {
+		if own == period {
+			return true
+		}
+	}
+	return false
+}
+
 // Validate reports negative periods.
 func (p Periods) Validate() error {
 	if p.Default < 0 {

@@ -78,6 +78,9 @@ type Plan struct {
 	// More time has passed since the last pass than may, and nothing confirms that it
 	// really has: a pass with this sweep is none to go on from.
 	Doubtful bool
+	// Approvals of periods shorter than a partition, for the next Record. Such a period is asked about once, and again
+	// only after it has been out of use.
+	Standing []Approval
 }
 
 // Removal is an index shard to remove, with everything that waits for its blocks.
@@ -100,7 +103,7 @@ func Make(view View, config Config, now planner.Time, after Place) (Plan, error)
 	if err := s.run(after); err != nil {
 		return Plan{}, err
 	}
-	s.Questions = s.asked()
+	s.Questions, s.Standing = s.asked(), s.standing()
 	s.Doubtful = s.stoodStill() && (len(s.Questions) > 0 || s.Next == (Place{}) && !s.confirmed())
 	return s.Plan, nil
 }

@@ -19,6 +19,8 @@ type shards struct {
 	rows    []retention.Row
 	tenants map[retention.Place][]retention.TenantEnd
 	next    retention.Place
+	// Of the last sweep.
+	standing []retention.Approval
 }
 
 var _ retention.View = (*shards)(nil)
@@ -63,6 +65,8 @@ func (s *shards) OldestLive(tenant string, shard uint32) (planner.Time, bool, er
 //	shard PARTITION tenant shard end=TIME blocks=N born=N an index shard of a tenant
 //	segments PARTITION shard blocks=N acme=TIME other=TIME  of segments, with their tenants
 //	record at=TIME seen=N undone=TIME        from here on sweeps ask; the last pass saw so much
+//	jump 20h                                 the clock has jumped ahead since the last pass
+//	pass at=TIME                             the last sweep is noted as a pass, which ends approvals
 //	approve PERIOD until=TIME tenant=acme
 //	sweep                             plans from where the last one stopped, and removes
 //	sweep dry                         plans from the start, and says why what stays stays
@@ -111,6 +115,10 @@ func (s *script) retention(word string, a arguments) error {
 		r.add(row)
 	case "record":
 		r.config.Record = &retention.Record{At: a.moment("at", 0), Seen: uint64(a.number("seen", 1)), Undone: a.moment("undone", 0)}
+	case "jump":
+		r.config.Record.Jump, _ = time.ParseDuration(a.plain[0])
+	case "pass":
+		r.config.Record = &retention.Record{At: a.moment("at", 0), Seen: 1, Standing: r.standing}
 	case "approve":
 		period, _ := time.ParseDuration(a.plain[0])
 		r.config.Record.Approvals = append(r.config.Record.Approvals, retention.Approval{Period: period, Until: a.moment("until", 0), Tenant: a.text("tenant", "")})
@@ -155,7 +163,7 @@ func (s *script) sweep(dry bool) error {
 	if dry {
 		return nil
 	}
-	r.next = plan.Next
+	r.next, r.standing = plan.Next, plan.Standing
 	for _, removal := range plan.Remove {
 		r.rows = slices.DeleteFunc(r.rows, func(row retention.Row) bool { return row.Place == removal.Place })
 	}

@@ -71,13 +71,14 @@ func (r Retention) Plan() retention.Config {
 	return config
 }
 
-// Doubt says what is odd about a period that is taken all the same, or is empty: who means
-// three months by 3m loses nearly everything.
+// Doubt warns of a period that is shorter than a partition, since 12m may be meant as twelve months. It is empty for
+// other periods.
 func (r Retention) Doubt() string {
-	if r.Period <= 0 || r.Period >= time.Hour || r.Interval == 0 {
+	if r.Period <= 0 || r.Period >= retention.PartitionDuration || r.Interval == 0 {
 		return ""
 	}
-	return fmt.Sprintf("retention-period is %s, and data that is older is deleted: m are minutes; write days, as in 90d, or 0 for ever", r.Period)
+	return fmt.Sprintf("retention-period is %s, shorter than a partition of 6h, so it waits for skerry retention approve: "+
+		"m are minutes; write days, as in 90d, or 0 for ever", r.Period)
 }
 
 func (r *Retention) settings() settings {

@@ -181,6 +181,10 @@ func (d *Drawing) node(id string, words []string) error {
 			for group := range strings.SplitSeq(groups, ",") {
 				view.Report.Retention.Questions = append(view.Report.Retention.Questions, &nodev1.RetentionQuestion{GroupId: number(group), Period: int64(span(period))})
 			}
+		case "undeleted": // after keeps; GROUP:OBJECT, or GROUP::ERROR
+			parts := append(strings.Split(value, ":"), "")
+			r := view.Report.Retention
+			r.Undeleted = append(r.Undeleted, &nodev1.UndeletedObjects{GroupId: number(parts[0]), Object: parts[1], Error: parts[2]})
 		case "reads": // TENANT/KIND/MILLICORES/ALL/REFUSED, of 2 processors
 			parts := strings.Split(value, "/")
 			view.Report.Reads = &nodev1.ReadReport{

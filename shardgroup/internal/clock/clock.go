@@ -52,6 +52,8 @@ type Clock struct {
 	// The zero value for none yet.
 	steady  reading
 	running running
+	// Steps of the wall clock, the oldest first. There is always one.
+	steps []step
 }
 
 // reading is what a clock said at a moment, by Clock.now.
@@ -78,7 +80,9 @@ func New(now func() time.Time, off func() time.Duration, alone func() bool) *Clo
 	if off == nil {
 		off = func() time.Duration { return 0 }
 	}
-	return &Clock{now: now, off: off, alone: alone, started: now()}
+	c := &Clock{now: now, off: off, alone: alone, started: now()}
+	c.steps = []step{{offset: c.offset(c.started)}}
+	return c
 }
 
 // Moment is for Compare.
@@ -128,6 +132,7 @@ func (c *Clock) Report() *nodev1.ClockReport {
 	defer c.mu.Unlock()
 	now := c.now()
 	c.run(now)
+	c.noticeStep(now)
 	report := &nodev1.ClockReport{Reference: c.reference, Running: c.running.nanos}
 	if elapsed := c.elapsed.on(now); c.reference != 0 {
 		report.Zero = c.wall(now) - elapsed

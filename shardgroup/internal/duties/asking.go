@@ -32,7 +32,11 @@ func (d *Duties) retentionConfig(v statemachine.View) retention.Config {
 	if d.options.Cluster.DataFormat() < clusterv1.SecondFormat && v.Retention.GetRevision() == 0 {
 		return config
 	}
-	config.Record = &retention.Record{At: planner.Time(v.Retention.GetMark().GetAt()), Seen: v.Retention.GetMark().GetSeen()}
+	mark := v.Retention.GetMark()
+	config.Record = &retention.Record{At: planner.Time(mark.GetAt()), Seen: mark.GetSeen(), Jump: d.options.Clock.JumpSince(mark.GetAt())}
+	for _, a := range mark.GetStanding() {
+		config.Record.Standing = append(config.Record.Standing, PlanApproval(a))
+	}
 	if undone := v.Retention.GetUndone(); undone != 0 {
 		config.Record.Undone = planner.Time(undone).Add(d.options.Clock.Lag()) // retention compares it with the wall clock
 	}
@@ -72,7 +76,17 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raf
 	if p.broken || plan.Next != (retention.Place{}) {
 		return nil
 	}
-	return &raftlogv1.RetentionMark{At: int64(plan.Now), Seen: p.applied}
+	mark := &raftlogv1.RetentionMark{At: int64(plan.Now), Seen: p.applied}
+	if len(p.questions) > 0 {
+		// Data that arrived past its period must still look new to the next pass.
+		mark.Seen = v.seen
+	}
+	if v.remembersApprovals {
+		for _, a := range plan.Standing {
+			mark.Standing = append(mark.Standing, &raftlogv1.RetentionApproval{Period: int64(a.Period), Tenant: a.Tenant})
+		}
+	}
+	return mark
 }
 
 // judged tells of the state that a sweep was planned on.
@@ -80,6 +94,10 @@ type judged struct {
 	// Whether the sweep keeps to the group's record.
 	asks            bool
 	applied, record uint64
+	// The entry up to which the last pass saw the data.
+	seen uint64
+	// Whether the data format lets a mark keep approvals of short periods.
+	remembersApprovals bool
 }
 
 // sweepCommand carries a sweep out. The first data format knows no records.

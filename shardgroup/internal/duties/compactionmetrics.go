@@ -25,6 +25,8 @@ type compactionMetrics struct {
 	sweeps                                       *prometheus.CounterVec
 	removedShards, removedBlocks, removedObjects prometheus.Counter
 	lastSweep, asked                             prometheus.Gauge
+
+	deletionChecks *prometheus.CounterVec
 }
 
 func newCompactionMetrics() *compactionMetrics {
@@ -69,6 +71,10 @@ func newCompactionMetrics() *compactionMetrics {
 		lastSweep: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_retention_last_success_timestamp_seconds", Help: "When a sweep of any group that the node leads last succeeded; 0 for never.",
 		}),
+		deletionChecks: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_deletion_checks_total",
+			Help: "Checks in the bucket of tombstones of deleted tenants, by outcome: the objects are gone, some are present, the check failed.",
+		}, []string{"outcome"}),
 		asked: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_retention_index_shards_awaiting_approval", Help: "Index shards that retention removes once an operator approves, in groups that the node leads. Above 0: see skerry retention plan.",
 		}),
@@ -78,7 +84,7 @@ func newCompactionMetrics() *compactionMetrics {
 func (m *compactionMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{
 		m.polls, m.decisions, m.planning, m.reports, m.added, m.completed, m.assigned, m.reassigned, m.evicted, m.givenUp, m.failed,
-		m.sweeps, m.removedShards, m.removedBlocks, m.removedObjects, m.lastSweep, m.asked,
+		m.sweeps, m.removedShards, m.removedBlocks, m.removedObjects, m.lastSweep, m.asked, m.deletionChecks,
 	}
 }
 

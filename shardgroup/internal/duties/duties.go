@@ -23,6 +23,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // Options are what the node does its duties by, and with.
@@ -47,12 +48,14 @@ type Options struct {
 	RemoveBlocks func(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)
 	// ImportTombstones hands tombstones to a group through its replica on this node.
 	ImportTombstones func(context.Context, *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error)
-	// Between looks for tombstones that belong to other groups.
+	// Between looks for tombstones that belong to other groups, or that wait for a check in the bucket.
 	StrayInterval time.Duration
 	// Moving takes steps of moves in groups with a replica on this node.
 	Moving Moving
 	// MayDelete reports whether the bucket's owner record lets this cluster have objects deleted.
 	MayDelete func() bool
+	// Bucket returns Pyroscope's bucket, or nil if the node has none.
+	Bucket func() objects.Bucket
 	// Held tells whether a backup wants transfers to wait.
 	Held func() bool
 	// Reached is told how far a transfer is, by tests.
@@ -65,6 +68,8 @@ type Duties struct {
 	options   Options
 	log       *zap.Logger
 	questions questions
+	// By group id, a *nodev1.UndeletedObjects for each led group that has a failed check.
+	undeleted sync.Map
 	// Of all relays.
 	turns turns
 
@@ -122,6 +127,7 @@ func (d *Duties) Begin(g *raft.Replica) func(ctx context.Context, epoch uint64) 
 		others.Go(func() { of.copies.run(ctx) })
 		others.Go(func() { d.options.RecoverLetters(ctx, g.GroupID) })
 		others.Go(func() { d.sendStrays(ctx, g) })
+		others.Go(func() { d.confirmDeletions(ctx, g) })
 		sweeper.run(ctx, epoch)
 		others.Wait()
 	}

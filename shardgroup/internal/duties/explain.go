@@ -2,6 +2,10 @@ package duties
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
@@ -9,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
@@ -138,7 +143,8 @@ func ListTombstones(v statemachine.View, limit int) (*nodev1.ListTombstonesRespo
 			response.Truncated = true
 			return false
 		}
-		response.Tombstones = append(response.Tombstones, &nodev1.TombstoneInfo{Tombstone: workerTombstone(t), Since: t.GetSince(), Job: t.GetJob()})
+		info := &nodev1.TombstoneInfo{Tombstone: workerTombstone(t), Since: t.GetSince(), Job: t.GetJob(), Reports: t.GetReports()}
+		response.Tombstones = append(response.Tombstones, info)
 		return true
 	}
 	for t, err := range v.Tombstones.Waiting() {
@@ -205,7 +211,24 @@ func (d *Duties) ExplainRetention(ctx context.Context, v statemachine.View, grou
 		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
 	}
 	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
-	return response, nil
+	if config.Record != nil {
+		response.Periods, err = d.describePeriods(limit)
+	}
+	return response, err
+}
+
+// describePeriods lists the periods that the node follows, with at most limit tenants.
+func (d *Duties) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
+	periods, err := d.periods()
+	if err != nil {
+		return nil, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
+	}
+	tenants := slices.Sorted(maps.Keys(periods.Overrides))
+	described := &nodev1.RetentionPeriods{DefaultPeriod: int64(periods.Default), Grace: int64(d.options.Retention.Grace), Truncated: len(tenants) > limit}
+	for _, tenant := range tenants[:min(limit, len(tenants))] {
+		described.Tenants = append(described.Tenants, &nodev1.TenantPeriod{Tenant: strings.ToValidUTF8(tenant, "?"), Period: int64(periods.Of(tenant))})
+	}
+	return described, nil
 }
 
 func verdict(row retention.Row, reason planner.Reason) *nodev1.RetentionVerdict {

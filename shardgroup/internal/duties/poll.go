@@ -54,6 +54,8 @@ type polls struct {
 	format func() uint32
 	// See Options.MayDelete.
 	mayDelete func() bool
+	// Reports whether the node checks in the bucket that the objects of deleted tenants are gone.
+	confirms func() bool
 
 	turn    chan struct{} // full while a poll is decided
 	waiting atomic.Int64
@@ -72,7 +74,7 @@ func (d *Duties) newPolls(g *raft.Replica, completed func()) *polls {
 	p := &polls{
 		group: g, config: d.options.Compaction, format: d.options.Cluster.DataFormat, clock: d.options.Clock, metrics: d.options.Metrics.compaction,
 		log: d.log.With(zap.Uint64("group", g.GroupID)), turn: make(chan struct{}, 1), completed: completed, decided: func() {},
-		mayDelete: d.options.MayDelete,
+		mayDelete: d.options.MayDelete, confirms: func() bool { return d.confirmingBucket() != nil },
 	}
 	p.ended = func(ctx context.Context, jobs []schedule.Completion) { d.removeHollow(ctx, g, jobs, p.log) }
 	return p
@@ -309,7 +311,9 @@ func (p *polls) confirm(ctx context.Context, epoch uint64) error {
 }
 
 func (p *polls) propose(ctx context.Context, d decision) error {
-	payload, err := CompactionDecision(d.epoch, d.Decision).MarshalVT()
+	decision := CompactionDecision(d.epoch, d.Decision)
+	decision.AwaitConfirmation = len(d.Complete) > 0 && p.confirms()
+	payload, err := decision.MarshalVT()
 	if err != nil {
 		return err
 	}

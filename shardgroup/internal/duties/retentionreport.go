@@ -16,7 +16,9 @@ func (d *Duties) RetentionReport() *nodev1.RetentionReport {
 	if d.options.Periods != nil {
 		return nil
 	}
-	report := &nodev1.RetentionReport{DefaultPeriod: int64(d.options.Retention.Periods.Default), Questions: d.questions.first(reportedQuestionsMax)}
+	report := &nodev1.RetentionReport{
+		DefaultPeriod: int64(d.options.Retention.Periods.Default), Questions: d.questions.first(reportedQuestionsMax), Undeleted: d.undeletedObjects(),
+	}
 	if d.options.Overrides == nil {
 		return report
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -32,6 +33,7 @@ type sweeper struct {
 	config   func(statemachine.View) retention.Config
 	interval time.Duration
 	periods  func() (retention.Periods, error)
+	format   func() uint32
 	clock    *clock.Clock
 	metrics  *compactionMetrics
 	log      *zap.Logger
@@ -45,7 +47,7 @@ type sweeper struct {
 func (d *Duties) newSweeper(g *raft.Replica) *sweeper {
 	s := &sweeper{
 		group: g, config: d.retentionConfig, asked: &d.questions, interval: d.options.RetentionInterval, periods: d.periods, clock: d.options.Clock,
-		metrics: d.options.Metrics.compaction, log: d.log.With(zap.Uint64("group", g.GroupID)),
+		format: d.options.Cluster.DataFormat, metrics: d.options.Metrics.compaction, log: d.log.With(zap.Uint64("group", g.GroupID)),
 	}
 	s.once = s.sweep
 	return s
@@ -122,7 +124,10 @@ func (s *sweeper) sweep(ctx context.Context, epoch uint64, after retention.Place
 			return nil // whatever it has is on its way
 		}
 		config := s.config(v)
-		on = judged{asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision()}
+		on = judged{
+			asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision(),
+			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.format() >= clusterv1.EighthFormat,
+		}
 		plan, err = planRetention(ctx, v, config, s.periods, func() time.Time { return now }, after)
 		return err
 	})

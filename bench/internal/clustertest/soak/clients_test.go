@@ -19,8 +19,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Kinds of tenants, by how long their data is kept.
@@ -96,15 +98,37 @@ func (c *clients) run(ctx context.Context, rate float64) {
 	pause := time.Duration(float64(2*time.Second) / rate) // of two writers
 	each(pause, func(ctx context.Context, n int) error { return c.write(ctx, n, lasting, 1, 0) })
 	each(pause, func(ctx context.Context, n int) error {
-		// Partitions of the last day that have ended: retention asks about older ones.
+		// Partitions of the last day that have ended. They are past their period when they arrive.
 		return c.write(ctx, n, brief, 1+shards, 8*time.Hour+time.Duration(time.Now().Minute()%12)*time.Hour)
 	})
 	each(time.Second, c.read)
+	each(20*time.Second, c.approveRetention)
 	for range 2 {
 		w := &worker{clients: c, jobs: map[string]*heldJob{}}
 		each(2*time.Second, func(ctx context.Context, _ int) error { return w.turn(ctx) })
 	}
 	running.Wait()
+}
+
+// approveRetention approves all that retention asks.
+func (c *clients) approveRetention(ctx context.Context, _ int) error {
+	return c.call(ctx, "approve", func(ctx context.Context, conn *grpc.ClientConn) error {
+		admin := adminv1.NewAdminServiceClient(conn)
+		plans, err := admin.PlanRetention(ctx, &adminv1.PlanRetentionRequest{Limit: 1})
+		if err != nil {
+			return err
+		}
+		for _, group := range plans.GetGroups() {
+			for _, question := range group.GetPlan().GetQuestions() {
+				approval := &raftlogv1.RetentionApproval{Period: question.GetPeriod(), Until: question.GetUntil()}
+				request := &adminv1.ApproveRetentionRequest{GroupIds: []uint64{group.GetGroupId()}, Approval: approval}
+				if _, err := admin.ApproveRetention(ctx, request); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
 }
 
 // call repeats a call at one address after the other.

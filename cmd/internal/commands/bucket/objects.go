@@ -71,7 +71,8 @@ Of an overlapping block some profiles are found nowhere. To have them all, add i
 nothing else.
 
 What a cluster deleted is missing, too, as long as its objects are there. Where there was
-no loss look with -dry-run first.
+no loss look with -dry-run first. Blocks that are past their retention period stay until
+their removal is approved; see: skerry retention plan
 
 After skerry restore, init -restore or recover the index also has blocks that were compacted
 in the meantime. They are replaced: what was made of them is added, and they are taken out.

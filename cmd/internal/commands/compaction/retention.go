@@ -148,12 +148,13 @@ func verdictTable(rows []listed[*nodev1.RetentionVerdict]) *output.Grid {
 func retentionApproveCommand() cli.Command {
 	return cli.Command{
 		Name: "retention approve", Summary: "let retention remove what it asks about",
-		Detail: `Retention removes nothing by itself that should have gone more than a day before the last
-sweep, nor anything if that was more than a day ago. What waits for that reason is listed
-by: skerry retention plan
+		Detail: `Retention asks before it removes data that was imported or rebuilt past its period, after
+the clock has jumped, after a stop of more than a day, and if a period has become shorter or
+is less than 6h. To see what waits, and why: skerry retention plan
 
 An approval is for data of one period that ended before a moment, once. Data goes with the
-next sweep, within a minute. Data of other periods, and younger data, is asked about again.
+next sweep. Data of other periods, and younger data, is asked about again. A period of less
+than 6h stays approved for as long as it is in use.
 
 ` + client.GroupsHelp,
 		Setup: setUpApprove,

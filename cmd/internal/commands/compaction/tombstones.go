@@ -24,6 +24,9 @@ names objects; one of a shard covers all objects of a shard's folder up to the e
 of a partition. Those of retention begin to wait after 24 hours; until then it can be
 undone. Ages leave out the time in which the cluster was stopped.
 
+Tombstones of a deleted tenant stay until the bucket shows that their objects are gone.
+Once a worker has reported one as done, it is listed as unconfirmed.
+
 ` + client.GroupsHelp,
 		Setup: setUpTombstones,
 	}
@@ -57,12 +60,15 @@ type tombstoneView struct {
 	Duration  string `json:"duration,omitempty"`
 	Since     string `json:"since,omitempty"`
 	Job       string `json:"job,omitempty"`
+	// Reports of workers that the bucket has not confirmed.
+	Reports uint32 `json:"unconfirmed_reports,omitempty"`
 
 	since int64
 }
 
 func newTombstoneView(group uint64, info *nodev1.TombstoneInfo) tombstoneView {
 	view := tombstoneView{GroupID: group, Kind: "unknown", Since: output.Moment(info.GetSince()), Job: info.GetJob(), since: info.GetSince()}
+	view.Reports = info.GetReports()
 	if shard := info.GetTombstone().GetShard(); shard != nil {
 		view.Kind, view.Name, view.Tenant, view.Shard = "shard", shard.GetName(), shard.GetTenant(), shard.GetShard()
 		view.Partition, view.Duration = output.Moment(shard.GetTimestamp()), time.Duration(shard.GetDuration()).String()
@@ -105,6 +111,9 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 			level, deletes := fmt.Sprint(v.Level), output.Plural(uint64(len(v.Blocks)), "block")
 			if v.Kind == "shard" {
 				level, deletes = "", v.Partition+" + "+v.Duration
+			}
+			if v.Reports > 0 {
+				deletes += ", unconfirmed after " + output.Plural(uint64(v.Reports), "report")
 			}
 			table.Row(waits(time.Now(), v.since), v.Kind, v.Tenant, v.Shard, level, deletes, v.Job, v.GroupID)
 		}

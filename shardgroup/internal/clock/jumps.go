@@ -1,0 +1,53 @@
+package clock
+
+import (
+	"slices"
+	"time"
+)
+
+// stepsMax bounds the steps that a clock remembers.
+const stepsMax = 64
+
+// step is a change of the wall clock against the monotonic clock.
+type step struct {
+	// The wall clock when the step was noticed, in Unix nanoseconds.
+	landed int64
+	// The offset from then on.
+	offset time.Duration
+}
+
+// offset returns how far the wall clock is ahead of the monotonic clock, apart from a constant.
+func (c *Clock) offset(now time.Time) time.Duration {
+	return time.Duration(c.wall(now)-c.started.UnixNano()) - now.Sub(c.started)
+}
+
+// noticeStep remembers a change of the offset, and returns the offset. A step back cancels the steps that went further
+// ahead, so the offsets in c.steps ascend. The lock is held.
+func (c *Clock) noticeStep(now time.Time) time.Duration {
+	offset := c.offset(now)
+	if (offset - c.steps[len(c.steps)-1].offset).Abs() <= Tolerance {
+		return offset
+	}
+	c.steps = slices.DeleteFunc(c.steps, func(s step) bool { return s.offset > offset })
+	if len(c.steps) == stepsMax {
+		// Without this step a later jump can only appear larger.
+		c.steps = slices.Delete(c.steps, 1, 2)
+	}
+	c.steps = append(c.steps, step{landed: c.wall(now), offset: offset})
+	return offset
+}
+
+// JumpSince returns how far the wall clock has jumped ahead since it showed a time, in Unix nanoseconds, or since the
+// node started if that was later. A jump that was taken back does not count.
+func (c *Clock) JumpSince(wall int64) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	offset := c.noticeStep(c.now())
+	before := c.steps[0].offset
+	for _, s := range c.steps {
+		if s.landed <= wall {
+			before = s.offset
+		}
+	}
+	return max(0, offset-before)
+}
