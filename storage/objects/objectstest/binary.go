@@ -123,7 +123,9 @@ func run(ctx context.Context, module string, arguments ...string) error {
 	command := exec.CommandContext(ctx, "go", arguments...)
 	command.Dir = module
 	// No workspace, no vendoring: the module says what is built. GOGC speeds the compiler up.
-	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly -buildvcs=false", "GOGC=800", "GOMEMLIMIT=2GiB")
+	// The caller's other flags stay, so that packages that it has compiled are taken from the build cache.
+	flags := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=readonly -buildvcs=false"
+	command.Env = append(os.Environ(), "GOWORK=off", flags, "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.CombinedOutput()
 	if err != nil {
 		const shown = 2000
