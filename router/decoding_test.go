@@ -134,11 +134,11 @@ func TestNodeInThisProcessNeedNotCheckAgain(t *testing.T) {
 	}
 }
 
-// 47 million empty records in 90 MiB would be 7 GB of structs.
+// 7 million empty records in 14 MiB would be 1 GB of structs.
 func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 	c := newFakeCluster(t, 1, 1, 1)
 	conn := public(t, c.start(t, Options{}), Options{}, nil)
-	encoded := record(1, bytes.Repeat(record(10, nil), 45<<20))
+	encoded := record(1, bytes.Repeat(record(10, nil), 7<<20))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	err := invoke(t.Context(), conn, addBlockRoute, encoded)
@@ -147,7 +147,7 @@ func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 		t.Errorf("got %q", s.Message())
 	}
 	// Client and server are both in this process and copy the message.
-	if used := after.TotalAlloc - before.TotalAlloc; used > 1<<30 {
+	if used := after.TotalAlloc - before.TotalAlloc; used > 200<<20 {
 		t.Errorf("%d MiB were allocated", used>>20)
 	} else {
 		t.Logf("%d MiB were allocated", used>>20)

@@ -64,6 +64,9 @@ type Options struct {
 	// MaxRequestBytes bounds a request to the public API, unpacked if it is
 	// compressed. Default and upper limit MaxMessageBytes.
 	MaxRequestBytes int
+	// RequestsMemoryBytes bounds the memory of all requests that are being received
+	// or served. One request may take three quarters of it. Default 512 MiB.
+	RequestsMemoryBytes int64
 	// MaxAnswerBytes bounds the answer of one request. Default and upper limit
 	// MaxMessageBytes, which clients do not accept more than.
 	MaxAnswerBytes int
@@ -132,6 +135,9 @@ func (o Options) Validate() error {
 			fault("%s is %d, must not be negative", n.name, n.value)
 		}
 	}
+	if o.RequestsMemoryBytes < 0 {
+		fault("RequestsMemoryBytes is %d, must not be negative", o.RequestsMemoryBytes)
+	}
 	if o.MaxRequestBytes > MaxMessageBytes {
 		fault("MaxRequestBytes is %d, must be at most %d", o.MaxRequestBytes, MaxMessageBytes)
 	}
@@ -153,6 +159,7 @@ func (o Options) withDefaults() Options {
 	orDefault(&o.RefreshInterval, 30*time.Second)
 	orDefault(&o.RefreshTimeout, time.Second)
 	orDefault(&o.MaxRequestBytes, MaxMessageBytes)
+	orDefault(&o.RequestsMemoryBytes, 512<<20)
 	orDefault(&o.MaxAnswerBytes, MaxMessageBytes)
 	orDefault(&o.MaxQueryBytes, 4<<20)
 	orDefault(&o.MaxTenants, 10_000)

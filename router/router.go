@@ -42,9 +42,9 @@ type Router struct {
 	background *tasks.Group
 	log        *zap.Logger
 	metrics    *queryMetrics
-	// Requests, by route, that no interceptor sees.
-	undecodable *prometheus.CounterVec
-	closing     sync.Once
+	// The memory of requests on all ports.
+	requests *receive.Budget
+	closing  sync.Once
 }
 
 // New starts a router: it begins to read the range map from the seeds. Requests
@@ -66,7 +66,8 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	r := &Router{
 		options: options, source: source, watcher: watcher, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
 		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),
-		overloads:  newOverloads(), background: background, log: log, metrics: newQueryMetrics(), undecodable: receive.NewUndecodable(),
+		overloads:  newOverloads(), background: background, log: log, metrics: newQueryMetrics(),
+		requests: receive.NewBudget(options.RequestsMemoryBytes, log),
 	}
 	r.admin = admin.New(fanout, admin.Options{
 		Version: options.Version, Budget: options.GetBlocksBudget, LongBudget: options.QueryBudget,
@@ -77,7 +78,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	})
 	if err := register(registerer, slices.Concat(
 		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(),
-		r.compaction.Collectors(), r.metrics.collectors(), []prometheus.Collector{r.undecodable},
+		r.compaction.Collectors(), r.metrics.collectors(), r.requests.Collectors(),
 	)...); err != nil {
 		return nil, err
 	}
@@ -87,10 +88,9 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 }
 
 // RegisterPublic adds the services that Pyroscope calls, what goes with them, and
-// health. The server must be made with ServerOptions: requests are received in a
-// form that only its codec knows.
+// health. The server must be made with ServerOptions, from the same options as the router.
 func (r *Router) RegisterPublic(server *grpc.Server) {
-	public := receive.Registrar(server, r.undecodable)
+	public := r.PublicRegistrar(server)
 	r.RegisterIndex(public)
 	metastorev1.RegisterCompactionServiceServer(public, r.compaction)
 	raftnode.RegisterRaftNodeServiceServer(public, &raftNodeService{router: r})

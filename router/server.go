@@ -46,7 +46,8 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 		return nil, err
 	}
 	serverOptions := []grpc.ServerOption{
-		grpc.ForceServerCodecV2(receive.Codec{}),
+		grpc.ForceServerCodecV2(wirecodec.Codec{}),
+		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxRecvMsgSize(options.MaxRequestBytes), // also of what is unpacked
 		grpc.MaxSendMsgSize(MaxMessageBytes),
 		// A connection that never says a word is dropped soon: stopping waits for
@@ -84,6 +85,7 @@ func NodeServerOptions(tracing trace.TracerProvider, log *zap.Logger, registerer
 	}
 	options := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(wirecodec.Codec{}),
+		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxRecvMsgSize(nodeclient.MaxNodeMessage), grpc.MaxSendMsgSize(nodeclient.MaxNodeMessage),
 		grpc.MaxConcurrentStreams(maxNodeStreams),
 		grpc.NumStreamWorkers(streamWorkers),

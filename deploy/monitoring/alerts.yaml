@@ -211,6 +211,7 @@ groups:
       - alert: SkerryRefusingCalls
         expr: |-
           label_replace(sum by (cluster, namespace, job) (rate(skerry_server_refused_requests_total{job=~".*skerry.*"}[5m])) > 0, "limit", "requests", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_requests_refused_total{job=~".*skerry.*", reason="memory"}[5m])) > 0, "limit", "memory", "", "")
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_group_refused_commands_total{job=~".*skerry.*"}[5m])) > 0, "limit", "commands", "", "")
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_node_refused_reads_total{job=~".*skerry.*", limit=~"queue|bytes"}[5m])) > 0, "limit", "reads", "", "")
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_answers_refused_total{job=~".*skerry.*"}[5m])) > 0, "limit", "answers", "", "")

@@ -20,12 +20,32 @@ const (
 	maxClasses = 256
 )
 
-// checkExpressions refuses a selector whose expressions would take too much
+// What compiling allocates for an instruction and for a Unicode class, as measured.
+const instructionBytes, classBytes = 300, 80 << 10
+
+// CompiledBytes estimates the memory that Parse takes for the regular expressions of a selector.
+func CompiledBytes(text string) int64 {
+	if len(text) > MaxBytes || !strings.Contains(text, "~") {
+		return 0
+	}
+	var size expressionsSize
+	if size.measure(text) != nil {
+		return 0 // Parse refuses it before it compiles anything
+	}
+	return int64(size.instructions)*instructionBytes + int64(size.classes)*classBytes
+}
+
+// expressionsSize is the size of all regular expressions of a selector.
+type expressionsSize struct {
+	instructions uint64
+	classes      int
+}
+
+// measure refuses a selector whose expressions would take too much
 // memory. It leaves all other faults to the parser.
-func checkExpressions(text string) error {
+func (s *expressionsSize) measure(text string) error {
 	lexer := parser.Lex(text)
-	var instructions uint64
-	classes, regexp := 0, false
+	regexp := false
 	for {
 		var item parser.Item
 		lexer.NextItem(&item)
@@ -40,15 +60,17 @@ func checkExpressions(text string) error {
 			if err != nil {
 				return nil
 			}
-			if classes += strings.Count(expression, `\p`) + strings.Count(expression, `\P`); classes > maxClasses {
+			s.classes += strings.Count(expression, `\p`) + strings.Count(expression, `\P`)
+			if s.classes > maxClasses {
 				return fmt.Errorf("the regular expressions have more than %d Unicode classes", maxClasses)
 			}
 			tree, err := syntax.Parse(expression, syntax.Perl|syntax.DotNL)
 			if err != nil {
 				return nil
 			}
-			if instructions += programSize(tree); instructions > maxInstructions {
-				return fmt.Errorf("the regular expressions are too large: their repeats multiply to %d steps, at most %d are allowed", instructions, maxInstructions)
+			s.instructions += programSize(tree)
+			if s.instructions > maxInstructions {
+				return fmt.Errorf("the regular expressions are too large: their repeats multiply to %d steps, at most %d are allowed", s.instructions, maxInstructions)
 			}
 		}
 		regexp = item.Typ == parser.EQL_REGEX || item.Typ == parser.NEQ_REGEX

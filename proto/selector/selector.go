@@ -24,7 +24,7 @@ func Parse(text string) ([]*labels.Matcher, error) {
 	if len(text) > MaxBytes {
 		return nil, fmt.Errorf("%w: the selector has %d bytes, at most %d are allowed", ErrInvalid, len(text), MaxBytes)
 	}
-	if err := checkExpressions(text); err != nil {
+	if err := new(expressionsSize).measure(text); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	parsed, err := parser.NewParser(parser.Options{}).ParseMetricSelector(text)

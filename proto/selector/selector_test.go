@@ -2,11 +2,28 @@ package selector_test
 
 import (
 	"errors"
+	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/skerrydb/skerry/proto/selector"
 )
+
+// Servers count a query by this estimate, so it must not be far below what compiling allocates.
+func TestCompiledBytes(t *testing.T) {
+	for _, expression := range []string{strings.Repeat(".{1000}", 20), strings.Repeat("(a|bc){200}", 20), strings.Repeat(`\\pL`, 100)} {
+		text := `{a=~"` + expression + `"}`
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := selector.Parse(text)
+		runtime.ReadMemStats(&after)
+		took, estimated := int64(after.TotalAlloc-before.TotalAlloc), selector.CompiledBytes(text)
+		t.Logf("%.20s: allocated %d bytes, estimated %d", text, took, estimated)
+		if err != nil || estimated < took/2 || estimated > 10*took {
+			t.Errorf("%.20s: allocated %d bytes, estimated %d: %v", text, took, estimated, err)
+		}
+	}
+}
 
 func TestParse(t *testing.T) {
 	for text, matchers := range map[string]int{

@@ -100,8 +100,7 @@ func (Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	buffer := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buffer.Free()
 	if m, ok := v.(proto.Message); ok && buffer.Len() > uncheckedBytes {
-		target := layouts{}.of(m.ProtoReflect().Descriptor())
-		if err := checkCost(buffer.ReadOnlyData(), target); err != nil {
+		if _, err := DecodedBytes(buffer.ReadOnlyData(), m); err != nil {
 			return fmt.Errorf("decode %T: %w", v, err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 )
 
 // MaxDecodedBytes bounds the memory that one decoded message may take, by an
@@ -20,21 +21,20 @@ const MaxDecodedBytes = 512 << 20
 var ErrTooCostly = errors.New("the decoded message would take too much memory")
 
 const (
-	// Messages up to this size are decoded unseen: the worst of them costs
-	// less than 100 MiB, and all ordinary requests are smaller.
+	// The codec decodes messages up to this size unseen: the worst of them costs
+	// less than 100 MiB. Servers estimate every request, see DecodedBytes.
 	uncheckedBytes = 1 << 20
 	// Nesting of messages; our own have a handful of levels.
 	maxDepth = 100
 )
 
-// checkCost returns ErrTooCostly, or an error if the data is malformed; it does
-// not find all that is malformed.
-func checkCost(data []byte, target *layout) error {
-	walk := walk{left: MaxDecodedBytes}
-	if err := walk.spend(target.structBytes); err != nil {
-		return err
-	}
-	return walk.message(data, target, 1)
+// DecodedBytes estimates the memory that data takes once it is decoded into a message of this type. It returns
+// ErrTooCostly, or an error if the data is malformed; it does not find all that is malformed.
+func DecodedBytes(data []byte, message proto.Message) (int64, error) {
+	target := layoutOf(message.ProtoReflect().Descriptor())
+	walk := walk{left: MaxDecodedBytes - target.structBytes}
+	err := walk.message(data, target, 1)
+	return MaxDecodedBytes - walk.left, err
 }
 
 // walk goes over encoded messages and adds up what they cost decoded. It ends
@@ -96,6 +96,12 @@ func (w *walk) content(content []byte, field *field, depth int) error {
 			return err
 		}
 		return w.message(content, field.message, depth+1)
+	case field.encoded != nil:
+		// The handler reports malformed content. Up to the malformed place, the content is decoded and takes memory.
+		if err := w.message(content, field.encoded, depth+1); errors.Is(err, ErrTooCostly) {
+			return err
+		}
+		return w.spend(field.elementBytes + int64(len(content)) + field.encoded.structBytes)
 	case field.packed:
 		// Decoders count the elements first, so nothing grows.
 		return w.spend(int64(field.elements(content)) * field.goBytes)

@@ -34,7 +34,8 @@ func unmarshal(data []byte, message proto.Message) error {
 
 // estimate does what unmarshal does before it decodes.
 func estimate(data []byte, message proto.Message) error {
-	return checkCost(data, layouts{}.of(message.ProtoReflect().Descriptor()))
+	_, err := DecodedBytes(data, message)
+	return err
 }
 
 // realBlocks returns blocks that a Pyroscope sent, encoded.

@@ -1,8 +1,12 @@
 package wirecodec
 
 import (
+	"sync"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 const (
@@ -48,6 +52,8 @@ type field struct {
 	elementBytes int64
 	// message is the type of a field that holds messages, else nil.
 	message *layout
+	// encoded is the type that the receiver decodes a field of bytes into, else nil.
+	encoded *layout
 	// packed tells whether many elements can come in one occurrence; goBytes
 	// is the size of one. wireBytes is its encoded size, 0 if that varies.
 	packed    bool
@@ -55,8 +61,24 @@ type field struct {
 	wireBytes int
 }
 
-// layouts are made for one message and thrown away: that takes microseconds,
-// and the messages that need them are large.
+// encodedBlocks are the fields of bytes that hold a block's metadata, which handlers decode.
+var encodedBlocks = map[protoreflect.FullName]bool{
+	"skerry.node.v1.AddBlockRequest.block":       true,
+	"skerry.admin.v1.ImportBlocksRequest.blocks": true,
+}
+
+// knownLayouts maps the descriptor of a message to its layout, which never changes once it is made.
+var knownLayouts sync.Map
+
+func layoutOf(message protoreflect.MessageDescriptor) *layout {
+	known, ok := knownLayouts.Load(message)
+	if !ok {
+		known, _ = knownLayouts.LoadOrStore(message, layouts{}.of(message))
+	}
+	return known.(*layout)
+}
+
+// layouts holds the types that one message refers to, while its layout is made.
 type layouts map[protoreflect.FullName]*layout
 
 // of returns a type's layout. Types may contain themselves.
@@ -86,6 +108,9 @@ func (l layouts) field(descriptor protoreflect.FieldDescriptor) *field {
 		made.elementBytes = stringBytes
 	case descriptor.IsList():
 		made.packed = true
+	}
+	if encodedBlocks[descriptor.FullName()] {
+		made.encoded = l.of((*metastorev1.BlockMeta)(nil).ProtoReflect().Descriptor())
 	}
 	switch {
 	case descriptor.IsList(), descriptor.IsMap():

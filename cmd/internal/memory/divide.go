@@ -12,15 +12,15 @@ package memory
 type Sizes struct {
 	// Outside of Go's heap: cached blocks, and one table in memory.
 	StoreCache, Memtable int64
-	// In it: cached strings of the index, and all answers under construction.
-	IndexCache, Answers int64
+	// In it: cached strings of the index, all answers under construction, and all requests in progress.
+	IndexCache, Answers, Requests int64
 }
 
 // Ample are the sizes where memory is not limited.
-var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20}
+var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
-// What automatic sizes do not fall below. One answer may take 100 MiB.
-var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20}
+// What automatic sizes do not fall below. One answer may take 100 MiB, and the add of the largest block 75 MiB.
+var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20, Requests: 100 << 20}
 
 const (
 	// The Raft log's own store has up to four tables of 16 MiB in memory.
@@ -46,6 +46,7 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	if !stores {
 		p := Plan{Sizes: set.Or(Ample), Go: limit - limit/reservePart}
 		p.Answers = part(set.Answers, Ample.Answers, least.Answers, p.Go/2, Ample.Answers)
+		p.Requests = part(set.Requests, Ample.Requests, least.Requests, p.Go/4, Ample.Requests)
 		return p
 	}
 	room := limit/2 - limit/reservePart - raftLogBytes
@@ -59,6 +60,7 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	p.Excess = p.Go - rest
 	p.IndexCache = part(set.IndexCache, Ample.IndexCache, least.IndexCache, p.Go/8, Ample.IndexCache)
 	p.Answers = part(set.Answers, Ample.Answers, least.Answers, p.Go/2, Ample.Answers)
+	p.Requests = part(set.Requests, Ample.Requests, least.Requests, p.Go/4, Ample.Requests)
 	return p
 }
 
@@ -70,6 +72,7 @@ func (s Sizes) stores() int64 { return max(s.StoreCache+2*s.Memtable, 4*s.Memtab
 func (s Sizes) Or(other Sizes) Sizes {
 	for _, pair := range [][2]*int64{
 		{&s.StoreCache, &other.StoreCache}, {&s.Memtable, &other.Memtable}, {&s.IndexCache, &other.IndexCache}, {&s.Answers, &other.Answers},
+		{&s.Requests, &other.Requests},
 	} {
 		if *pair[0] == 0 {
 			*pair[0] = *pair[1]

@@ -36,11 +36,14 @@ func TestDivide(t *testing.T) {
 			}
 		})
 	}
-	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib {
+	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib || p.Requests != 100*mib {
 		t.Errorf("400 MiB: %+v", p)
 	}
 	if p := memory.Divide(400*mib, memory.Sizes{StoreCache: 300 * mib}, true); p.Excess == 0 {
 		t.Errorf("a cache of 300 MiB fits into 400 MiB: %+v", p)
+	}
+	if p := memory.Divide(1024*mib, memory.Sizes{}, true); p.IndexCache+p.Answers+p.Requests > p.Go {
+		t.Errorf("1 GiB: the parts of Go's heap do not fit into it: %+v", p)
 	}
 	if p := memory.Divide(400*mib, memory.Sizes{}, false); p.Go != 360*mib {
 		t.Errorf("a router: %+v", p)

@@ -59,7 +59,7 @@ func (s *server) addPublicAPI() error {
 	}
 	s.router.RegisterPublic(a.server)
 	if s.adminIsPublic() {
-		s.router.RegisterAdmin(a.server)
+		s.router.RegisterAdmin(s.router.PublicRegistrar(a.server))
 	} else {
 		signpost.Refer(a.server, &adminv1.AdminService_ServiceDesc, s.whereIsAdmin)
 	}
@@ -86,11 +86,12 @@ func (s *server) addInnerAPIs() error {
 		if err != nil {
 			return err
 		}
-		nodev1.RegisterNodeServiceServer(a.server, s.node.Service())
-		healthv1.RegisterHealthServer(a.server, s.health)
-		s.router.RegisterIndex(signpost.ForCommands(a.server))
+		bounded := s.router.NodeRegistrar(a.server)
+		nodev1.RegisterNodeServiceServer(bounded, s.node.Service())
+		healthv1.RegisterHealthServer(bounded, s.health)
+		s.router.RegisterIndex(signpost.ForCommands(bounded))
 		if s.ports.admin == nil {
-			s.router.RegisterAdmin(a.server)
+			s.router.RegisterAdmin(bounded)
 		} else {
 			signpost.Refer(a.server, &adminv1.AdminService_ServiceDesc, s.whereIsAdmin)
 		}
@@ -100,9 +101,10 @@ func (s *server) addInnerAPIs() error {
 		if err != nil {
 			return err
 		}
-		healthv1.RegisterHealthServer(a.server, s.health)
-		s.router.RegisterIndex(signpost.ForCommands(a.server))
-		s.router.RegisterAdmin(a.server)
+		bounded := s.router.NodeRegistrar(a.server)
+		healthv1.RegisterHealthServer(bounded, s.health)
+		s.router.RegisterIndex(signpost.ForCommands(bounded))
+		s.router.RegisterAdmin(bounded)
 		signpost.Refer(a.server, &nodev1.NodeService_ServiceDesc, s.whereIsNode)
 	}
 	return nil

@@ -18,7 +18,7 @@ func (s *server) divideMemory() {
 	limit, limited := cgroup.Find(os.DirFS("/"))
 	set := memory.Sizes{
 		StoreCache: s.settings.CacheBytes, Memtable: s.settings.MemtableBytes,
-		IndexCache: s.settings.IndexCacheBytes, Answers: s.settings.AnswersBytesMax,
+		IndexCache: s.settings.IndexCacheBytes, Answers: s.settings.AnswersBytesMax, Requests: s.settings.RequestsBytesMax,
 	}
 	plan := memory.Plan{Sizes: set.Or(memory.Ample)}
 	if limited {
@@ -27,6 +27,7 @@ func (s *server) divideMemory() {
 	}
 	s.settings.CacheBytes, s.settings.MemtableBytes = plan.StoreCache, plan.Memtable
 	s.settings.IndexCacheBytes, s.settings.AnswersBytesMax = plan.IndexCache, plan.Answers
+	s.settings.RequestsBytesMax = plan.Requests
 	s.boundAnswers(plan.Answers)
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		plan.KeepHeadroom()
@@ -54,6 +55,7 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 	}
 	fields := []zap.Field{
 		zap.Int64("limit", limit.Bytes), zap.String("group", "/"+limit.Group), zap.Int64("go", debug.SetMemoryLimit(-1)),
+		zap.Int64("limits.max-requests-bytes", plan.Requests),
 	}
 	if s.settings.HasNode() {
 		fields = append(fields, zap.Int64("store.cache-bytes", plan.StoreCache), zap.Int64("store.memtable-bytes", plan.Memtable),

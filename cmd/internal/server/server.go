@@ -259,6 +259,7 @@ func (s *server) routerOptions() router.Options {
 		SlowQuery: s.settings.SlowQuery, Tracing: s.tracing, AllowTenantDeletion: s.settings.AllowTenantDeletion,
 		MaxConnectionAge: s.settings.ConnectionAgeMax, MaxConnectionAgeGrace: s.settings.ConnectionAgeGrace,
 		MaxRequestBytes: int(s.settings.RequestBytesMax), MaxAnswerBytes: int(s.settings.AnswerBytesMax),
+		RequestsMemoryBytes: s.settings.RequestsBytesMax,
 	}
 	if s.node != nil {
 		options.ID = s.node.ID()

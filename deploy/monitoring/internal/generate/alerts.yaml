@@ -152,6 +152,7 @@ warning:
 - alert: SkerryRefusingCalls
   expr: |
     label_replace(sum by ($scope) (rate(skerry_server_refused_requests_total[5m])) > 0, "limit", "requests", "", "")
+    or label_replace(sum by ($scope) (rate(skerry_requests_refused_total{reason="memory"}[5m])) > 0, "limit", "memory", "", "")
     or label_replace(sum by ($scope) (rate(skerry_group_refused_commands_total[5m])) > 0, "limit", "commands", "", "")
     or label_replace(sum by ($scope) (rate(skerry_node_refused_reads_total{limit=~"queue|bytes"}[5m])) > 0, "limit", "reads", "", "")
     or label_replace(sum by ($scope) (rate(skerry_answers_refused_total[5m])) > 0, "limit", "answers", "", "")

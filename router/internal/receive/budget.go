@@ -1,0 +1,94 @@
+package receive
+
+import (
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+)
+
+const (
+	// callBytes is what a call takes apart from its request: a goroutine, a stream and contexts.
+	callBytes = 16 << 10
+	// smallBytes is the most that a small call takes. The add of a segment is far below it.
+	smallBytes = 2 << 20
+)
+
+// Reasons for a refusal, as the metric's label names them.
+const (
+	reasonSize    = "size"
+	reasonMemory  = "memory"
+	reasonTimeout = "timeout"
+)
+
+// Budget bounds the memory of all requests of a process, from their first byte until their handlers return.
+//
+// A call never waits for memory, because a waiting call would hold what its client has sent so far. Instead, the last
+// part of the budget is kept for the calls that matter most. Each kind of call may fill the budget up to its mark:
+//
+//	0 ─────────────────────────── 12/16 ──── 13/16 ──── 15/16 ──── 16/16
+//	                              large,     large,     small,     small,
+//	                              public     inner      public     inner
+type Budget struct {
+	bytes int64
+	used  atomic.Int64
+	log   *zap.Logger
+
+	refused     *prometheus.CounterVec
+	undecodable *prometheus.CounterVec
+}
+
+// NewBudget makes a budget of this many bytes. The logger should limit its rate, because it gets every refusal.
+func NewBudget(bytes int64, log *zap.Logger) *Budget {
+	b := &Budget{
+		bytes: bytes, log: log,
+		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_requests_refused_total",
+			Help: "Requests refused while they were received: above a limit (size), because other requests had the memory (memory), " +
+				"or because the client stopped sending (timeout). The log names the call and the client.",
+		}, []string{"reason"}),
+		undecodable: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_router_undecodable_requests_total",
+			Help: "Requests refused because they could not be decoded, or only into too much memory.",
+		}, []string{"route"}),
+	}
+	for _, reason := range []string{reasonSize, reasonMemory, reasonTimeout} {
+		b.refused.WithLabelValues(reason)
+	}
+	return b
+}
+
+// Collectors returns the budget's metrics.
+func (b *Budget) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{b.refused, b.undecodable, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "skerry_requests_bytes",
+		Help: "Memory of requests that are being received or served. Large requests are refused at three quarters of -limits.max-requests-bytes.",
+	}, func() float64 { return float64(b.used.Load()) })}
+}
+
+// mark returns how far a call that takes this many bytes may fill the budget.
+func (b *Budget) mark(bytes int64, inner bool) int64 {
+	sixteenths := int64(15)
+	if bytes > smallBytes {
+		sixteenths = 12
+	}
+	if inner {
+		sixteenths++
+	}
+	return b.bytes / 16 * sixteenths
+}
+
+// take counts more bytes, unless the budget would be filled beyond the mark.
+func (b *Budget) take(bytes, mark int64) bool {
+	for {
+		used := b.used.Load()
+		if used+bytes > mark {
+			return false
+		}
+		if b.used.CompareAndSwap(used, used+bytes) {
+			return true
+		}
+	}
+}
+
+func (b *Budget) release(bytes int64) { b.used.Add(-bytes) }

@@ -1,0 +1,282 @@
+package receive
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// gRPC reads and unpacks a whole request before any interceptor or codec sees it, under one limit for all RPCs. So this
+// file reads requests from gRPC's stream itself, and counts the memory of each step before it takes the step:
+//
+//	prefix ──► within the limits? ──► read ──► unpack ──► estimate ──► decode ──► handler
+//	                                  length   as it      what decoding allocates
+//	                                           grows
+
+// wire is the stream that gRPC keeps in the context of a call. Its type is internal to gRPC, which does not promise these
+// methods. Without them gRPC receives requests as usual, outside of the budget, and the tests of this package fail.
+type wire interface {
+	// ReadMessageHeader fills a buffer of any length, as io.ReadFull does.
+	ReadMessageHeader([]byte) error
+	RecvCompress() string
+	HeaderWireLength() int
+	// WriteStatus ends the call, and a read that waits.
+	WriteStatus(*status.Status) error
+}
+
+const (
+	// pieceBytes is how much of a request must arrive within the port's timeout.
+	pieceBytes = 256 << 10
+	// Requests up to pooledBytes are read into a pooled buffer. The pool's next size is 1 MiB.
+	pooledBytes = 32 << 10
+	// unpackerBytes covers the state of a decompressor, and the buffer that it fills.
+	unpackerBytes = 192 << 10
+)
+
+// call is a call in progress. Calls are reused, so that receiving a request allocates nothing but the request.
+type call struct {
+	*method
+	ctx  context.Context
+	from wire
+	// held is the call's part of the budget.
+	held int64
+	// prefix precedes each message: whether it is compressed, and its length.
+	prefix [5]byte
+	// block is the block of an AddBlockRequest as it came, or nil if it must be encoded anew.
+	block []byte
+
+	receiveFunc func(any) error
+	timer       *time.Timer
+	// timedOut is set if the timer has fired. Its function may still be running, so the call is not reused.
+	timedOut bool
+}
+
+var spareCalls sync.Pool
+
+// start must be followed by end.
+func (m *method) start(ctx context.Context, from wire) *call {
+	c, ok := spareCalls.Get().(*call)
+	if !ok {
+		c = &call{}
+		c.receiveFunc = c.receive
+	}
+	c.method, c.ctx, c.from = m, ctx, from
+	return c
+}
+
+func (c *call) end() {
+	c.budget.release(c.held)
+	if !c.timedOut {
+		*c = call{receiveFunc: c.receiveFunc, timer: c.timer}
+		spareCalls.Put(c)
+	}
+}
+
+// receive reads the call's only request into a message.
+func (c *call) receive(message any) error {
+	if err := c.hold(0); err != nil {
+		return err
+	}
+	if err := c.read(c.prefix[:]); err != nil {
+		return incomplete(err)
+	}
+	format, length := c.prefix[0], int64(binary.BigEndian.Uint32(c.prefix[1:]))
+	if err := c.checkSize(length, ""); err != nil {
+		return err
+	}
+	if err := c.hold(length); err != nil {
+		return err
+	}
+	var data []byte
+	if length <= pooledBytes && (format != 0 || !keepsData(message)) {
+		buffer := mem.DefaultBufferPool().Get(int(length))
+		defer mem.DefaultBufferPool().Put(buffer)
+		data = *buffer
+	} else {
+		data = make([]byte, length)
+	}
+	if err := c.readRest(data); err != nil {
+		return err
+	}
+	if format == 0 {
+		return c.decode(data, message)
+	}
+	unpacked, err := c.unpack(format, data)
+	if err != nil {
+		return err
+	}
+	return c.decode(unpacked, message)
+}
+
+// readRest reads a message and the end of the stream. Anything after the message would stay in gRPC's buffers uncounted.
+func (c *call) readRest(data []byte) error {
+	for piece := range slices.Chunk(data, pieceBytes) {
+		if err := c.read(piece); err != nil {
+			return incomplete(err)
+		}
+	}
+	err := c.read(c.prefix[:1])
+	if err == nil {
+		return status.Error(codes.Internal, "the call has more than one request")
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// read fills a buffer within the timeout, so that a client that stops sending does not keep its part of the budget.
+func (c *call) read(into []byte) error {
+	if c.timer == nil {
+		c.timer = time.AfterFunc(c.port.Timeout, c.timeOut)
+	} else {
+		c.timer.Reset(c.port.Timeout)
+	}
+	err := c.from.ReadMessageHeader(into)
+	if !c.timer.Stop() {
+		c.timedOut = true
+		return c.refuse(reasonTimeout, c.timeoutStatus())
+	}
+	return err
+}
+
+func (c *call) timeOut() {
+	_ = c.from.WriteStatus(c.timeoutStatus()) // fails only if the client has gone
+}
+
+func (c *call) timeoutStatus() *status.Status {
+	return status.Newf(codes.Unavailable, "the next part of the request did not arrive within %s", c.port.Timeout)
+}
+
+// incomplete gives an early end of the stream the code that gRPC gives it.
+func incomplete(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return status.Error(codes.Internal, "the call ended before its request was complete")
+	}
+	return err
+}
+
+// unpack stops as soon as the unpacked request is above a limit, or the budget has no room for it.
+func (c *call) unpack(format byte, packed []byte) ([]byte, error) {
+	name := c.from.RecvCompress()
+	compressor := encoding.GetCompressor(name)
+	if format != 1 || compressor == nil {
+		return nil, c.undecodable(fmt.Errorf("it has the format %d and the compression %q", format, name))
+	}
+	u := &unpacking{call: c, packed: int64(len(packed))}
+	// gzip ends with the unpacked size. A client may state too little, so the bytes are still counted as they come.
+	if name == "gzip" && len(packed) > 4 {
+		u.stated = int64(binary.LittleEndian.Uint32(packed[len(packed)-4:]))
+	}
+	if err := u.admit(); err != nil {
+		return nil, err
+	}
+	var err error
+	if u.from, err = compressor.Decompress(bytes.NewReader(packed)); err != nil {
+		return nil, c.undecodable(err)
+	}
+	if closer, ok := u.from.(io.Closer); ok {
+		defer closer.Close()
+	}
+	pieces, err := mem.ReadAll(u, mem.DefaultBufferPool())
+	defer pieces.Free()
+	if u.refusal != nil {
+		return nil, u.refusal
+	}
+	if err != nil {
+		return nil, c.undecodable(err)
+	}
+	return pieces.Materialize(), nil
+}
+
+// unpacking counts what a decompressor returns.
+type unpacking struct {
+	call                 *call
+	from                 io.Reader
+	packed, stated, size int64
+	refusal              error
+}
+
+func (u *unpacking) Read(into []byte) (int, error) {
+	n, err := u.from.Read(into)
+	u.size += int64(n)
+	if u.refusal = u.admit(); u.refusal != nil {
+		return n, u.refusal
+	}
+	return n, err
+}
+
+// admit counts the unpacked bytes twice, because their pieces are copied into one buffer in the end.
+func (u *unpacking) admit() error {
+	size := max(u.size, u.stated)
+	if err := u.call.checkSize(size, " or more when unpacked"); err != nil {
+		return err
+	}
+	return u.call.hold(u.packed + unpackerBytes + 2*size)
+}
+
+// checkSize answers with INVALID_ARGUMENT for the limit of an RPC, because clients do not repeat such a call.
+// The limit of the port has the code that gRPC gives it.
+func (c *call) checkSize(size int64, note string) error {
+	const text = "the request has %d bytes%s, at most %d are allowed"
+	if size > int64(c.port.MaxBytes) {
+		return c.refuse(reasonSize, status.Newf(codes.ResourceExhausted, text, size, note, c.port.MaxBytes))
+	}
+	if size > int64(c.maxBytes) {
+		return c.refuse(reasonSize, status.Newf(codes.InvalidArgument, text, size, note, c.maxBytes))
+	}
+	return nil
+}
+
+// hold sets what the request takes of the budget, in addition to the call itself.
+func (c *call) hold(request int64) error {
+	// Only the first frame of the headers has a known length. It is at most a quarter of what headers may take.
+	total := callBytes + 4*int64(c.from.HeaderWireLength()) + request
+	mark := c.budget.mark(total, c.port.Inner)
+	if total <= c.held {
+		c.budget.release(c.held - total)
+	} else if !c.budget.take(total-c.held, mark) {
+		return c.refuseMemory(total, mark)
+	}
+	c.held = total
+	return nil
+}
+
+func (c *call) refuseMemory(needed, mark int64) error {
+	code, text := codes.Unavailable, "other requests take all memory that there is for requests (-limits.max-requests-bytes): try again later"
+	if needed > mark {
+		code = codes.InvalidArgument
+		text = fmt.Sprintf("the request needs at least %d bytes of memory, and one request may take %d: send less, or raise -limits.max-requests-bytes",
+			needed, mark)
+	}
+	// Routers and nodes take this code for overload. They keep the work and try again, which they would not after the others.
+	if strings.HasPrefix(c.route, "/"+nodev1.NodeService_ServiceDesc.ServiceName+"/") {
+		code = codes.ResourceExhausted
+	}
+	return c.refuse(reasonMemory, status.New(code, text))
+}
+
+func (c *call) refuse(reason string, why *status.Status) error {
+	c.budget.refused.WithLabelValues(reason).Inc()
+	if line := c.budget.log.Check(zap.WarnLevel, "a request was refused"); line != nil {
+		client, _ := peer.FromContext(c.ctx)
+		line.Write(zap.String("route", c.route), zap.Stringer("client", client.Addr), zap.String("cause", why.Message()))
+	}
+	return why.Err()
+}

@@ -1,0 +1,258 @@
+package receive
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"io"
+	"net"
+	"net/http"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/health"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
+)
+
+const (
+	mib        = 1 << 20
+	addRoute   = metastorev1.IndexService_AddBlock_FullMethodName
+	queryRoute = metastorev1.MetadataQueryService_QueryMetadata_FullMethodName
+	pollRoute  = metastorev1.CompactionService_PollCompactionJobs_FullMethodName
+)
+
+// testPort is a gRPC server whose handlers all return UNIMPLEMENTED, which shows that a request has reached them.
+type testPort struct {
+	t       *testing.T
+	address string
+	client  *http.Transport
+}
+
+const served = codes.Unimplemented
+
+func servePort(t *testing.T, budget *Budget, port Port) testPort {
+	port.MaxBytes = 100 * mib
+	port.MaxBytesOf = func(route string) int {
+		if route == addRoute || route == healthv1.Health_Watch_FullMethodName {
+			return 4 * mib
+		}
+		return port.MaxBytes
+	}
+	if port.Timeout == 0 {
+		port.Timeout = time.Hour
+	}
+	server := grpc.NewServer(grpc.ForceServerCodecV2(wirecodec.Codec{}))
+	bounded := budget.Registrar(server, port)
+	metastorev1.RegisterIndexServiceServer(bounded, metastorev1.UnimplementedIndexServiceServer{})
+	metastorev1.RegisterMetadataQueryServiceServer(bounded, metastorev1.UnimplementedMetadataQueryServiceServer{})
+	metastorev1.RegisterCompactionServiceServer(bounded, metastorev1.UnimplementedCompactionServiceServer{})
+	nodev1.RegisterNodeServiceServer(bounded, nodev1.UnimplementedNodeServiceServer{})
+	adminv1.RegisterAdminServiceServer(bounded, adminv1.UnimplementedAdminServiceServer{})
+	healthv1.RegisterHealthServer(bounded, health.NewServer())
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(server.Stop)
+	client := &http.Transport{Protocols: new(http.Protocols)}
+	client.Protocols.SetUnencryptedHTTP2(true)
+	t.Cleanup(client.CloseIdleConnections)
+	return testPort{t, listener.Addr().String(), client}
+}
+
+// call sends the bytes of a stream as they are, which gRPC's clients cannot.
+func (p testPort) call(ctx context.Context, route, compression string, body io.Reader) *status.Status {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.address+route, body)
+	if err != nil {
+		return status.Convert(err)
+	}
+	request.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "Grpc-Encoding": {compression}}
+	response, err := p.client.RoundTrip(request)
+	if err != nil {
+		return status.Convert(err)
+	}
+	defer response.Body.Close()
+	code, err := strconv.Atoi(response.Header.Get("Grpc-Status"))
+	if err != nil {
+		return status.Convert(err)
+	}
+	return status.New(codes.Code(code), response.Header.Get("Grpc-Message"))
+}
+
+func (p testPort) send(route, compression string, message []byte) *status.Status {
+	return p.call(p.t.Context(), route, compression, io.MultiReader(bytes.NewReader(prefix(compression, len(message))), bytes.NewReader(message)))
+}
+
+// stall announces a request and sends nothing of it, until the context ends.
+func (p testPort) stall(ctx context.Context, route string, length int) *status.Status {
+	rest, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
+	return p.call(ctx, route, "", struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(prefix("", length)), rest), rest})
+}
+
+func prefix(compression string, length int) []byte {
+	return binary.BigEndian.AppendUint32([]byte{byte(min(1, len(compression)))}, uint32(length))
+}
+
+func record(number protowire.Number, content []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), content)
+}
+
+// filler is a valid request of any type, with a field that no type has.
+func filler(size int) []byte { return record(999, make([]byte, size)) }
+
+func pack(t *testing.T, compression string, content []byte) []byte {
+	var packed bytes.Buffer
+	w, err := encoding.GetCompressor(compression).Compress(&packed)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Write(content); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return packed.Bytes()
+}
+
+func want(t *testing.T, what string, got *status.Status, code codes.Code, text string) {
+	t.Helper()
+	if got.Code() != code || !strings.Contains(got.Message(), text) {
+		t.Errorf("%s: got %v, want %v with %q", what, got, code, text)
+	}
+}
+
+func waitForUse(t *testing.T, b *Budget, least, most int64) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); b.used.Load() < least || b.used.Load() > most; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%d bytes are counted, want %d to %d", b.used.Load(), least, most)
+		}
+	}
+}
+
+func refusals(t *testing.T, b *Budget, reason string) float64 {
+	var m dto.Metric
+	if err := b.refused.WithLabelValues(reason).Write(&m); err != nil {
+		t.Fatal(err)
+	}
+	return m.GetCounter().GetValue()
+}
+
+// Whatever makes a request large, the server refuses it before it has allocated more than its budget.
+func TestLargeRequestsAreRefusedEarly(t *testing.T) {
+	const budgetBytes = 16 * mib
+	budget := NewBudget(budgetBytes, zap.NewNop())
+	p := servePort(t, budget, Port{})
+	// Both formats may be joined. The end of gzip then states the size of the last part only.
+	gzipped, snappy := bytes.Repeat(pack(t, "gzip", filler(mib)), 95), bytes.Repeat(pack(t, "snappy", filler(mib)), 40)
+	datasets := bytes.Repeat(record(10, nil), mib/4)
+	for name, c := range map[string]struct {
+		route, compression string
+		message            []byte
+		code               codes.Code
+		text               string
+	}{
+		"gzip, the RPC's limit":   {addRoute, "gzip", gzipped, codes.InvalidArgument, "when unpacked, at most 4194304"},
+		"gzip, its stated size":   {addRoute, "gzip", pack(t, "gzip", make([]byte, 5*mib)), codes.InvalidArgument, "has 5242880 bytes"},
+		"snappy, the RPC's limit": {addRoute, "snappy", snappy, codes.InvalidArgument, "when unpacked, at most 4194304"},
+		"gzip, the budget":        {pollRoute, "gzip", gzipped, codes.InvalidArgument, "raise -limits.max-requests-bytes"},
+		"snappy, the budget":      {pollRoute, "snappy", snappy, codes.InvalidArgument, "raise -limits.max-requests-bytes"},
+		"empty datasets":          {addRoute, "", record(1, datasets), codes.InvalidArgument, "of memory"},
+		"in an import":            {adminv1.AdminService_ImportBlocks_FullMethodName, "", record(1, datasets), codes.InvalidArgument, "of memory"},
+		"in a node's add":         {nodev1.NodeService_AddBlock_FullMethodName, "", record(4, datasets), codes.ResourceExhausted, "of memory"},
+		"a regular expression":    {queryRoute, "", record(4, []byte(`{a=~"`+strings.Repeat(".{1000}", 45)+`"}`)), codes.InvalidArgument, "of memory"},
+		"damaged gzip":            {addRoute, "gzip", make([]byte, 100), codes.InvalidArgument, "cannot be decoded"},
+		"no such compression":     {addRoute, "identity", filler(1), codes.InvalidArgument, "cannot be decoded"},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		want(t, name, p.send(c.route, c.compression, c.message), c.code, c.text)
+		runtime.ReadMemStats(&after)
+		if took := after.TotalAlloc - before.TotalAlloc; took > budgetBytes {
+			t.Errorf("%s: client and server allocated %d MiB", name, took/mib)
+		}
+		waitForUse(t, budget, 0, 0)
+	}
+	// These requests are refused by their prefix: the rest never comes.
+	want(t, "the RPC's limit", p.stall(t.Context(), addRoute, 95*mib), codes.InvalidArgument, "at most 4194304")
+	want(t, "the limit of a stream", p.stall(t.Context(), healthv1.Health_Watch_FullMethodName, 5*mib), codes.InvalidArgument, "at most 4194304")
+	want(t, "the port's limit", p.stall(t.Context(), addRoute, 101*mib), codes.ResourceExhausted, "at most 104857600")
+	want(t, "the budget", p.stall(t.Context(), pollRoute, 95*mib), codes.InvalidArgument, "of memory")
+	if got := refusals(t, budget, reasonSize); got != 6 {
+		t.Errorf("%v refusals for size were counted, want 6", got)
+	}
+
+	for _, compression := range []string{"gzip", "snappy"} {
+		want(t, compression, p.send(pollRoute, compression, pack(t, compression, filler(3*mib))), served, "")
+	}
+	want(t, "a malformed block in an import", p.send(adminv1.AdminService_ImportBlocks_FullMethodName, "", record(1, []byte{0xff})), served, "")
+	want(t, "two requests", p.call(t.Context(), addRoute, "", bytes.NewReader(slices.Repeat(prefix("", 0), 2))), codes.Internal, "more than one")
+	want(t, "half a request", p.call(t.Context(), addRoute, "", bytes.NewReader(prefix("", 9))), codes.Internal, "before its request was complete")
+	waitForUse(t, budget, 0, 0)
+}
+
+// Large requests leave room for small ones, and clients leave room for nodes.
+func TestSmallAndInnerCallsKeepTheirRoom(t *testing.T) {
+	budget := NewBudget(64*mib, zap.NewNop())
+	public, inner := servePort(t, budget, Port{}), servePort(t, budget, Port{Inner: true})
+	ctx, cancel := context.WithCancel(t.Context())
+	var stalled sync.WaitGroup
+	defer stalled.Wait()
+	defer cancel()
+	fill := func(size int) {
+		before := budget.used.Load()
+		stalled.Go(func() { public.stall(ctx, pollRoute, size) })
+		waitForUse(t, budget, before+int64(size), before+int64(size)+2*callBytes)
+	}
+	const nodeRoute = nodev1.NodeService_Heartbeat_FullMethodName
+
+	fill(47 * mib)
+	want(t, "a large call", public.send(pollRoute, "", filler(mib)), codes.Unavailable, "try again later")
+	want(t, "a large call of a node", inner.send(nodeRoute, "", filler(mib)), served, "")
+	want(t, "a larger call of a node", inner.send(nodeRoute, "", filler(2*mib)), codes.ResourceExhausted, "try again later")
+	want(t, "a small call", public.send(addRoute, "", filler(100<<10)), served, "")
+
+	waitForUse(t, budget, 47*mib, 47*mib+2*callBytes)
+	for range 12 {
+		fill(mib)
+	}
+	want(t, "a small call beyond its mark", public.send(addRoute, "", filler(mib/2)), codes.Unavailable, "try again later")
+	want(t, "a small call of a node", inner.send(nodeRoute, "", filler(mib/2)), served, "")
+	if got := refusals(t, budget, reasonMemory); got != 3 {
+		t.Errorf("%v refusals for memory were counted, want 3", got)
+	}
+
+	cancel()
+	waitForUse(t, budget, 0, 0)
+	want(t, "a large call, later", public.send(pollRoute, "", filler(mib)), served, "")
+}
+
+func TestClientThatStopsSendingLosesItsMemory(t *testing.T) {
+	budget := NewBudget(64*mib, zap.NewNop())
+	p := servePort(t, budget, Port{Timeout: 20 * time.Millisecond})
+	want(t, "a stalled call", p.stall(t.Context(), pollRoute, 40*mib), codes.Unavailable, "did not arrive within 20ms")
+	waitForUse(t, budget, 0, 0)
+}

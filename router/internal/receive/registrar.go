@@ -1,0 +1,118 @@
+// Package receive stands between connections and services: it reads and decodes requests within a budget of memory,
+// measures calls, and bounds those in progress.
+package receive
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// Port describes what a gRPC port accepts.
+type Port struct {
+	// Inner ports are those for nodes and operators. Their calls may use a part of the budget that clients cannot fill.
+	Inner bool
+	// MaxBytes bounds every request, packed and unpacked.
+	MaxBytes int
+	// MaxBytesOf returns the limit of one RPC.
+	MaxBytesOf func(route string) int
+	// Timeout is how long a client may take for the next piece of its request.
+	Timeout time.Duration
+}
+
+// Registrar returns a registrar whose services receive their requests within the budget and the port's limits.
+// Interceptors do not see the calls that it refuses. Streams from clients are registered as they are.
+func (b *Budget) Registrar(server grpc.ServiceRegistrar, port Port) grpc.ServiceRegistrar {
+	return registrar{server, b, port}
+}
+
+type registrar struct {
+	server grpc.ServiceRegistrar
+	budget *Budget
+	port   Port
+}
+
+// method is one RPC on one port.
+type method struct {
+	budget   *Budget
+	port     Port
+	route    string
+	maxBytes int
+}
+
+// RegisterService leaves the description unchanged, because it belongs to generated code.
+func (r registrar) RegisterService(description *grpc.ServiceDesc, service any) {
+	methodOf := func(name string) *method {
+		route := "/" + description.ServiceName + "/" + name
+		return &method{r.budget, r.port, route, r.port.MaxBytesOf(route)}
+	}
+	own := *description
+	own.Methods, own.Streams = slices.Clone(own.Methods), slices.Clone(own.Streams)
+	for i, unary := range own.Methods {
+		own.Methods[i].Handler = methodOf(unary.MethodName).unary(unary.Handler)
+	}
+	for i, stream := range own.Streams {
+		if !stream.ClientStreams {
+			own.Streams[i].Handler = methodOf(stream.StreamName).stream(stream.Handler)
+		}
+	}
+	r.server.RegisterService(&own, service)
+}
+
+func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
+	return func(service any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+		from, ok := grpc.ServerTransportStreamFromContext(ctx).(wire)
+		if !ok {
+			return handler(service, ctx, decode, interceptor)
+		}
+		c := m.start(ctx, from)
+		defer c.end()
+		if m.route == metastorev1.IndexService_AddBlock_FullMethodName {
+			ctx = context.WithValue(ctx, callKey{}, c)
+		}
+		return handler(service, ctx, c.receiveFunc, interceptor)
+	}
+}
+
+func (m *method) stream(handler grpc.StreamHandler) grpc.StreamHandler {
+	return func(service any, stream grpc.ServerStream) error {
+		from, ok := grpc.ServerTransportStreamFromContext(stream.Context()).(wire)
+		if !ok {
+			return handler(service, stream)
+		}
+		c := m.start(stream.Context(), from)
+		defer c.end()
+		return handler(service, receivingStream{stream, c})
+	}
+}
+
+// receivingStream is a stream of responses to one request.
+type receivingStream struct {
+	grpc.ServerStream
+	call *call
+}
+
+// RecvMsg must be called once.
+func (s receivingStream) RecvMsg(message any) error { return s.call.receive(message) }
+
+type callKey struct{}
+
+// Block returns the block of a call's AddBlockRequest as the client encoded it, or nil.
+// It must not be called after the call's handler has returned.
+func Block(ctx context.Context) []byte {
+	if c, ok := ctx.Value(callKey{}).(*call); ok {
+		return c.block
+	}
+	return nil
+}
+
+// HeaderSet tells whether a request's header is "1".
+func HeaderSet(ctx context.Context, name string) bool {
+	values := metadata.ValueFromIncomingContext(ctx, name)
+	return len(values) == 1 && values[0] == "1"
+}

@@ -1,0 +1,59 @@
+package router
+
+import (
+	"math"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/nodeclient"
+	"github.com/skerrydb/skerry/router/internal/receive"
+)
+
+const (
+	// receiveTimeout is how long a client may take for the next 256 KiB of a request.
+	receiveTimeout = 10 * time.Second
+	// maxHeaderBytes bounds the headers of a call. gRPC's own bound is 16 MiB.
+	maxHeaderBytes = 64 << 10
+	// envelopeBytes is room for the fields around a request's block or ids.
+	envelopeBytes = 64 << 10
+	// idBytes is room for one encoded block id.
+	idBytes = 32
+	// maxPlainRequestBytes bounds the public requests that hold only names.
+	maxPlainRequestBytes = 4 << 20
+)
+
+// PublicRegistrar returns a registrar for more services on the server of RegisterPublic. Their requests are bounded by
+// Options.MaxRequestBytes, and count towards Options.RequestsMemoryBytes.
+func (r *Router) PublicRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return r.requests.Registrar(server, receive.Port{MaxBytes: r.options.MaxRequestBytes, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
+}
+
+// NodeRegistrar returns a registrar for a server that was made with NodeServerOptions. Requests to its services count
+// towards Options.RequestsMemoryBytes, and may use a part of it that public requests cannot fill.
+func (r *Router) NodeRegistrar(server grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return r.requests.Registrar(server, receive.Port{Inner: true, MaxBytes: nodeclient.MaxNodeMessage, MaxBytesOf: r.maxBytesOf, Timeout: receiveTimeout})
+}
+
+// maxBytesOf returns the size above which no request of an RPC is valid, so that it need not be read.
+func (r *Router) maxBytesOf(route string) int {
+	switch route {
+	case metastorev1.IndexService_AddBlock_FullMethodName, nodev1.NodeService_AddBlock_FullMethodName:
+		return metastorev1.MaxBlockBytes + envelopeBytes
+	case metastorev1.MetadataQueryService_QueryMetadata_FullMethodName, metastorev1.MetadataQueryService_QueryMetadataLabels_FullMethodName:
+		return r.options.MaxQueryBytes
+	case metastorev1.IndexService_GetBlockMetadata_FullMethodName:
+		return min(r.options.MaxIDs, MaxMessageBytes/idBytes)*idBytes + envelopeBytes
+	case metastorev1.CompactionService_PollCompactionJobs_FullMethodName:
+		return math.MaxInt // a poll holds any number of blocks
+	}
+	if strings.HasPrefix(route, "/"+nodev1.NodeService_ServiceDesc.ServiceName+"/") ||
+		strings.HasPrefix(route, "/"+adminv1.AdminService_ServiceDesc.ServiceName+"/") {
+		return math.MaxInt
+	}
+	return maxPlainRequestBytes
+}
