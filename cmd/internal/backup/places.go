@@ -54,6 +54,7 @@ func Shown(std cli.Streams, work func(Progress) error) error {
 	defer line.Clear()
 	return work(func(what string, blocks, of uint64) {
 		if of > 0 {
+			of = max(of, blocks) // the total was counted before the work started
 			what += fmt.Sprintf(": %s of %s blocks, %d %%", output.Thousands(blocks), output.Thousands(of), 100*blocks/of)
 		}
 		line.Write(what)

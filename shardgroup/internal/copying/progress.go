@@ -16,6 +16,10 @@ func (c *Copier) Progress() *clusterv1.MoveProgress {
 
 func (c *Copier) phase(name string) { c.progress.Phase = name }
 
+// leastShare is the part of a range from which on a copy extrapolates its size. The first point may be arbitrarily
+// near the start of the range, and the size of its rows divided by that share would be astronomical.
+const leastShare = 1.0 / 20
+
 // estimate says how much there is. Nearly all rows are of index shards, which are copied in the
 // order of their points, and points are spread evenly.
 func (c *Copier) estimate() {
@@ -24,9 +28,19 @@ func (c *Copier) estimate() {
 		p.BytesPerSecond = uint64(float64(p.GetBytes()) / elapsed)
 	}
 	share := statemachine.ShareCopied(c.step.GetBefore(), c.after)
-	if c.whole || share >= 1 {
-		p.TotalBytes = p.GetBytes()
-	} else if share > 0 {
-		p.TotalBytes = uint64(float64(p.GetBytes()) / share)
+	if c.whole {
+		share = 1
 	}
+	p.TotalBytes = totalBytes(p.GetBytes(), share)
+}
+
+// totalBytes extrapolates from the bytes of a share of the range. It returns 0 if the total is not known yet.
+func totalBytes(copied uint64, share float64) uint64 {
+	switch {
+	case share >= 1:
+		return copied
+	case share < leastShare:
+		return 0
+	}
+	return uint64(float64(copied) / share)
 }

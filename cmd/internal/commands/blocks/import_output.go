@@ -58,11 +58,11 @@ func (p *importProgress) progress(now importer.Progress) {
 func importLine(now importer.Progress) string {
 	rate := float64(now.Done) / max(now.Elapsed, time.Millisecond).Seconds()
 	line := fmt.Sprintf("%s: %s", now.Step, output.Thousands(now.Done))
-	if now.Total > 0 {
+	if now.Total > 0 && now.Done <= now.Total {
 		line += fmt.Sprintf(" of %s (%d%%)", output.Thousands(now.Total), 100*now.Done/now.Total)
 	}
 	line += fmt.Sprintf(", %s/s", output.Thousands(uint64(rate)))
-	if left := now.Total - now.Done; now.Total > now.Done && rate > 0 {
+	if left := now.Total - now.Done; now.Total > now.Done && rate > 0 && now.Elapsed >= time.Second {
 		line += fmt.Sprintf(", %s left", (time.Duration(float64(left)/rate) * time.Second).Round(time.Second))
 	}
 	return line

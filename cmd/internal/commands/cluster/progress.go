@@ -27,9 +27,21 @@ func newMoveProgressView(p *clusterv1.MoveProgress) *moveProgressView {
 		return nil
 	}
 	return &moveProgressView{
-		Phase: p.GetPhase(), Rows: p.GetRows(), Bytes: p.GetBytes(), TotalBytes: p.GetTotalBytes(), BytesPerSecond: p.GetBytesPerSecond(),
+		Phase: p.GetPhase(), Rows: p.GetRows(), Bytes: p.GetBytes(), TotalBytes: knownTotal(p), BytesPerSecond: p.GetBytesPerSecond(),
 		Waits: p.GetWaits(), WritePauseSeconds: time.Duration(p.GetWritePause()).Seconds(), Rest: p.GetRest(),
 	}
+}
+
+// maxMoveBytes is far more than any group holds.
+const maxMoveBytes = 16 << 40
+
+// knownTotal returns the size of a move, or 0 if the node's estimate cannot be right.
+// Nodes of older releases extrapolate from the first rows, however few.
+func knownTotal(p *clusterv1.MoveProgress) uint64 {
+	if total := p.GetTotalBytes(); total >= p.GetBytes() && total <= maxMoveBytes {
+		return total
+	}
+	return 0
 }
 
 // targetOf is the group that a move's range goes to; 0 for other operations.
@@ -99,9 +111,11 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 	if text == "" {
 		text = "beginning"
 	}
-	done, total := p.GetBytes(), p.GetTotalBytes()
+	done, total := p.GetBytes(), knownTotal(p)
 	if total > 0 {
-		text += fmt.Sprintf(", %d%% of %s", int(100*float64(min(done, total))/float64(total)), output.Size(total))
+		text += fmt.Sprintf(", %d%% of %s", 100*done/total, output.Size(total))
+	} else if done > 0 {
+		text += ", " + output.Size(done) + " so far"
 	}
 	speed := p.GetBytesPerSecond()
 	if stands || speed == 0 {

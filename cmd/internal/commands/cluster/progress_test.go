@@ -35,8 +35,9 @@ func TestMovesAreTold(t *testing.T) {
 		"unheard":        {moveIn(running, false, "", nil), "  operation 9: not heard of its progress yet\n"},
 		"begins":         {moveIn(running, false, "", &clusterv1.MoveProgress{}), "  operation 9: beginning\n"},
 		"copies":         {moveIn(running, false, "", copying(42<<20, 100<<20, 1<<20, "")), "  operation 9: copying, 42% of 100.0 MiB, 1.0 MiB/s, 58s left\n"},
-		"more than told": {moveIn(running, false, "", copying(12, 10, 1, "")), "  operation 9: copying, 100% of 10 B, 1 B/s\n"},
-		"for ever":       {moveIn(running, false, "", copying(0, math.MaxUint64, 1, "")), "  operation 9: copying, 0% of 16.0 EiB, 1 B/s\n"},
+		"more than told": {moveIn(running, false, "", copying(12, 10, 1, "")), "  operation 9: copying, 12 B so far, 1 B/s\n"},
+		"for ever":       {moveIn(running, false, "", copying(0, 1<<40, 1, "")), "  operation 9: copying, 0% of 1.0 TiB, 1 B/s\n"},
+		"impossible":     {moveIn(running, false, "", copying(5, math.MaxUint64, 1, "")), "  operation 9: copying, 5 B so far, 1 B/s\n"},
 		"waits": {
 			moveIn(running, false, "", copying(1, 4, 9, "a disk\x1b is full")),
 			"  operation 9: copying, 25% of 4 B; it waits: a disk? is full\n" +
