@@ -26,6 +26,15 @@ func s3Credentials(options S3Options, role *s3Role) *credentials.Credentials {
 	})
 }
 
+// CheckS3Credentials reads a file for S3Options.CredentialsFile, and returns an error if it holds no key.
+func CheckS3Credentials(path string) error {
+	value, err := s3Credentials(S3Options{CredentialsFile: path}, nil).GetWithContext(nil)
+	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
+		return fmt.Errorf("%s lacks aws_access_key_id or aws_secret_access_key in its section [default]", path)
+	}
+	return err
+}
+
 // credentialsFile is read again when it changes: keys are replaced without a
 // restart.
 type credentialsFile struct {

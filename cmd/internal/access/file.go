@@ -99,6 +99,9 @@ func parse(content []byte) (*policy, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	decoder.KnownFields(true)
 	if err := decoder.Decode(&file); err != nil && !errors.Is(err, io.EOF) {
+		if cause := textfile.CheckPasted(content); cause != nil {
+			return nil, fmt.Errorf("access file: %w", cause)
+		}
 		return nil, errors.New("access file: not the YAML that is wanted: lists tokens (name, sha256, roles), certificates (name, roles) and anonymous (roles)" + yamlLine(err))
 	}
 	if err := decoder.Decode(new(fileContent)); !errors.Is(err, io.EOF) {

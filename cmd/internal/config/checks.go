@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -73,6 +74,17 @@ func wholeMilliseconds(v *time.Duration, high time.Duration) func() error {
 func listenAddress(v *string) func() error {
 	return func() error {
 		_, _, err := splitAddress(*v)
+		return err
+	}
+}
+
+// fixedPort checks an address to listen on whose port others must know beforehand.
+func fixedPort(v *string) func() error {
+	return func() error {
+		_, port, err := splitAddress(*v)
+		if err == nil && port == 0 {
+			return errors.New("want a port from 1 to 65535")
+		}
 		return err
 	}
 }
@@ -182,10 +194,16 @@ func dialAddress(v *string) func() error {
 	}
 }
 
+// hostBytesMax is the length of the longest name in DNS, with its final dot.
+const hostBytesMax = 254
+
 func splitAddress(address string) (host string, port uint64, err error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
 		return "", 0, errors.New("want HOST:PORT")
+	}
+	if len(host) > hostBytesMax {
+		return "", 0, fmt.Errorf("want a host of at most %d characters", hostBytesMax)
 	}
 	port, err = strconv.ParseUint(portText, 10, 16)
 	if err != nil {
@@ -201,22 +219,49 @@ func OnLoopback(address string) bool {
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }
 
-// distinctAddresses refuses an address that two settings share; any free port
-// never clashes.
+// distinctAddresses refuses two settings that would listen on the same port of the same interface.
+// Any free port never clashes.
 func distinctAddresses(addresses map[string]string) []error {
 	owners := map[string][]string{}
-	for name, address := range addresses {
-		if _, port, err := splitAddress(address); err == nil && port != 0 {
-			owners[address] = append(owners[address], name)
-		}
+	for _, name := range slices.Sorted(maps.Keys(addresses)) {
+		owners[addresses[name]] = append(owners[addresses[name]], name)
 	}
 	var faults []error
-	for address, names := range owners {
-		if len(names) > 1 {
-			slices.Sort(names)
+	distinct := slices.Sorted(maps.Keys(owners))
+	for i, address := range distinct {
+		names := owners[address]
+		if len(names) > 1 && overlap(address, address) {
 			faults = append(faults, fmt.Errorf("%s are all %q: give each its own port", strings.Join(names, " and "), address))
 		}
+		for _, other := range distinct[i+1:] {
+			if overlap(address, other) {
+				faults = append(faults, fmt.Errorf("%s %q and %s %q share a port: give each its own", names[0], address, owners[other][0], other))
+			}
+		}
 	}
-	slices.SortFunc(faults, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return faults
+}
+
+func overlap(a, b string) bool {
+	hostA, portA, errA := splitAddress(a)
+	hostB, portB, errB := splitAddress(b)
+	if errA != nil || errB != nil || portA == 0 || portA != portB {
+		return false
+	}
+	hostA, hostB = listenHost(hostA), listenHost(hostB)
+	return hostA == hostB || hostA == "" || hostB == ""
+}
+
+// listenHost returns one spelling of a host, which is empty for all interfaces.
+func listenHost(host string) string {
+	ip := net.ParseIP(host)
+	switch {
+	case strings.EqualFold(host, "localhost"):
+		return "127.0.0.1"
+	case ip == nil:
+		return strings.ToLower(host)
+	case ip.IsUnspecified():
+		return ""
+	}
+	return ip.String()
 }

@@ -91,7 +91,7 @@ func (r *Retention) settings() settings {
 		{"metastore.index.cleanup-grace-period", "DURATION", "how long a partition is kept after all its data is past its retention period, for profiles that arrive late",
 			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
 		{"runtime-config.file", "FILE", "YAML file with limits of single tenants (overrides: {TENANT: {retention_period: 31d}}), read again when it changes; of several, with commas between them, later ones win; empty for none",
-			(*text)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
+			(*fileList)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
 		{"runtime-config.reload-period", "DURATION", "how often to check the file of -runtime-config.file for changes, 1s to 10m",
 			(*duration)(&r.OverridesReload), between(&r.OverridesReload, time.Second, 10*time.Minute)},
 	}

@@ -1,13 +1,14 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 )
 
-// expand replaces ${NAME}, ${NAME:default} and ${NAME:-default} by what env knows.
-// $${ stands for
+// expand replaces ${NAME}, ${NAME:default}, ${NAME:-default}, ${NAME:=default} and ${NAME:?message}
+// by what env knows. A default may hold such references itself. $${ stands for
 // a literal ${; any other dollar is literal. What is inserted is not expanded
 // again, and it cannot change the structure of the YAML around it: values are
 // expanded after parsing.
@@ -26,7 +27,7 @@ func expand(text string, env func(string) (string, bool)) (string, error) {
 			out.WriteString("${")
 			text = text[3:]
 		case strings.HasPrefix(text, "${"):
-			reference, rest, closed := strings.Cut(text[2:], "}")
+			reference, rest, closed := cutReference(text[2:])
 			if !closed {
 				return "", errors.New("${ has no }; write $${ for a literal one")
 			}
@@ -43,22 +44,48 @@ func expand(text string, env func(string) (string, bool)) (string, error) {
 	}
 }
 
-var errNoName = errors.New("no name of an environment variable")
+// cutReference cuts a text at the } that ends its first reference, passing over the references in a default.
+func cutReference(text string) (reference, rest string, closed bool) {
+	depth := 0
+	for i := range len(text) {
+		switch {
+		case strings.HasPrefix(text[i:], "${"):
+			depth++
+		case text[i] == '}' && depth == 0:
+			return text[:i], text[i+1:], true
+		case text[i] == '}':
+			depth--
+		}
+	}
+	return "", "", false
+}
+
+// errReference marks errors that quote a malformed reference, which may be a part of a secret.
+var errReference = errors.New("write ${NAME} or ${NAME:-default}")
 
 func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 	name, fallback, hasFallback := strings.Cut(reference, ":")
 	if !validName(name) {
-		return "", fmt.Errorf("${%s}: %q is %w", reference, name, errNoName)
+		return "", fmt.Errorf("${%s}: %q is no name of an environment variable: %w", reference, name, errReference)
 	}
-	// As in a shell, and in Pyroscope, this default also stands in for an empty value.
-	fallback, ifEmpty := strings.CutPrefix(fallback, "-")
-	if set, ok := env(name); ok && (set != "" || !ifEmpty) {
+	operator := ""
+	if strings.IndexAny(fallback, "-=?+") == 0 {
+		operator, fallback = fallback[:1], fallback[1:]
+	}
+	if operator == "+" {
+		return "", fmt.Errorf("${%s}: the form with :+ is not supported: %w", reference, errReference)
+	}
+	// As in a shell, and in Pyroscope, an empty value counts as none after an operator.
+	if set, ok := env(name); ok && (set != "" || operator == "") {
 		return set, nil
+	}
+	if operator == "?" {
+		return "", fmt.Errorf("environment variable %s is not set, or empty: %s", name, cmp.Or(fallback, "set it"))
 	}
 	if !hasFallback {
 		return "", fmt.Errorf("environment variable %s is not set; set it or write ${%s:default}", name, name)
 	}
-	return fallback, nil
+	return expand(fallback, env)
 }
 
 func validName(name string) bool {

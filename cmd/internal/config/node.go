@@ -133,7 +133,7 @@ func (n *Node) zone() settings {
 // raftAddress demands a port that is known beforehand, and an address to dial.
 func raftAddress(n *Node) func() error {
 	if n.RaftAdvertiseAddress != "" {
-		return listenAddress(&n.RaftAddress)
+		return fixedPort(&n.RaftAddress)
 	}
 	return both(dialAddress(&n.RaftAddress), reachable(&n.RaftAddress, &n.RaftAdvertiseAddress, "raft.advertise-address"))
 }

@@ -32,7 +32,7 @@ const settingsHelp = `
 Settings come from flags, then from the file of -config.file, then from the
 defaults below. The file is YAML; the keys are the flags' names, nested or
 dotted (log: {level: ...} or log.level: ...). Its values may hold
-${NAME} and ${NAME:default}, replaced from the environment; $${ is a literal ${.
+${NAME} and ${NAME:-default}, replaced from the environment; $${ is a literal ${.
 Pyroscope's own file is taken, too; see: skerry config check -help
 
 `

@@ -72,6 +72,12 @@ func TestPrecedence(t *testing.T) {
 		{"flag of the default's value over file", "groups: 7\n", []string{"-groups=4"}, with(func(*Server) {})},
 		{"environment", "data-dir: ${HOME}/skerry\ngroups: ${GROUPS:6}\nstorage.filesystem.dir: $${x}$$\nlog.level: ${LEVEL:}${B}\n", nil,
 			with(func(s *Server) { s.DataDir, s.Groups, s.ObjectsDir, s.LogLevel = "/h/skerry", 6, "${x}$$", "debug" })},
+		{"defaults as in a shell", "storage.prefix: ${NOPE:=team}/${B:=x}\ndata-dir: ${NOPE:-${HOME}/a}/${B:-${NOPE}}\nzone: ${B:?name one}\n", nil,
+			with(func(s *Server) { s.Prefix, s.DataDir, s.Zone = "team/debug", "/h/a/debug", "debug" })},
+		{"a list of files", "runtime_config:\n  file:\n  - /a.yaml\n  - ${HOME}/b.yaml\n", nil,
+			with(func(s *Server) { s.Retention.OverridesFile = "/a.yaml,/h/b.yaml" })},
+		{"odd characters that are meant", "# a\u00a0comment\ndata-dir: \"./~/a\u00a0b\"\ngroups:\t5\n", nil,
+			with(func(s *Server) { s.DataDir, s.Groups = "./~/a\u00a0b", 5 })},
 		{"empty file", "", []string{"-groups", "2"}, with(func(s *Server) { s.Groups = 2 })},
 		{"only comments", "# nothing\n", nil, with(func(*Server) {})},
 		{"empty section", "grpc:\nlog:\n  level: error\n", nil, with(func(s *Server) { s.LogLevel = "error" })},
@@ -106,6 +112,21 @@ func TestFileFaults(t *testing.T) {
 		{"not YAML", "groups: 'x\n", []string{"yaml:"}},
 		{"unset variable", "log:\n  level: ${NOPE}\n", []string{"line 2: log.level: environment variable NOPE is not set"}},
 		{"bad variables", "storage.filesystem.dir: ${A-B}\ndata-dir: ${X\n", []string{`line 1: storage.filesystem.dir: ${A-B}: "A-B" is no name`, "line 2: data-dir: ${ has no }"}},
+		{"other forms of variables", "zone: ${A:?name the rack}\ndata-dir: ${A:+x}\n",
+			[]string{"line 1: zone: environment variable A is not set, or empty: name the rack", "line 2: data-dir: ${A:+x}: the form with :+"}},
+		{"a list of maps", "runtime-config.file:\n- a\n- b: c\n", []string{"the item on line 3: want one value"}},
+		{"home", "gruops: 1\ndata-dir: ~/a\nruntime-config.file: [/a, ~/b]\n", []string{`data-dir is "~/a": ~ is not expanded`, `file is "/a,~/b": ~ is not`}},
+		{"below a section without effect", "server:\n  log_level: info\n  limits:\n    retention_period: 1y\nquerier:\n  a:\n    retention-period: 1y\n",
+			[]string{"line 3: limits is indented below server, where it has no effect: it belongs at the top level", "line 7: retention-period is indented"}},
+		{"below a sibling without effect", "metastore:\n  raft:\n    index: {cleanup_interval: 0s}\n", []string{"line 3: index is", "directly below metastore"}},
+		{"below a section that is read", "log:\n  storage:\n    backend: s3\n", []string{`line 2: unknown key "log.storage"`, "storage belongs at the top level"}},
+		{"not indented", "storage:\ns3:\n  region: a\n", []string{`line 2: unknown key "s3" (check its indentation: s3 belongs below storage)`}},
+		{"Markdown", "```yaml\ngroups: 1\n```\n", []string{"line 1 is the ``` around"}},
+		{"tab", "groups: 1\nlog:\n\tlevel: warn\n", []string{"line 3 is indented with a tab"}},
+		{"indented with no-break spaces", "log:\n\u00a0\u00a0level: warn\n", []string{"line 2 has a no-break space (U+00A0)"}},
+		{"no-break space after a colon", "groups: 1\nzone:\u00a0a\nlog.level: warn\n", []string{"line 2 has a no-break space"}},
+		{"odd characters in values", "data-dir: /a\u00a0\nstorage.prefix: a\u200b\naudit.file: “a”\n",
+			[]string{"line 1: data-dir: the value has a no-break", "line 2: storage.prefix: the value has an invisible", "line 3: audit.file: the value starts with a curly"}},
 		{"faults of both kinds", "gruops: 1\ngroups: 0\n", []string{"unknown key", `groups is "0": want 1 to 1024`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -124,6 +145,15 @@ func TestFileFaults(t *testing.T) {
 				t.Errorf("more than one line: %q", err)
 			}
 		})
+	}
+}
+
+func TestJoinMayBeAList(t *testing.T) {
+	for _, file := range []string{"join: a:1, b:2", "join: [a:1, '${B}']", "join:\n  - a:1\n  - ${B}\n"} {
+		got, err := Parse(CommandRouter, []string{"-config.file", writeFile(t, file)}, environment("B", "b:2"), io.Discard)
+		if err != nil || !cmp.Equal(got.Join, []string{"a:1", "b:2"}) {
+			t.Errorf("%q: got %q, %v", file, got.Join, err)
+		}
 	}
 }
 
@@ -156,11 +186,17 @@ func TestFileThatCannotBeRead(t *testing.T) {
 
 func TestCommandLineFaults(t *testing.T) {
 	for args, want := range map[string]string{
-		"extra":           `unexpected argument "extra"`,
-		"-nope":           "not defined: -nope",
-		"-groups x":       "want a whole number",
-		"-groups":         "needs an argument",
-		"-log.level loud": `log.level is "loud": want one of debug`,
+		"extra":     `unexpected argument "extra"`,
+		"-nope":     "not defined: -nope",
+		"-groups x": "want a whole number",
+		"-groups":   "needs an argument",
+		"-raft.address :0 -raft.advertise-address a:1": "want a port from 1 to 65535",
+		"-audit.file a -data-dir ./a/":                 "audit.file and data-dir are both",
+		"-data-dir=~/a":                                "~ is not expanded",
+		"-config.file=~/a":                             `-config.file is "~/a": ~ is not expanded`,
+		"-grpc.address :9096":                          "share a port",
+		"-admin.address localhost:9097":                "share a port",
+		"-log.level loud":                              `log.level is "loud": want one of debug`,
 	} {
 		_, err := Parse(CommandServe, strings.Fields(args), environment(), io.Discard)
 		var usage *flags.UsageError

@@ -28,7 +28,7 @@ func placeSettings(place string) (map[string]string, error) {
 	}
 	switch {
 	case !remote && place != "":
-		return nil, nil
+		return nil, flags.CheckHome(place)
 	case bucketSettings[backend] == "" || bucket == "" || strings.ContainsAny(bucket, "@:?"):
 		return nil, errors.New("want a folder, or s3://BUCKET/PREFIX; also gcs://, azure://, swift://, cos://")
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 const pyroscopeFile = `
-server: {log_level: "${NOT_SET}"}
+server: {log_level: "${NOT_SET}", data_dir: /x, ring: {store: memberlist, tls: {ca_path: x}}}
 storage:
   backend: s3
   prefix: ""

@@ -65,6 +65,10 @@ func (r *yamlReader) file(name string) error {
 	if err := r.document(source); err != nil {
 		r.faults = append(r.faults, fmt.Errorf("%s: %w", name, err))
 	}
+	// The other errors quote a key that looks right, or name a line that is right. So the cause comes first.
+	if cause := textfile.CheckPasted(source); cause != nil && len(r.faults) > 0 {
+		r.faults = slices.Insert(r.faults, 0, fmt.Errorf("%s: %w", name, cause))
+	}
 	return nil
 }
 
@@ -162,12 +166,14 @@ func (r *yamlReader) entry(written string, key, value *yaml.Node) {
 		r.section(written, value, map[string]bool{})
 	case shared && (r.ofNodes.find(own) != nil || r.ofNodes.hasSection(name)):
 		r.unused = append(r.unused, Unused{written, "for nodes, not for routers"})
+		r.findMisplaced(written, value)
 	case whyRefused(name, value) != "":
 		r.fault(key, "%s cannot be honoured: %s", written, whyRefused(name, value))
 	case whyUnused(name) != "":
 		r.unused = append(r.unused, Unused{written, whyUnused(name)})
+		r.findMisplaced(written, value)
 	default:
-		r.fault(key, "unknown key %q%s", written, r.all.near(written))
+		r.fault(key, "unknown key %q%s", written, r.hint(written, key, value))
 	}
 }
 
@@ -178,12 +184,13 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 	if null(node) && within(written, "storage", "runtime_config") {
 		return // as templates leave what has no value
 	}
-	if node.Kind != yaml.ScalarNode || null(node) {
-		r.fault(key, "%s: want one value (\"\" is the empty one)", written)
+	text, err := textOf(s, node)
+	if err != nil {
+		r.fault(key, "%s: %w", written, err)
 		return
 	}
 	from := origin{line: key.Line, key: written}
-	expanded, err := expand(node.Value, func(name string) (string, bool) {
+	expanded, err := expand(text, func(name string) (string, bool) {
 		value, set := r.env(name)
 		if value == "" {
 			name += " has no value"
@@ -191,8 +198,8 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 		from.variables = append(from.variables, "$"+name)
 		return value, set
 	})
-	if _, conceal := s.value.(*secret); conceal && errors.Is(err, errNoName) {
-		err = errors.New("${ is followed by no name of an environment variable; write $${ for a literal one")
+	if _, conceal := s.value.(*secret); conceal && errors.Is(err, errReference) {
+		err = errors.New("${ is not followed by NAME} or NAME:default}; write $${ for a literal one")
 	}
 	switch before, twice := r.given[s.name]; {
 	case err != nil:
@@ -206,6 +213,39 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 			r.fault(node, "%s is %q: %w", written, expanded, err)
 		}
 	}
+}
+
+// textOf returns a value as it would be written for the setting's flag.
+func textOf(s *setting, node *yaml.Node) (string, error) {
+	if node.Kind != yaml.SequenceNode || !s.takesList() {
+		return scalarText(node)
+	}
+	var items []string
+	for _, item := range node.Content {
+		text, err := scalarText(resolved(item))
+		if err != nil {
+			return "", fmt.Errorf("the item on line %d: %w", item.Line, err)
+		}
+		items = append(items, text)
+	}
+	return strings.Join(items, ","), nil
+}
+
+// scalarText refuses characters that word processors and web pages put into a value, unless the value is in quotes.
+func scalarText(node *yaml.Node) (string, error) {
+	if node.Kind != yaml.ScalarNode || null(node) {
+		return "", errors.New(`want one value ("" is the empty one)`)
+	}
+	if node.Style != 0 {
+		return node.Value, nil
+	}
+	if odd := textfile.OddSpace(node.Value); odd != "" {
+		return "", fmt.Errorf("the value has %s: delete it, or put the value in quotes if it is meant", odd)
+	}
+	if strings.IndexAny(node.Value, "“”„‘’‚«") == 0 {
+		return "", errors.New(`the value starts with a curly quote, which YAML takes for a letter: write straight quotes (")`)
+	}
+	return node.Value, nil
 }
 
 func (all settings) hasSection(name string) bool {

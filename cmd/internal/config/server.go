@@ -13,6 +13,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 )
 
@@ -102,6 +103,9 @@ func (s Server) Validate() error {
 		faults = append(faults, errors.New("nodes need tls.ca-file with TLS: they check each other's certificates"))
 	}
 	faults = append(faults, s.plaintextTokens()...)
+	if s.HasNode() && s.AuditFile != "" && filepath.Clean(s.AuditFile) == filepath.Clean(s.DataDir) {
+		faults = append(faults, fmt.Errorf("audit.file and data-dir are both %q: want a file for the one, and a folder for the other", s.AuditFile))
+	}
 	listeners := map[string]string{}
 	for name, address := range map[string]string{
 		"grpc.address": s.GRPCAddress, "http.address": s.HTTPAddress, "admin.address": s.AdminAddress,

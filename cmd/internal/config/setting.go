@@ -36,6 +36,28 @@ func (s setting) shown() string {
 	return redact.Value(s.value.String())
 }
 
+// takesList reports whether a file may give the setting as a YAML list.
+func (s setting) takesList() bool {
+	switch s.value.(type) {
+	case *list, *fileList:
+		return true
+	}
+	return false
+}
+
+// checkPaths checks the paths in a setting that names files or folders.
+func (s setting) checkPaths() error {
+	if !flags.IsPath(s.unit) {
+		return nil
+	}
+	for path := range strings.SplitSeq(s.value.String(), ",") {
+		if err := flags.CheckHome(strings.TrimSpace(path)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 type settings []setting
 
 func (all settings) find(name string) *setting {
@@ -76,10 +98,11 @@ func (all settings) validate() []error {
 		if few, ok := s.value.(*word); ok {
 			check = few.check
 		}
-		if check == nil {
-			continue
+		err := s.checkPaths()
+		if err == nil && check != nil {
+			err = check()
 		}
-		if err := check(); err != nil {
+		if err != nil {
 			faults = append(faults, fmt.Errorf("%s is %q: %w", s.name, s.shown(), err))
 		}
 	}

@@ -211,6 +211,7 @@ func TestBytes(t *testing.T) {
 	for text, want := range map[string]int64{
 		"0": 0, "512": 512, "1B": 1, "64MiB": 64 << 20, "64 mib": 64 << 20, "1KB": 1000, "2kib": 2048,
 		"3GB": 3e9, "1GiB": 1 << 30, "1TB": 1e12, " 7MB ": 7e6, "8388607TiB": 8388607 << 40,
+		"1.5GiB": 3 << 29, "0.5 Gi": 1 << 29, ".1GB": 1e8, "0.3KiB": 307, "010": 10,
 	} {
 		got, err := flags.ParseBytes(text)
 		if err != nil || got != want {
@@ -220,7 +221,7 @@ func TestBytes(t *testing.T) {
 			t.Errorf("%q: formatted as %s", text, flags.FormatBytes(want))
 		}
 	}
-	for _, text := range []string{"", "MiB", "-1", "-1MiB", "1.5GiB", "1XB", "8388608TiB", "9223372036854775808", "1 2"} {
+	for _, text := range []string{"", "MiB", "-1", "-1MiB", "1,5GiB", "1.500", "1.2.3GB", "1e3", "1/2GB", "1XB", "8388608TiB", "9223372036854775808", "1 2"} {
 		if got, err := flags.ParseBytes(text); err == nil {
 			t.Errorf("%q: got %d", text, got)
 		}

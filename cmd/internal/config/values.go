@@ -61,6 +61,13 @@ func (v *list) Set(s string) error {
 func (v *list) String() string  { return strings.Join(*v, ",") }
 func (v *list) yamlTag() string { return "!!str" }
 
+// fileList is the names of several files, with commas between them. It is not split here, because one name may have a comma.
+type fileList string
+
+func (v *fileList) Set(s string) error { *v = fileList(s); return nil }
+func (v *fileList) String() string     { return string(*v) }
+func (v *fileList) yamlTag() string    { return "!!str" }
+
 type number int
 
 func (v *number) Set(s string) error {

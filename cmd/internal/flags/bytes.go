@@ -2,7 +2,8 @@ package flags
 
 import (
 	"errors"
-	"math"
+	"math/big"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -18,7 +19,9 @@ var byteUnits = []struct {
 	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"B", 1},
 }
 
-// ParseBytes reads a whole number with an optional unit: 512, 64MiB, 64Mi, 1 gb.
+var decimal = regexp.MustCompile(`^\+?([0-9]+|[0-9]*\.[0-9]+)$`)
+
+// ParseBytes reads a number with an optional unit: 512, 64MiB, 64Mi, 1 gb, 1.5GiB. A fraction of a byte is dropped.
 func ParseBytes(text string) (int64, error) {
 	size := int64(1)
 	digits := strings.TrimSpace(text)
@@ -28,14 +31,17 @@ func ParseBytes(text string) (int64, error) {
 			break
 		}
 	}
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 0 {
-		return 0, errors.New("want bytes, such as 268435456, 256MiB or 1GB")
+	// Without a unit, a point is more likely a separator of thousands.
+	if !decimal.MatchString(digits) || size == 1 && strings.Contains(digits, ".") {
+		return 0, errors.New("want bytes, such as 268435456, 256MiB, 1.5GiB or 1GB")
 	}
-	if n > math.MaxInt64/size {
+	n, _ := new(big.Rat).SetString(digits)
+	n.Mul(n, big.NewRat(size, 1))
+	whole := new(big.Int).Quo(n.Num(), n.Denom())
+	if !whole.IsInt64() {
 		return 0, errors.New("more than 2^63 bytes")
 	}
-	return n * size, nil
+	return whole.Int64(), nil
 }
 
 // FormatBytes writes what ParseBytes reads.

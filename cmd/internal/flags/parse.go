@@ -71,6 +71,9 @@ func Parse(set *flag.FlagSet, args []string) ([]string, error) {
 			}
 			return nil, Usage(withNearest(set, arg, err))
 		}
+		if err := checkPath(set.Lookup(nameOf(arg))); err != nil {
+			return nil, Usage(err)
+		}
 		args = args[n:]
 	}
 	return positional, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	process "github.com/skerrydb/skerry/cmd/internal/server"
 )
 
 // Command is skerry config check.
@@ -20,11 +21,12 @@ func Command() cli.Command {
 	return cli.Command{
 		Name: "config check", Args: "FILE [-- FLAGS]", Summary: "show what a file of settings puts in force, and where each value comes from",
 		Detail: `FILE is Skerry's or Pyroscope's. It is read as a server would read it, with this environment
-and the server's FLAGS; so are the overrides files that it names. Nothing is started, and
-the bucket is not asked: see skerry check bucket. Secrets are not shown.
+and the server's FLAGS; so are the files that it names. Folders and addresses are checked for
+this machine and this user. Nothing is started, and the bucket is not asked: see skerry
+check bucket. Secrets are not shown.
 
-Exit codes: 0 in order; 1 a file cannot be read, or overrides are wrong; 2 a server would
-refuse the settings.
+Exit codes: 0 in order; 1 a file, a folder or an address cannot be used, or overrides are
+wrong; 2 a server would refuse the settings on any machine.
 `,
 		Setup: setUp,
 	}
@@ -55,6 +57,9 @@ func setUp(set *flag.FlagSet) cli.Action {
 		server, settings, err := config.Explain(command, args[0], args[1:], std.Env)
 		if err != nil {
 			return err
+		}
+		if err := process.Check(server); err != nil {
+			return fmt.Errorf("skerry %s cannot work with these settings here: %w", server.Command, err)
 		}
 		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
 		if server.HasNode() {

@@ -1,0 +1,154 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Check reports what would keep a process with valid settings from starting on this machine, as this user. It reads the
+// files that the settings name with the code of a start. It leaves nothing behind, and a running process may have the ports.
+func Check(settings config.Server) error {
+	return errors.Join(checkAddresses(settings), checkFolders(settings), checkParts(settings))
+}
+
+// checkParts reads certificates, tokens and the access file, and has the node and the router check their options.
+func checkParts(settings config.Server) error {
+	settings.AuditFile = "" // opening it would create it
+	s := &server{settings: settings, log: zap.NewNop(), metrics: prometheus.NewRegistry()}
+	var err error
+	s.security, err = openSecurity(settings, s.log, s.metrics)
+	defer s.security.close()
+	if err != nil {
+		return err
+	}
+	if _, err := s.security.serverOptions(); err != nil {
+		return err
+	}
+	if err := s.openPool(); err != nil {
+		return err
+	}
+	defer s.pool.Close()
+	if err := s.routerOptions().Validate(); err != nil || !settings.HasNode() {
+		return err
+	}
+	options, err := s.nodeOptions()
+	if err != nil {
+		return err
+	}
+	return errors.Join(options.Validate(), settings.Spread.Options().Validate(), checkCredentials(settings))
+}
+
+// checkCredentials reads the one file of a bucket's settings that is not read when the bucket is opened.
+// A node starts without it, but cannot use the bucket.
+func checkCredentials(settings config.Server) error {
+	s3 := settings.ObjectStore().S3
+	if s3 == nil || s3.AccessKeyID != "" || s3.CredentialsFile == "" {
+		return nil
+	}
+	if err := objects.CheckS3Credentials(s3.CredentialsFile); err != nil {
+		return fmt.Errorf("storage.s3.credentials-file: %w", err)
+	}
+	return nil
+}
+
+// checkAddresses finds hosts that are not this machine, and ports that this user may not listen on.
+func checkAddresses(settings config.Server) error {
+	addresses := [][2]string{{"grpc.address", settings.GRPCAddress}, {"http.address", settings.HTTPAddress}, {"admin.address", settings.AdminAddress}}
+	if settings.HasNode() {
+		addresses = append(addresses, [2]string{"node.address", settings.NodeAddress}, [2]string{"raft.address", settings.RaftAddress})
+	}
+	if settings.LocalIP != "" {
+		addresses = append(addresses, [2]string{"dial.local-ip", net.JoinHostPort(settings.LocalIP, "0")})
+	}
+	var errs []error
+	for _, pair := range addresses {
+		if setting, address := pair[0], pair[1]; address != "" {
+			errs = append(errs, explainListen(setting, address, tryListening(address)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// firstFreePort is the first port that needs no privilege.
+const firstFreePort = 1024
+
+func tryListening(address string) error {
+	tcp, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return err
+	}
+	// Any port will do, and a process that starts at this moment needs the real one.
+	if tcp.Port >= firstFreePort {
+		tcp.Port = 0
+	}
+	listener, err := net.ListenTCP("tcp", tcp)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil
+	}
+	if err != nil {
+		return errors.Unwrap(err) // the outer error repeats the address, with the other port
+	}
+	return listener.Close()
+}
+
+// checkFolders checks the places that a start writes to.
+func checkFolders(settings config.Server) error {
+	var errs []error
+	check := func(setting, path string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s is %q: %w", setting, path, err))
+		}
+	}
+	if settings.AuditFile != "" {
+		check("audit.file", settings.AuditFile, checkAppending(settings.AuditFile))
+	}
+	if settings.HasNode() {
+		check("data-dir", settings.DataDir, checkWriting(nearestExisting(settings.DataDir)))
+	}
+	if settings.HasNode() && settings.Backend == config.BackendFolder && settings.ObjectsDir != "" {
+		check("storage.filesystem.dir", settings.ObjectsDir, checkWriting(nearestExisting(settings.ObjectsDir)))
+	}
+	return errors.Join(errs...)
+}
+
+// nearestExisting returns the path, or the folder in which the missing part of it would be created.
+func nearestExisting(path string) string {
+	for {
+		_, err := os.Lstat(path)
+		if !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
+			return path
+		}
+		path = filepath.Dir(path)
+	}
+}
+
+func checkAppending(path string) error {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return checkWriting(filepath.Dir(path))
+	}
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+// checkWriting creates a file in a folder and removes it: permissions alone do not show a read-only mount.
+func checkWriting(folder string) error {
+	file, err := os.CreateTemp(folder, ".skerry-check-*")
+	if err != nil {
+		return fmt.Errorf("cannot create a file in %s: %w: check that it is a folder, and that this user may write to it", folder, errors.Unwrap(err))
+	}
+	return errors.Join(file.Close(), os.Remove(file.Name()))
+}
