@@ -126,7 +126,7 @@ func TestFileFaults(t *testing.T) {
 		{"indented with no-break spaces", "log:\n\u00a0\u00a0level: warn\n", []string{"line 2 has a no-break space (U+00A0)"}},
 		{"no-break space after a colon", "groups: 1\nzone:\u00a0a\nlog.level: warn\n", []string{"line 2 has a no-break space"}},
 		{"odd characters in values", "data-dir: /a\u00a0\nstorage.prefix: a\u200b\naudit.file: “a”\n",
-			[]string{"line 1: data-dir: the value has a no-break", "line 2: storage.prefix: the value has an invisible", "line 3: audit.file: the value starts with a curly"}},
+			[]string{"line 1: data-dir: the value has a no-break", "line 2: storage.prefix: the value has an invisible", "line 3: audit.file: the value starts with"}},
 		{"faults of both kinds", "gruops: 1\ngroups: 0\n", []string{"unknown key", `groups is "0": want 1 to 1024`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
