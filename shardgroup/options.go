@@ -59,8 +59,8 @@ type Options struct {
 	// Certificates says when those end that the node's connections go by, for
 	// diagnoses. Default none.
 	Certificates func() []*nodev1.CertificateReport
-	// OpenPorts names the settings of ports that other machines can use without authentication, for diagnoses.
-	OpenPorts []string
+	// OpenPorts returns the settings of ports that other machines can use without authentication, for diagnoses. It may be nil.
+	OpenPorts func() []string
 	// BackupFolderError says why the node cannot use the folder of scheduled backups, for diagnoses. Default none.
 	BackupFolderError func() string
 	// The settings name no object store, so RecoverDeadLetters gets a folder in which nobody

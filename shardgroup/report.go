@@ -22,7 +22,9 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Reads:           n.limits.usage.report(),
 		MoveRest:        n.moveRest(),
 		Bucket:          n.bucketGuard.Load().Report(),
-		OpenPorts:       n.options.OpenPorts,
+	}
+	if n.options.OpenPorts != nil {
+		report.OpenPorts = n.options.OpenPorts()
 	}
 	if damage := n.host.DiskDamage(); report.Disk != nil {
 		report.Disk.Damage = damage

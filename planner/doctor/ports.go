@@ -20,9 +20,10 @@ func (d *diagnosis) openPorts() {
 			open.add(n.ID, cause)
 		}
 	}
-	const remedy = "turn on TLS and set -auth.file, or make sure that the network keeps strangers out"
+	const remedy = "turn on TLS and set -auth.file without anonymous roles, or make sure that the network keeps strangers out"
 	for _, same := range open.all {
-		d.find(info, "ports-open", same.subject(), same.text, "anybody who reaches these ports can read, change and delete data", remedy)
+		d.find(info, "ports-open", same.subject(), same.text,
+			"anybody who reaches these ports can read, change and delete data, or has the anonymous roles of -auth.file", remedy)
 	}
 	for _, same := range onlyHTTP.all {
 		d.find(info, "ports-open", same.subject(), same.text,

@@ -129,7 +129,7 @@ func (r *Recovery) walk(ctx context.Context, options objects.ListOptions, each f
 	defer cancel(nil)
 	watchdog := time.AfterFunc(r.options.ListTimeout, func() { cancel(errListStalled) })
 	defer watchdog.Stop()
-	ctx = objects.WithListProgress(ctx, func() { watchdog.Reset(r.options.ListTimeout) })
+	ctx = objects.WithListProgress(ctx, func(pause time.Duration) { watchdog.Reset(pause + r.options.ListTimeout) })
 	names := 0
 	r.metrics.lists.Inc()
 	for entry, err := range r.bucket.List(ctx, options) {

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"time"
 )
 
 // pageEntries is how many entries one request asks for: the most there are.
@@ -24,9 +25,16 @@ type listProgressKey struct{}
 
 // WithListProgress returns a context whose lists call progress after each page that a store returns, on the
 // goroutine that reads the list. A store may return many pages without an entry, so a caller that watches
-// for stalled lists cannot go by entries alone.
-func WithListProgress(ctx context.Context, progress func()) context.Context {
+// for stalled lists cannot go by entries alone. Progress is also called before a list waits for throttling to end,
+// with the length of the pause.
+func WithListProgress(ctx context.Context, progress func(pause time.Duration)) context.Context {
 	return context.WithValue(ctx, listProgressKey{}, progress)
+}
+
+func reportListProgress(ctx context.Context, pause time.Duration) {
+	if progress, ok := ctx.Value(listProgressKey{}).(func(time.Duration)); ok {
+		progress(pause)
+	}
 }
 
 // listPages yields the pages of a store as Bucket promises. It keeps one page in memory.
@@ -42,16 +50,13 @@ func yieldPages(ctx context.Context, options ListOptions, fetch pageFunc, yield 
 	if err := checkList(options); err != nil {
 		return err
 	}
-	progress, _ := ctx.Value(listProgressKey{}).(func())
 	var last, token, earlierToken string
 	for number := 1; ; number++ {
 		page, next, err := fetch(ctx, options, token)
 		if err != nil {
 			return err
 		}
-		if progress != nil {
-			progress()
-		}
+		reportListProgress(ctx, 0)
 		for _, entry := range sortedEntries(page, options.After) {
 			if entry.Name < last {
 				return fmt.Errorf("%w: it lists %q after %q: entries would be lost", ErrUnsupported, entry.Name, last)

@@ -111,6 +111,7 @@ func (r *retrying) do(ctx context.Context, name string, operation func(ctx conte
 			if wait > r.timeLeft(ctx, started) {
 				return stillThrottled(err, time.Since(started), asked)
 			}
+			reportListProgress(ctx, wait)
 		} else {
 			failed++
 			if failed >= r.options.Attempts {

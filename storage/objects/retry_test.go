@@ -109,9 +109,27 @@ func TestEmptyPagesAreProgress(t *testing.T) {
 			return []objects.Entry{{Name: "x"}}, "", ctx.Err()
 		}}
 		pages := 0
-		ctx := objects.WithListProgress(t.Context(), func() { pages++ })
+		ctx := objects.WithListProgress(t.Context(), func(time.Duration) { pages++ })
 		if got := listed(ctx, t, openBucket(t, objects.Options{Remote: &objects.RemoteOptions{Connector: service}})); got != "x" || pages != emptyPages+1 {
 			t.Errorf("listed %q in %d pages", got, pages)
+		}
+	})
+}
+
+func TestThrottledListReportsItsPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		started := time.Now()
+		service := pagingService{page: func(context.Context, string) ([]objects.Entry, string, error) {
+			if time.Since(started) < time.Minute {
+				return nil, "", objects.CauseThrottled.Mark(errors.New("slow down"))
+			}
+			return []objects.Entry{{Name: "x"}}, "", nil
+		}}
+		var announced time.Duration
+		ctx := objects.WithListProgress(t.Context(), func(pause time.Duration) { announced += pause })
+		got := listed(ctx, t, openBucket(t, objects.Options{Remote: &objects.RemoteOptions{Connector: service}}))
+		if got != "x" || announced != time.Since(started) {
+			t.Errorf("listed %q in %v, of which %v were announced", got, time.Since(started), announced)
 		}
 	})
 }

@@ -122,6 +122,12 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	return g, nil
 }
 
+// AdmitsAnonymous reports whether the access file gives a role to callers without credentials.
+func (g *Gate) AdmitsAnonymous() bool {
+	p := g.policy.Load()
+	return p != nil && p.anonymous != 0
+}
+
 func (g *Gate) register() error {
 	if g.registerer == nil {
 		return nil

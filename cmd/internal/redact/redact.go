@@ -26,7 +26,9 @@ var patterns = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)^\p{Pd}\S*` + secretName + `\s+(.+)`),
 	regexp.MustCompile(`(?s)PRIVATE KEY-----(.+)`),
 	regexp.MustCompile(`://([^,]*)@`),
-	regexp.MustCompile(`^([\w.-]+:/?[^/\s,][^\s,]*)@`),
+	// A password may hold a comma, which otherwise separates addresses.
+	regexp.MustCompile(`://([^,/@:]*:[^/@\s]*,[^/@\s]*)@`),
+	regexp.MustCompile(`(?:^|=)([\w.-]+:/?[^/\s,][^\s,]*)@`),
 	regexp.MustCompile(`://[^,?]*\?([^,]+)`),
 }
 

@@ -14,6 +14,8 @@ func TestValue(t *testing.T) {
 		`{"type": "a", "private_key": "hush"}`:       `{"type": "a", "private_key": *`,
 		"-----BEGIN EC PRIVATE KEY-----\nhush\n":     "-----BEGIN EC PRIVATE KEY-----*",
 		"https://u:hu/sh@a,https://b/?sig=hush,c":    "https://*@a,https://b/?*,c",
+		"-storage.s3.endpoint=key:hush@store:9000":   "-storage.s3.endpoint=*@store:9000",
+		"https://u:hu,sh@a":                          "https://*@a",
 		"key:hu/sh@store:9000":                       "*@store:9000",
 		"secrets:9097,/etc/secrets/password,ops@box": "secrets:9097,/etc/secrets/password,ops@box",
 	} {

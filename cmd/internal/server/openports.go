@@ -39,10 +39,20 @@ func (s *server) openPorts() []openPort {
 	return open
 }
 
+// openPortSettings names the open ports, and those that the access file opens to anonymous callers at present.
 func (s *server) openPortSettings() []string {
 	var settings []string
 	for _, port := range s.openPorts() {
 		settings = append(settings, port.setting)
+	}
+	if !s.security.rolesEnabled() || !s.security.gate.AdmitsAnonymous() {
+		return settings
+	}
+	if s.ports.public != nil && !loopback(s.ports.public.Addr()) && !s.settings.TLS.RequireClientCert {
+		settings = append(settings, "grpc.address")
+	}
+	if s.ports.http != nil && !loopback(s.ports.http.Addr()) {
+		settings = append(settings, "http.address")
 	}
 	return settings
 }

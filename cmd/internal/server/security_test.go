@@ -91,6 +91,15 @@ type elsewhere struct{ net.Listener }
 func (elsewhere) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero, Port: 1} }
 
 func TestOpenPorts(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "access.yaml")
+	if err := os.WriteFile(file, []byte("anonymous: [read, write]"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	anonymous, err := access.New(access.Options{File: file}, nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer anonymous.Close()
 	const all = "grpc.address node.address admin.address raft.address http.address"
 	for name, test := range map[string]struct {
 		security  security
@@ -100,6 +109,7 @@ func TestOpenPorts(t *testing.T) {
 		"nothing":             {security{}, false, all},
 		"TLS alone":           {security{certs: &certs.Reloader{}}, false, "grpc.address node.address admin.address http.address"},
 		"client certificates": {security{certs: &certs.Reloader{}}, true, "http.address"},
+		"anonymous roles":     {security{certs: &certs.Reloader{}, gate: anonymous}, false, "grpc.address http.address"},
 		"roles":               {security{certs: &certs.Reloader{}, gate: &access.Gate{}}, false, ""},
 	} {
 		s := &server{settings: config.Default(config.CommandServe), security: test.security}

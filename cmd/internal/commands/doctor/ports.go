@@ -25,6 +25,6 @@ func (d *doctor) examineRouterPorts() {
 		Severity: nodev1.Finding_SEVERITY_INFO, Code: "ports-open", Subject: "router " + d.Client.Addr,
 		Cause:       "other machines need no credentials for -" + strings.Join(ports, ", -"),
 		Consequence: "anybody who reaches these ports can use all that they serve",
-		Command:     "turn on TLS and set -auth.file, or make sure that the network keeps strangers out",
+		Command:     "turn on TLS and set -auth.file without anonymous roles, or make sure that the network keeps strangers out",
 	})
 }
