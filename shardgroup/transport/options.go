@@ -122,7 +122,7 @@ func (o Options) withDefaults() Options {
 
 // timeouts are fixed but in tests.
 type timeouts struct {
-	dial      time.Duration // TCP, TLS and hello together, of the caller
+	dial      time.Duration // of the caller: for TCP, and again for TLS and hello
 	handshake time.Duration // TLS and hello, of the listener
 	piece     time.Duration // for each pieceBytes of a frame, either way
 	idle      time.Duration // between frames: dragonboat gives up a quiet connection after 1 minute

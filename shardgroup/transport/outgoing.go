@@ -54,22 +54,27 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*link, 
 	return l, nil
 }
 
-// dial does the caller's part of the handshake, within its time.
+// dial connects and does the caller's part of the handshake. Each of the two has its own timeout, and the lookup of the
+// target's name counts toward neither.
 func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, t.timeouts.dial)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	if err := t.damage(ctx, target, Dial); err != nil {
+	faultCtx, endFault := context.WithTimeout(ctx, t.timeouts.dial)
+	defer endFault()
+	if err := t.damage(faultCtx, target, Dial); err != nil {
 		return nil, nil, err
 	}
-	dialer := net.Dialer{KeepAlive: -1} // see tune
+	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // see tune
 	if ip := t.options.LocalIP; ip.IsValid() {
 		dialer.LocalAddr = &net.TCPAddr{IP: ip.AsSlice(), Zone: ip.Zone()}
 	}
-	raw, err := dialer.DialContext(ctx, "tcp", target)
+	raw, err := t.resolver.DialNode(ctx, dialer, target)
 	if err != nil {
 		return nil, nil, err
 	}
+	ctx, endHandshake := context.WithTimeout(ctx, t.timeouts.dial)
+	defer endHandshake()
 	// Ends what waits for the other side. It may run on after dial has returned.
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
 	conn, err := t.present(ctx, raw, target, k)

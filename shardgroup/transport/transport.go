@@ -11,6 +11,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/dns"
 )
 
 // ErrClosed means that the transport or the connection was closed.
@@ -21,6 +23,7 @@ var ErrClosed = errors.New("the Raft transport is closed")
 type Transport struct {
 	options    Options
 	timeouts   timeouts
+	resolver   *dns.Resolver
 	log        *zap.Logger
 	registerer prometheus.Registerer
 	metrics    *metrics
@@ -44,7 +47,7 @@ var _ raftio.ITransport = (*Transport)(nil)
 
 func newTransport(f *Factory, listen string, self hello, messages raftio.MessageHandler, chunks raftio.ChunkHandler) *Transport {
 	t := &Transport{
-		options: f.options, timeouts: f.timeouts, log: f.log, registerer: f.registerer, metrics: newMetrics(),
+		options: f.options, timeouts: f.timeouts, resolver: dns.Default, log: f.log, registerer: f.registerer, metrics: newMetrics(),
 		listen: listen, self: self, messages: messages, chunks: chunks,
 		open: map[string]map[net.Conn]struct{}{incoming: {}, outgoing: {}},
 	}

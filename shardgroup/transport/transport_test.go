@@ -15,6 +15,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/dns"
 )
 
 func TestMessagesArrive(t *testing.T) {
@@ -300,6 +302,25 @@ func TestSlowCallers(t *testing.T) {
 			eventually(t, "no connection", func() bool { return b.value(t, "connections", "in") == 0 })
 		})
 	}
+}
+
+// The first lookup of a name may take longer than a dial. Later connections do not wait for a nameserver that is silent.
+func TestSlowNameserver(t *testing.T) {
+	const timeout = 500 * time.Millisecond
+	a, b := startPeer(t, peerOptions{timeouts: timeouts{dial: timeout}}), startPeer(t, peerOptions{})
+	ip, lookups := netip.MustParseAddrPort(b.address), 0
+	a.resolver = dns.New(func(context.Context, string, string) ([]netip.Addr, error) {
+		lookups++
+		if lookups == 1 {
+			time.Sleep(timeout + timeout/10)
+		} else {
+			<-t.Context().Done()
+		}
+		return []netip.Addr{ip.Addr()}, nil
+	})
+	target := strings.Replace(b.address, ip.Addr().String(), "b.test", 1)
+	a.messageLink(t, target).Close()
+	a.messageLink(t, target).Close()
 }
 
 func TestDialIsBounded(t *testing.T) {

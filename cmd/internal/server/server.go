@@ -248,6 +248,7 @@ func (s *server) startRouter() error {
 	}
 	s.router.SetServing(false) // until there is a map
 	s.describeIndex()
+	s.startWatchingNames()
 	return nil
 }
 

@@ -55,7 +55,11 @@ var borders = []border{
 		reason: "everybody speaks this vocabulary: what it imported, everybody would",
 	},
 	{
-		folder: "storage", ours: []string{"storage"},
+		folder: "internal", ours: []string{"internal"},
+		reason: "nodes, routers and buckets share it, so it must know none of them",
+	},
+	{
+		folder: "storage", ours: []string{"storage", "internal"},
 		reason: "a store of bytes that knows nothing of blocks can be tested against another one and replaced",
 	},
 	{
@@ -79,11 +83,11 @@ var borders = []border{
 		reason:         "a plan is a function of what it is given, so that simulations repeat and the log carries decisions",
 	},
 	{
-		folder: "shardgroup", ours: []string{"shardgroup", "planner", "statemachine", "storage", "proto"},
+		folder: "shardgroup", ours: []string{"shardgroup", "planner", "statemachine", "storage", "proto", "internal"},
 		reason: "it introduces planner and state machine to each other, and knows nothing of those who route to it",
 	},
 	{
-		folder: "router", ours: []string{"router", "planner/offers", "proto"},
+		folder: "router", ours: []string{"router", "planner/offers", "proto", "internal"},
 		reason: "it runs without state, also in a process without groups: groups are reached by their API only",
 	},
 	{
@@ -95,7 +99,7 @@ var borders = []border{
 		reason: "here the state machine answers in a server's place, to compare storage engines: it gives answers and checks none",
 	},
 	{
-		folder: "cmd", ours: []string{"cmd", "bench", "shardgroup", "router", "planner", "statemachine", "storage", "proto"},
+		folder: "cmd", ours: []string{"cmd", "bench", "shardgroup", "router", "planner", "statemachine", "storage", "proto", "internal"},
 		reason: "the binary wires the parts, the client that measures it among them; they know nothing of it",
 	},
 	{

@@ -16,10 +16,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/resolver"
-	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/stats"
 
+	"github.com/skerrydb/skerry/internal/dns"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
@@ -74,15 +73,20 @@ func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seed
 // Resolve returns the addresses of all nodes that some addresses stand for. The name
 // of a headless service has one for each node. These are written NAME:PORT@IP, which
 // Client understands: it connects to the IP, and the certificate must be good for the
-// name. All others, and names that cannot be looked up within a second, stay as they
-// are.
+// name. All others stay as they are, and so do names that have never been looked up
+// successfully and take more than a second.
+//
+// Each call starts a new search for nodes, so connections to the returned addresses are
+// renewed, about once a second at most: a TCP balancer may then choose another node.
 func (p *Pool) Resolve(ctx context.Context, addresses []string) []string {
-	return resolve(ctx, net.DefaultResolver.LookupNetIP, addresses)
+	found := resolve(ctx, p.resolver.LookupNetIP, addresses)
+	for _, address := range found {
+		p.renew(address)
+	}
+	return found
 }
 
-type lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
-
-func resolve(ctx context.Context, look lookup, addresses []string) []string {
+func resolve(ctx context.Context, look dns.LookupFunc, addresses []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	found := make([][]string, len(addresses))
@@ -95,7 +99,7 @@ func resolve(ctx context.Context, look lookup, addresses []string) []string {
 }
 
 // places are the nodes at one address, in any order.
-func places(ctx context.Context, look lookup, address string) []string {
+func places(ctx context.Context, look dns.LookupFunc, address string) []string {
 	host, _, err := net.SplitHostPort(address)
 	if _, literal := netip.ParseAddr(host); err != nil || literal == nil {
 		return []string{address}
@@ -112,18 +116,14 @@ func places(ctx context.Context, look lookup, address string) []string {
 	return out
 }
 
-// target is how gRPC finds the node at an address of Client. What it is to have a
-// certificate for is the name in the target.
-func target(address string) (string, []grpc.DialOption) {
+// splitPlace splits an address of Client into the HOST:PORT that the node needs a certificate for, and the one to dial.
+func splitPlace(address string) (name, dialed string) {
 	name, ip, fixed := strings.Cut(address, "@")
 	_, port, err := net.SplitHostPort(name)
 	if !fixed || err != nil {
-		// The dialer looks names up, each time anew.
-		return "passthrough:///" + address, nil
+		return address, address // the dialer looks up names for each connection
 	}
-	place := manual.NewBuilderWithScheme("place")
-	place.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: net.JoinHostPort(ip, port)}}})
-	return "place:///" + name, []grpc.DialOption{grpc.WithResolvers(place)}
+	return name, net.JoinHostPort(ip, port)
 }
 
 // Bytes that a peer may send for a call before they are read, and that may be under way on a

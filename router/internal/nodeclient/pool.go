@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,8 +18,11 @@ import (
 	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/dns"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -97,8 +101,9 @@ type PoolOptions struct {
 // background, at the first call to an address, and again whenever that fails,
 // once a second at least. It may be used from any number of goroutines.
 type Pool struct {
-	dial []grpc.DialOption
-	max  int
+	dial     []grpc.DialOption
+	max      int
+	resolver *dns.Resolver
 
 	mu          sync.Mutex
 	connections map[string]*connection
@@ -115,6 +120,15 @@ type connection struct {
 	meant    nodev1.Names
 	demanded bool
 	named    nodev1.NodeServiceClient
+
+	// The fields below serve renew. The place tells gRPC the address to dial.
+	place  *manual.Resolver
+	dialed string
+	called atomic.Bool // since the last renewal
+	// These are guarded by the pool's mu.
+	member    bool // a call has meant a certain node at this address
+	renewals  uint64
+	keepUntil time.Time
 }
 
 // NewPool makes a pool without connections. Close it in the end.
@@ -127,14 +141,16 @@ func NewPool(options PoolOptions) (*Pool, error) {
 	if options.TLS != nil {
 		transport = credentials.NewTLS(options.TLS)
 	}
-	dialer := &net.Dialer{}
+	p := &Pool{max: options.MaxConnections, resolver: dns.Default, connections: map[string]*connection{}}
+	var dialer net.Dialer
 	if options.LocalIP != nil {
 		dialer.LocalAddr = &net.TCPAddr{IP: options.LocalIP}
 	}
 	dial := append(DialOptions(options.Tracing),
 		grpc.WithTransportCredentials(transport),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "tcp", address)
+			// If gRPC's timeout ends this attempt first, the lookup goes on, and the next attempt uses it.
+			return p.resolver.DialNode(ctx, dialer, address)
 		}),
 		grpc.WithNoProxy(), grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -145,8 +161,8 @@ func NewPool(options PoolOptions) (*Pool, error) {
 	if options.Credentials != nil {
 		dial = append(dial, grpc.WithPerRPCCredentials(options.Credentials))
 	}
-	dial = append(dial, options.Dial...)
-	return &Pool{dial: dial, max: options.MaxConnections, connections: map[string]*connection{}}, nil
+	p.dial = append(dial, options.Dial...)
+	return p, nil
 }
 
 // Client returns the client of the node at an address, host and port, or at one that
@@ -172,6 +188,7 @@ func (p *Pool) NamedClient(address string, meant nodev1.Names, demanded bool) (n
 	if err != nil {
 		return nil, err
 	}
+	c.member = c.member || meant.NodeID != ""
 	if c.named == nil || c.meant != meant || c.demanded != demanded {
 		c.meant, c.demanded, c.named = meant, demanded, nodev1.NamedClient(c.channel, meant, demanded)
 	}
@@ -194,10 +211,11 @@ func (p *Pool) connection(address string) (*connection, error) {
 	if len(p.connections) >= p.max && !p.evict(now) {
 		return nil, fmt.Errorf("connect to %s: all %d connections are in use", address, p.max)
 	}
-	c := &connection{used: now}
-	to, options := target(address)
-	channel, err := grpc.NewClient(to, append(append(options, p.dial...),
-		grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream))...)
+	name, dialed := splitPlace(address)
+	c := &connection{used: now, place: manual.NewBuilderWithScheme("place"), dialed: dialed, keepUntil: now.Add(renewAfter / 2)}
+	c.place.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: dialed}}})
+	own := []grpc.DialOption{grpc.WithResolvers(c.place), grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream)}
+	channel, err := grpc.NewClient("place:///"+name, slices.Concat(p.dial, own)...)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
@@ -265,12 +283,14 @@ func (c *connection) unused(now time.Time) bool {
 }
 
 func (c *connection) unary(ctx context.Context, method string, in, out any, channel *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	c.called.Store(true)
 	c.calls.Add(1)
 	defer c.calls.Add(-1)
 	return invoke(ctx, method, in, out, channel, options...)
 }
 
 func (c *connection) stream(ctx context.Context, description *grpc.StreamDesc, channel *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	c.called.Store(true)
 	stream, err := open(ctx, description, channel, method, options...)
 	if err == nil {
 		c.calls.Add(1)

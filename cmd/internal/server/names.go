@@ -1,0 +1,67 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/dns"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+// namesInterval is the longest time between two checks for names whose lookups fail or are slow.
+const namesInterval = 10 * time.Second
+
+func (s *server) startWatchingNames() {
+	gauge := s.gauge("skerry_dns_troubled_names",
+		"Names whose last lookup failed or took over a second. Their last good addresses are used; the log names them.", nil)
+	s.background.Go(func() { s.watchNames(s.streams, gauge) })
+}
+
+// watchNames looks up the names of each node that has started, and reports problems with DNS. Followers connect to each
+// other only for an election, and by then the nameservers may have failed together with the leader.
+func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
+	var boots map[string]uint64
+	var reported map[string]string
+	for {
+		changed := s.router.Maps().Changed()
+		if m := s.router.Maps().Map(); m != nil {
+			boots = s.prefetchNames(m.Proto().GetNodes(), boots)
+		}
+		problems := dns.Default.Problems()
+		gauge.Set(float64(len(problems)))
+		for name, problem := range problems {
+			if reported[name] == "" {
+				s.log.Warn("lookups of a name fail or are slow, so its last good addresses are used, if it had any: check the name and the nameservers",
+					zap.String("name", name), zap.String("problem", problem))
+			}
+		}
+		reported = problems
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-time.After(namesInterval):
+		}
+	}
+}
+
+// prefetchNames starts lookups for the nodes whose number of starts differs from the given one, and returns the new numbers.
+func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64) map[string]uint64 {
+	boots := map[string]uint64{}
+	for _, node := range nodes {
+		id := node.GetNodeId()
+		boots[id] = node.GetBoots()
+		previous, known := before[id]
+		if node.Gone() || known && previous == boots[id] || s.node != nil && id == s.node.ID() {
+			continue
+		}
+		dns.Default.Prefetch(node.GetApiAddress())
+		if s.node != nil {
+			dns.Default.Prefetch(node.GetRaftAddress())
+		}
+	}
+	return boots
+}

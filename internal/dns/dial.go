@@ -1,0 +1,129 @@
+package dns
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+const (
+	// nextAddressAfter is the head start of one address of a name over the next one, as in RFC 8305.
+	nextAddressAfter = 250 * time.Millisecond
+	// confirmInterval is the pause between failed lookups for a connection to an earlier address.
+	confirmInterval = 5 * time.Second
+)
+
+// DialNode makes a TCP connection to a node's HOST:PORT. The dialer's timeout starts after the lookup.
+//
+// An earlier address may have passed to another node, where the connection would stay for ever. So a connection to such an
+// address is closed if the next successful lookup does not list the address.
+func (r *Resolver) DialNode(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
+	conn, unconfirmed, err := r.dial(ctx, dialer, address)
+	if tcp, ok := conn.(*net.TCPConn); ok && unconfirmed != nil {
+		host, _, _ := splitName(address)
+		go r.confirm(tcp, host, unconfirmed)
+	}
+	return conn, err
+}
+
+// HTTPDialer returns a DialContext for an http.Transport. The dialer's timeout starts after the lookup. Connections are never
+// closed because of a lookup, since the name of a cloud service lists other addresses each time.
+func (r *Resolver) HTTPDialer(dialer net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
+	return func(ctx context.Context, _, address string) (net.Conn, error) {
+		conn, _, err := r.dial(ctx, dialer, address)
+		return conn, err
+	}
+}
+
+func (r *Resolver) dial(ctx context.Context, dialer net.Dialer, address string) (conn net.Conn, unconfirmed *query, err error) {
+	host, port, named := splitName(address)
+	if !named {
+		conn, err = dialer.DialContext(ctx, "tcp", address)
+		return conn, nil, err
+	}
+	ips, unconfirmed, err := r.resolve(ctx, host)
+	if err != nil {
+		return nil, nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	ips = reachableFrom(dialer.LocalAddr, ips)
+	if len(ips) == 0 {
+		return nil, nil, &net.OpError{Op: "dial", Net: "tcp", Source: dialer.LocalAddr, Err: &net.AddrError{Err: "no suitable address found", Addr: host}}
+	}
+	conn, err = dialFirst(ctx, dialer, ips, port)
+	return conn, unconfirmed, err
+}
+
+// reachableFrom returns the addresses of the same family as the local address, or all if there is none.
+func reachableFrom(local net.Addr, ips []netip.Addr) []netip.Addr {
+	from, ok := local.(*net.TCPAddr)
+	if !ok || from.IP == nil || from.IP.IsUnspecified() {
+		return ips
+	}
+	return slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip.Is4() != (from.IP.To4() != nil) })
+}
+
+// dialFirst returns the first connection that succeeds, or else the first error. The next address is tried as soon as an
+// attempt fails or has had its head start.
+func dialFirst(ctx context.Context, dialer net.Dialer, ips []netip.Addr, port string) (net.Conn, error) {
+	if dialer.Timeout > 0 {
+		dialer.Deadline = time.Now().Add(dialer.Timeout)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type attempt struct {
+		conn net.Conn
+		err  error
+	}
+	ended, returned := make(chan attempt), make(chan struct{})
+	defer close(returned)
+	var firstErr error
+	for running := 0; running > 0 || len(ips) > 0; {
+		var next <-chan time.Time
+		if len(ips) > 0 {
+			address := net.JoinHostPort(ips[0].String(), port)
+			ips, running, next = ips[1:], running+1, time.After(nextAddressAfter)
+			go func() {
+				conn, err := dialer.DialContext(ctx, "tcp", address)
+				select {
+				case ended <- attempt{conn, err}:
+				case <-returned:
+					if err == nil {
+						_ = conn.Close() // another address was quicker
+					}
+				}
+			}()
+		}
+		select {
+		case <-next:
+		case a := <-ended:
+			if a.err == nil {
+				return a.conn, nil
+			}
+			running, firstErr = running-1, cmp.Or(firstErr, a.err)
+		}
+	}
+	return nil, firstErr
+}
+
+// confirm waits for a lookup that succeeds, and closes the connection if the host is no longer at its address.
+func (r *Resolver) confirm(conn *net.TCPConn, host string, q *query) {
+	for <-q.done; q.err != nil; <-q.done {
+		time.Sleep(confirmInterval)
+		if isClosed(conn) {
+			return
+		}
+		q, _ = r.start(host)
+	}
+	remote, ok := conn.RemoteAddr().(*net.TCPAddr)
+	if ok && !slices.Contains(q.addresses, remote.AddrPort().Addr().Unmap()) {
+		_ = conn.Close() // its user connects again
+	}
+}
+
+func isClosed(conn *net.TCPConn) bool {
+	raw, err := conn.SyscallConn()
+	return err != nil || raw.Control(func(uintptr) {}) != nil
+}
