@@ -119,8 +119,8 @@ func (r *Router) Maps() *MapSource { return r.source }
 // Ready reports whether requests have a chance: a range map is loaded, and there is no Fault.
 func (r *Router) Ready() bool { return r.source.Ready() && r.Fault() == nil }
 
-// Fault returns an error while another cluster answers in place of the router's. If the error wraps ErrSuperseded, that
-// is for good, and the process should end.
+// Fault returns an error while another cluster answers in place of the router's, or while its seeds lead to two clusters
+// and it has chosen none. If the error wraps ErrSuperseded, that is for good, and the process should end.
 func (r *Router) Fault() error { return r.watcher.Fault() }
 
 // SetServing sets what the health service answers. A new router is serving;

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
 var (
@@ -27,7 +25,11 @@ const strandedAfter = watchPing + watchPingTimeout
 
 // Fault returns why a router with a map cannot serve: its cluster was superseded, or another cluster has taken the
 // addresses of its nodes. A router never changes its cluster by itself, because the other one may be a test copy.
+// A router without a map has a fault if its seeds belong to two clusters.
 func (w *Watcher) Fault() error {
+	if conflict := w.source.conflict.Load(); conflict != nil && !w.source.Ready() {
+		return *conflict
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.successor == "" && w.foreign == "" {
@@ -52,29 +54,8 @@ func (w *Watcher) identifyNodes() {
 	}
 	w.source.background.Start(func(ctx context.Context) {
 		defer w.identifying.Store(false)
-		clients := w.clientsToIdentify(m)
-		responses := make([]*nodev1.HelloResponse, len(clients))
-		var calls sync.WaitGroup
-		for i, client := range clients {
-			calls.Go(func() {
-				var err error
-				defer w.recoverWatch(&err)
-				responses[i], _ = w.hello(ctx, client) // a silent node says nothing about its cluster
-			})
-		}
-		calls.Wait()
-		w.noteClusters(m.Proto().GetCluster().GetClusterId(), responses)
+		w.noteClusters(m.Proto().GetCluster().GetClusterId(), w.source.greet(ctx, w.clientsToIdentify(m)))
 	})
-}
-
-// besideNode reports whether a node runs in the router's process. That node looks for a successor by itself.
-func (w *Watcher) besideNode() bool {
-	nodes, ok := w.source.nodes.(nodeclient.WithOwn)
-	if !ok {
-		return false
-	}
-	_, own := nodes.Own()
-	return own != nil
 }
 
 // identifiedNodes bounds how many nodes of the map are asked at a time.

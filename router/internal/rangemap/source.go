@@ -60,7 +60,9 @@ type Source struct {
 	mu      sync.Mutex    // guards changes of current
 	changed chan struct{} // closed with the next change; nil if nobody waits
 	reads   singleflight.Group
-	start   int // the seed to ask first: the last one that answered; for the read under way
+	// Why the last map could not be the first one: the seeds belong to two clusters. See take.
+	conflict atomic.Pointer[error]
+	start    int // the seed to ask first: the last one that answered; for the read under way
 }
 
 type mapMetrics struct {
@@ -220,6 +222,9 @@ func (s *Source) ask(ctx context.Context) (err error) {
 	for i := range seeds {
 		at := (s.start + i) % len(seeds)
 		if err := s.askNode(ctx, seeds[at]); err != nil {
+			if errors.Is(err, errTwoClusters) {
+				return err
+			}
 			faults = append(faults, err)
 			if status.Code(err) == codes.FailedPrecondition && none == nil {
 				none = &NoClusterError{told: status.Convert(err).Message()}
@@ -255,17 +260,17 @@ func (s *Source) ask(ctx context.Context) (err error) {
 }
 
 func (s *Source) askNode(ctx context.Context, client nodev1.NodeServiceClient) error {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	call, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	request := &nodev1.RangeMapRequest{}
 	if m := s.Map(); m != nil {
 		request.MinVersion = m.Version()
 	}
-	answer, err := client.RangeMap(ctx, request)
+	answer, err := client.RangeMap(call, request)
 	if err != nil {
 		return err
 	}
-	return s.adopt(answer.GetMap())
+	return s.take(ctx, answer.GetMap())
 }
 
 // adopt takes in a directory's map, of whatever age.

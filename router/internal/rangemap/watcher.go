@@ -111,8 +111,8 @@ func (w *Watcher) poll(ctx context.Context) {
 			err = w.source.Refresh(ctx)
 			w.suspectWatch(ctx)
 		}
-		if turn > 0 && !w.besideNode() {
-			// The watched node may be of a superseded cluster, and not know it.
+		if turn > 0 && w.source.ownNode() == nil {
+			// The watched node may be of a superseded cluster, and not know it. A node in this process checks that by itself.
 			w.identifyNodes()
 		}
 		if tidy, ok := w.source.nodes.(nodeclient.Retainer); ok && w.source.Ready() {
@@ -260,7 +260,7 @@ func (w *Watcher) watchNode(life context.Context, open func() (nodev1.NodeServic
 		}
 		next, err := updated(last, update)
 		if err == nil {
-			err = w.source.adopt(next)
+			err = w.source.take(ctx, next)
 		}
 		if err != nil {
 			// The next node is asked for the whole map.
@@ -293,7 +293,7 @@ func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, e
 	defer w.recoverWatch(&err)
 	misses, late := 0, false
 	for {
-		hello, err := w.hello(ctx, client)
+		response, err := hello(ctx, client)
 		switch code := nodeclient.AsStatus(err).Code(); {
 		case ctx.Err() != nil:
 			return
@@ -311,12 +311,12 @@ func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, e
 		have, own := w.version, w.source.Map()
 		w.mu.Unlock()
 		switch {
-		case own != nil && hello.GetClusterId() != own.Proto().GetCluster().GetClusterId():
-			end(fmt.Errorf("%w: %q", ErrOtherCluster, hello.GetClusterId()))
+		case own != nil && response.GetClusterId() != own.Proto().GetCluster().GetClusterId():
+			end(fmt.Errorf("%w: %q", ErrOtherCluster, response.GetClusterId()))
 			return
-		case hello.GetMapVersion() < have:
+		case response.GetMapVersion() < have:
 			// It restarted, say. If others know more the poll finds out.
-		case hello.GetMapVersion() == have:
+		case response.GetMapVersion() == have:
 			late = false
 			w.confirmed()
 		case late:
@@ -331,7 +331,7 @@ func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, e
 	}
 }
 
-func (w *Watcher) hello(ctx context.Context, client nodev1.NodeServiceClient) (*nodev1.HelloResponse, error) {
+func hello(ctx context.Context, client nodev1.NodeServiceClient) (*nodev1.HelloResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, watchPingTimeout)
 	defer cancel()
 	return client.Hello(ctx, &nodev1.HelloRequest{})

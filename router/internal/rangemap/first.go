@@ -1,0 +1,87 @@
+package rangemap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/nodeclient"
+)
+
+var (
+	errTwoClusters = errors.New("-join leads to two clusters")
+	errOwnNode     = errors.New("the node of this process has not joined that cluster")
+)
+
+// take adopts a map that a node has sent. The first map decides which cluster the router serves until it ends, so the
+// router checks that choice by the rules that a new node follows.
+func (s *Source) take(ctx context.Context, m *clusterv1.RangeMap) error {
+	if s.cluster == "" && s.Map() == nil {
+		err := s.checkFirstCluster(ctx, m.GetCluster().GetClusterId())
+		if errors.Is(err, errTwoClusters) {
+			s.conflict.Store(&err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return s.adopt(m)
+}
+
+// checkFirstCluster returns an error unless the router may choose the cluster. Beside a node it must be that node's cluster.
+// Otherwise it must be the only one at the seeds, not counting superseded clusters and seeds that do not answer.
+func (s *Source) checkFirstCluster(ctx context.Context, id string) error {
+	if own := s.ownNode(); own != nil {
+		hello := s.greet(ctx, []nodev1.NodeServiceClient{own})[0]
+		if hello != nil && hello.GetClusterId() != id {
+			return errOwnNode
+		}
+		return ctx.Err()
+	}
+	responses := s.greet(ctx, s.seeds())
+	superseded := func(cluster string) bool {
+		return slices.ContainsFunc(responses, func(hello *nodev1.HelloResponse) bool { return slices.Contains(hello.GetPredecessors(), cluster) })
+	}
+	if superseded(id) {
+		return fmt.Errorf("cluster %.64q is superseded by another one at the addresses of -join", id)
+	}
+	for _, hello := range responses {
+		if other := hello.GetClusterId(); other != "" && other != id && !superseded(other) {
+			return fmt.Errorf("%w, %.64q and %.64q (node %.256q): name nodes of one cluster in -join",
+				errTwoClusters, id, other, hello.GetNode().GetApiAddress())
+		}
+	}
+	return ctx.Err()
+}
+
+// ownNode returns the client of the node in the router's process, or nil.
+func (s *Source) ownNode() nodev1.NodeServiceClient {
+	nodes, ok := s.nodes.(nodeclient.WithOwn)
+	if !ok {
+		return nil
+	}
+	_, own := nodes.Own()
+	return own
+}
+
+// greet calls Hello on all clients at once. The response is nil for a node that does not answer in time.
+func (s *Source) greet(ctx context.Context, clients []nodev1.NodeServiceClient) []*nodev1.HelloResponse {
+	responses := make([]*nodev1.HelloResponse, len(clients))
+	var calls sync.WaitGroup
+	for i, client := range clients {
+		calls.Go(func() {
+			defer func() {
+				if r := recover(); r != nil {
+					s.background.Panicked("panic while asking a node for its cluster", r)
+				}
+			}()
+			responses[i], _ = hello(ctx, client) // a silent node says nothing about its cluster
+		})
+	}
+	calls.Wait()
+	return responses
+}
