@@ -25,12 +25,13 @@ func (d *diagnosis) groups() {
 				d.noQuorum(g)
 			}
 		case g.Creating:
+		case g.Leader == 0: // then the members are unknown too, because only a leader reports them
+			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
+				"no blocks are taken and no fresh queries answered; if it lasts, voters cannot reach each other",
+				"skerry nodes; look at the network between the nodes")
 		case g.MembersUnknown:
 			d.findTogether(g.ID, warning, "members-unknown", "no node tells who the members are",
 				"nothing about their replicas can be changed", "skerry groups; look at the logs of the nodes")
-		case g.Leader == 0:
-			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
-				"no blocks are taken and no fresh queries answered; if it lasts, voters cannot reach each other", "skerry nodes; look at the network between the nodes")
 		}
 		if !g.Creating && !g.MembersUnknown && g.Alive >= g.Quorum {
 			d.redundancy(g)
@@ -84,6 +85,9 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	}
 	switch {
 	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // disk-full tells it
+	case slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && r.CutOff }):
+		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters take part", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
+			"see the findings about their nodes")
 	case g.Alive < g.Voters:
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters alive", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
 			"skerry nodes: start those that are missing, or replace them")

@@ -18,6 +18,7 @@ func (d *diagnosis) nodes() {
 			continue
 		}
 		d.silence(n)
+		d.cutOff(n)
 		d.disk(n)
 		d.reads(n)
 		d.forgotten(n)
@@ -69,6 +70,28 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 		consequence = fmt.Sprintf("%s missing; made anew on other nodes in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
 	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, "+d.replacement(n.ID))
+}
+
+// cutOff reports a node that runs and reports, but whose replicas do not answer their leaders.
+func (d *diagnosis) cutOff(n placement.NodeHealth) {
+	if !n.CutOff || n.Report.GetDisk().GetHealth() == nodev1.DiskReport_HEALTH_STALLED { // disk-stalled reports that cause
+		return
+	}
+	var groups []uint64
+	var longest time.Duration
+	for _, g := range d.Groups {
+		for _, r := range g.Replicas {
+			if r.CutOff && r.Node == n.ID {
+				groups, longest = append(groups, g.ID), max(longest, r.Silence)
+			}
+		}
+	}
+	cause := fmt.Sprintf("it runs, but has not answered the leaders of %s by Raft for %s", nodev1.GroupNames(groups), span(longest))
+	if address := d.row(n.ID).GetRaftAddress(); address != "" {
+		cause += "; its Raft address is " + address
+	}
+	d.find(warning, "raft-unreachable", "node "+n.ID, cause, "its replicas count as missing, and are not replaced automatically; stop no other node",
+		`look for "cannot be reached by Raft" in the logs of all nodes; check -raft.advertise-address, DNS, firewalls and certificates`)
 }
 
 // clocks says which are wrong, or that they differ without a majority.

@@ -197,7 +197,7 @@ func (g *group) leadsLess(a, b *node) int {
 }
 
 func (w *world) mayLead(g *group, r *replica) bool {
-	return r.role == voterRole && r.voter && r.alive() && r.noLeader() == "" && g.caughtUp(r, w.c.GapMax)
+	return r.role == voterRole && r.voter && r.answers() && r.noLeader() == "" && g.caughtUp(r, w.c.GapMax)
 }
 
 // noLeader says why a replica must not lead; empty if it may. A leader copies its data to new replicas and other groups.

@@ -154,6 +154,8 @@ func missed(g *group, r *replica) string {
 		voters++
 		switch {
 		case o == r:
+		case o.silent:
+			without = append(without, o.nodeID+" does not answer its leader by Raft")
 		case !o.alive():
 			without = append(without, o.nodeID+" is not alive")
 		case o.node.state == clusterv1.NodeState_NODE_STATE_DRAINING:
@@ -240,8 +242,8 @@ func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 		v.obstacle("group %d: no node has told its members yet, so nothing can be changed: try again in some seconds", g.id)
 		return false
 	}
-	voters, alive := g.count()
-	if lost && r.alive() {
+	voters, alive := len(g.voters()), answering(g.voters(), nil)
+	if lost && r.answers() {
 		alive--
 	}
 	switch {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -49,6 +50,9 @@ type replica struct {
 	removed        bool
 	// Nil if its node never reported it.
 	report *nodev1.GroupReplica
+	// The replica runs but has not answered its leader lately, and has not for so long that it is cut off. See judgeContact.
+	silent, cutOff bool
+	silence        time.Duration
 }
 
 const (
@@ -59,9 +63,12 @@ const (
 
 func (r *replica) member() bool { return r.voter || r.learner }
 
-// alive replicas run. One that its node has yet to start is not: it would count as
+// alive replicas run, and take part in their group.
+func (r *replica) alive() bool { return r.runs() && !r.cutOff }
+
+// runs is false for a replica that its node has yet to start: that would count as
 // caught up in a young group, and be given a vote that it cannot cast.
-func (r *replica) alive() bool {
+func (r *replica) runs() bool {
 	return r.node != nil && r.node.alive && r.report.GetState() == nodev1.ReplicaState_REPLICA_STATE_RUNNING
 }
 

@@ -25,6 +25,8 @@ type NodeHealth struct {
 	State clusterv1.NodeState
 	// Alive: heard of lately. Dead: silent for so long that it is replaced.
 	Alive, Dead bool
+	// One of its replicas is cut off.
+	CutOff bool
 	// Since the last report, or since the controller began.
 	Silent time.Duration
 	// May be given replicas.
@@ -63,8 +65,11 @@ type ReplicaHealth struct {
 	Node  string
 	Role  clusterv1.ReplicaRole
 	Voter bool
-	// Answers, and is near its leader in the log.
+	// Runs and is not cut off, and is near its leader in the log.
 	Alive, CaughtUp bool
+	// A Silent replica runs, but has not answered its leader for the time of Silence. After some seconds it is also CutOff.
+	Silent, CutOff bool
+	Silence        time.Duration
 	// Entries behind the leader.
 	Behind uint64
 	// Nil if there is none.
@@ -80,7 +85,8 @@ func Judge(p Picture, c Config) Judgement {
 	j := Judgement{Settled: w.settled, UsualSync: w.usualSync}
 	for _, n := range w.nodes {
 		j.Nodes = append(j.Nodes, NodeHealth{
-			ID: n.id, State: n.state, Alive: n.alive, Dead: n.dead, Silent: n.silent, Eligible: n.eligible(), MayLead: n.eligible() && n.noLeader() == "", SlowDisk: n.slow,
+			ID: n.id, State: n.state, Alive: n.alive, Dead: n.dead, CutOff: n.cutOff, Silent: n.silent,
+			Eligible: n.eligible(), MayLead: n.eligible() && n.noLeader() == "", SlowDisk: n.slow,
 			Replicas: n.replicas, Leaders: n.leads, Report: n.report,
 		})
 	}
@@ -107,7 +113,7 @@ func (w *world) judge(g *group) GroupHealth {
 		votes := r.voter || g.members == nil && r.role == voterRole
 		h.Replicas = append(h.Replicas, ReplicaHealth{
 			ID: r.id, Node: r.nodeID, Role: r.role, Voter: votes, Alive: r.alive(),
-			CaughtUp: g.caughtUp(r, w.c.GapMax), Behind: behind, Report: r.report,
+			CaughtUp: g.caughtUp(r, w.c.GapMax), Behind: behind, Report: r.report, Silent: r.silent, CutOff: r.cutOff, Silence: r.silence,
 		})
 		h.Voters += yes(votes)
 		h.Alive += yes(votes && r.alive())

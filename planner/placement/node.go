@@ -20,6 +20,8 @@ type node struct {
 	silent time.Duration
 	// Heard of lately; silent for so long that it will not come back.
 	alive, dead bool
+	// One of its replicas runs, but does not answer its leader.
+	cutOff bool
 	// Reports for long enough to be given leaders for balance.
 	seasoned bool
 	// Its disk is slow, and most are much quicker: it leads what no other can, and gets
@@ -88,6 +90,8 @@ func (n *node) unfit() string {
 		return "its disk is short of space"
 	case n.diskStalled():
 		return "its disk stalls"
+	case n.cutOff:
+		return "it does not answer by Raft"
 	}
 	return ""
 }
@@ -100,7 +104,8 @@ func (n *node) gone() bool {
 // hopeful nodes may be eligible again soon.
 func (n *node) hopeful() bool {
 	return n.state == clusterv1.NodeState_NODE_STATE_DRAINING && !n.dead ||
-		n.state == clusterv1.NodeState_NODE_STATE_UP && (n.report.GetStopping() && n.alive || !n.alive && !n.dead)
+		n.state == clusterv1.NodeState_NODE_STATE_UP && (n.report.GetStopping() && n.alive || !n.alive && !n.dead) ||
+		n.state == clusterv1.NodeState_NODE_STATE_UP && n.cutOff && !n.diskShort() && !n.diskStalled()
 }
 
 // trouble says why replicas leave the node; empty if they stay.

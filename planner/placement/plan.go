@@ -82,7 +82,6 @@ func newWorld(p Picture, c Config) *world {
 	}
 	slices.SortFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.id, b.id) })
 	w.compareDisks()
-	w.countPlaces()
 	streams := map[uint64]bool{}
 	for _, r := range p.Map.GetRanges() {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
@@ -99,6 +98,10 @@ func newWorld(p Picture, c Config) *world {
 		g.streams, g.moving, g.extra = streams[g.id], p.Moving[g.id], p.Weights[g.id]
 		g.small = c.SmallAddsMax > 0 && g.leading() != nil && g.leading().report.GetBlocks() <= c.SmallBlocks
 		w.groups = append(w.groups, g)
+		w.judgeContact(g)
+	}
+	w.countPlaces()
+	for _, g := range w.groups {
 		w.weigh(g)
 	}
 	slices.SortFunc(w.groups, func(a, b *group) int { return cmp.Compare(a.id, b.id) })
@@ -217,7 +220,7 @@ type NodeView struct {
 // Config is what a plan follows; see Defaults. What operators change while the
 // cluster runs are the Settings of the map.
 type Config struct {
-	// A node that was heard of within that time lives.
+	// A node that was heard of within that time lives, and so does a replica that answered its leader within it.
 	AliveWithin time.Duration
 	// A learner whose node is silent for that long is given up.
 	LearnerSilence time.Duration

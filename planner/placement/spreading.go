@@ -46,7 +46,7 @@ func Spreading(p Picture, c Config) (left, blocked string) {
 func (g *group) waitsForNodes() bool {
 	voters, usable := 0, 0
 	for _, r := range g.rows {
-		up := r.node != nil && r.node.alive
+		up := r.node != nil && r.node.alive && !r.cutOff
 		if r.role == learnerRole && !up {
 			return true
 		}

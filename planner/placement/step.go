@@ -46,7 +46,7 @@ func (w stepper) step(g *group) {
 func (g *group) missing() string {
 	var out []string
 	for _, r := range g.voters() {
-		if !r.alive() {
+		if !r.answers() {
 			out = append(out, r.nodeID)
 		}
 	}
@@ -129,14 +129,14 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 		w.raft(RaftRemove, g, r, "%s", why)
 		return true
 	}
-	voters, alive := g.count()
+	voters, _ := g.count()
 	switch {
 	case voters == 1:
 		w.note("group %d: replica %d on node %s must go, but is the only voter", g.id, r.id, r.nodeID)
 		return false
-	case g.slackWithout(r) < 0:
+	case !g.quorumWithout(r):
 		w.note("group %d: replica %d on node %s must go, but %d of %d voters are alive and the rest would have no quorum; %s",
-			g.id, r.id, r.nodeID, alive, voters, g.missing())
+			g.id, r.id, r.nodeID, answering(g.voters(), nil), voters, g.missing())
 		return false
 	}
 	if g.leader == r.id && r.alive() {
@@ -198,6 +198,8 @@ func (g *group) behind(r *replica) string {
 	switch {
 	case leader == nil:
 		return "the group's leader is not known"
+	case r.cutOff:
+		return "it does not answer its leader"
 	case !r.alive():
 		return "it has not started"
 	}

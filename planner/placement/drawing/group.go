@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -70,6 +71,7 @@ func (d *Drawing) group(id string, words []string) error {
 		return report[id]
 	}
 	var removed []uint64
+	silent := map[uint64]int64{}
 	empty, mute, blocks := false, false, uint64(1_000_000)
 	err := each(words, func(key, value string) error {
 		switch key = strings.TrimSuffix(key, ":"); key {
@@ -101,6 +103,11 @@ func (d *Drawing) group(id string, words []string) error {
 		case "lag": // replica:entries
 			replica, by, _ := strings.Cut(value, ":")
 			of(number(replica)).AppliedIndex = applied - number(by)
+		case "silent": // replica:duration
+			replica, duration, _ := strings.Cut(value, ":")
+			silence, err := time.ParseDuration(duration)
+			silent[number(replica)] = int64(silence)
+			return err
 		case "failed":
 			of(number(value)).State, of(number(value)).Error = nodev1.ReplicaState_REPLICA_STATE_FAILED, "its log is damaged"
 		case "stopped": // replica:entry, with entry 0 after damage
@@ -148,6 +155,9 @@ func (d *Drawing) group(id string, words []string) error {
 		for id, node := range on {
 			r := of(id)
 			r.LeaderReplicaId, r.Blocks = rows.leader+other.leader, blocks
+			if id == r.LeaderReplicaId {
+				r.SilentFollowers = silent
+			}
 			if r.Initialised = !empty; !mute {
 				r.Membership = membership
 			}

@@ -444,8 +444,9 @@ func (c *Controller) State(ctx context.Context) (*nodev1.ClusterStateResponse, e
 		response.Plan = append(response.Plan, action.String())
 	}
 	response.Plan = append(response.Plan, notes...)
+	cutOff := cutOffGroups(placement.Judge(picture, c.placement()))
 	for _, node := range picture.Map.GetNodes() {
-		liveness := &nodev1.NodeLiveness{NodeId: node.GetNodeId(), SilentFor: -1, Unheard: c.unheard(picture, node)}
+		liveness := &nodev1.NodeLiveness{NodeId: node.GetNodeId(), SilentFor: -1, Unheard: c.unheard(picture, node), CutOffGroups: cutOff[node.GetNodeId()]}
 		if view, ok := picture.Nodes[node.GetNodeId()]; ok {
 			silent := picture.Now.Sub(view.LastHeard)
 			liveness.Alive, liveness.SilentFor, liveness.Report = silent <= c.placement().AliveWithin, int64(silent), view.Report

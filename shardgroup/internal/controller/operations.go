@@ -44,6 +44,9 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		}
 		c.awaitMembers(ctx)
 	}
+	if (request.GetSetNodeState() != nil || request.GetTransferLeader() != nil) && !request.GetForce() {
+		c.awaitFollowers(ctx)
+	}
 	picture, operations, err := c.picture()
 	if err != nil {
 		return nil, err
@@ -298,6 +301,7 @@ func (o *operating) transferLeader(ctx context.Context, want *nodev1.TransferLea
 // heir returns the voter that is to lead a group: that of the named node, or one on another
 // node than the leader's. It is one that can take it, or there is an obstacle.
 func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *clusterv1.Replica, obstacle string) {
+	silent := silentFollowers(placement.Judge(o.picture, o.placement()), group.GetGroupId())
 	for _, replica := range group.GetReplicas() {
 		id := replica.GetNodeId()
 		if replica.GetRole() != clusterv1.ReplicaRole_REPLICA_ROLE_VOTER || named != "" && id != named || named == "" && id == leader {
@@ -309,6 +313,8 @@ func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *cl
 			heir, obstacle = replica, "is silent"
 		case view.Report.GetStopping():
 			heir, obstacle = replica, "is stopping"
+		case silent[replica.GetReplicaId()]:
+			heir, obstacle = replica, "does not answer its leader by Raft"
 		default:
 			return replica, ""
 		}

@@ -85,8 +85,8 @@ func (h *handover) voters() []string {
 }
 
 // successors returns the group's other voters that are the best there are, in random
-// order: on nodes that serve and are UP, or else that serve, though they are leaving, say; or
-// else all but those that stop, for who did not answer may just be slow. A group that is handed to
+// order: those that answer by Raft on nodes that serve and are UP; or else on nodes that serve, though they are leaving, say; or
+// else all but those that stop, because a silent one may just be slow. A group that is handed to
 // a node that is gone has no leader until the next election.
 func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint64 {
 	m := h.cluster.Map()
@@ -102,7 +102,7 @@ func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint6
 			continue
 		}
 		others = append(others, id)
-		if phase == phaseServing {
+		if phase == phaseServing && !g.Misses(id) {
 			serving = append(serving, id)
 			if node.GetState() == clusterv1.NodeState_NODE_STATE_UP {
 				up = append(up, id)

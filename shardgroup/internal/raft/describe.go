@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/lni/dragonboat/v4"
 
@@ -33,7 +34,11 @@ func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 		h.DescribeFailure(answers[i])
 		// The leader tells who is a member: what a follower knows may be old.
 		if shard := shards[g.GroupID]; answers[i].GetLeaderReplicaId() == g.ID && !shard.Pending {
-			asking.Go(func() { answers[i].Membership = h.recentMembership(ctx, g, shard.ConfigChangeIndex) })
+			asking.Go(func() {
+				members := h.recentMembership(ctx, g, shard.ConfigChangeIndex)
+				answers[i].Membership = members
+				answers[i].SilentFollowers = g.followers.silent(g.ID, answers[i].GetTerm(), members, g.followerTimeout, time.Now())
+			})
 		}
 	}
 	asking.Wait()

@@ -17,7 +17,7 @@ import (
 //	chunks of a snapshot   are taken for replicas that run, as long as they fit on the disk
 //	heartbeats             tell whether the log still has what the leader was told it has
 //
-// It also repeats calls to take over the lead, see remind.
+// It also repeats calls to take over the lead, see remind, and records which followers answer, see followers.
 type intake struct {
 	host *Host
 	// The log lost its end: the node must not vote any more, see lostEnd.
@@ -105,14 +105,25 @@ func (i *intake) messages(next raftio.MessageHandler) raftio.MessageHandler {
 		batch.Requests = slices.DeleteFunc(batch.Requests, func(message raftpb.Message) bool {
 			return message.Type == raftpb.Heartbeat && !i.agrees(message)
 		})
-		for _, message := range batch.Requests {
+		now := time.Now()
+		for j := range batch.Requests {
+			message := &batch.Requests[j]
 			if message.Type == raftpb.TimeoutNow {
-				i.remind(next, batch, message)
+				i.remind(next, batch, *message)
+			}
+			if answersLeader(message) {
+				i.noteAnswer(message, now)
 			}
 		}
 		if len(batch.Requests) > 0 {
 			next(batch)
 		}
+	}
+}
+
+func (i *intake) noteAnswer(message *raftpb.Message, now time.Time) {
+	if g := i.host.Replica(message.ShardID); g != nil && g.ID == message.To {
+		g.followers.answered(message.From, message.Term, now)
 	}
 }
 

@@ -82,6 +82,9 @@ type Replica struct {
 	updated atomic.Uint64
 	// Heartbeats in a row that counted on entries that are not in the log, see intake.
 	doubts atomic.Int32
+	// Who answers this replica while it leads, and the silence after which a voter no longer counts as answering.
+	followers       followers
+	followerTimeout time.Duration
 	// Bounds a read index round.
 	roundTimeout time.Duration
 	// What an entry may take once there is another leader than it was sent to.
@@ -118,7 +121,7 @@ func (h *Host) start(record *clusterv1.Group) error {
 func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g := &Replica{
 		GroupID: id, ID: replicaID, host: h.raft, indexer: h.raft, session: h.raft.GetNoOPSession(id),
-		metrics: h.metrics.group(id), roundTimeout: readIndexTimeout(h.options.RTT),
+		metrics: h.metrics.group(id), roundTimeout: readIndexTimeout(h.options.RTT), followerTimeout: followerTimeout(h.options.RTT),
 		tracing:   newTracing(h.options.Tracing, id),
 		lostAfter: max(100*time.Millisecond, 2*h.options.RTT),
 		Clock:     h.options.Clock.Group(),
@@ -126,6 +129,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	if id == clusterv1.DirectoryGroup {
 		g.Clock = h.options.Clock.Directory()
 	}
+	g.followers.unobserved = h.mailbox == nil
 	g.stopped = func() error { return h.Stopped(id, replicaID) }
 	g.damaged = func(err error) { h.noteDamage(g, err) }
 	g.life, g.cancel = context.WithCancel(context.Background())

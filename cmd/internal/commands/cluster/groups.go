@@ -85,6 +85,9 @@ func newRaftGroupView(state State, group *clusterv1.Group) raftGroupView {
 		if report := state.report(replica.GetNodeId(), group.GetGroupId()); report != nil {
 			r.Reported, r.Applied, r.Error = true, report.GetAppliedIndex(), report.GetError()
 			r.State = EnumName(report.GetState().String(), "REPLICA_STATE_")
+			if r.Error == "" && slices.Contains(state.Live(r.NodeID).GetCutOffGroups(), view.ID) {
+				r.Error = "it does not answer its leader"
+			}
 			if replica.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER {
 				slowest = min(slowest, r.Applied)
 			}

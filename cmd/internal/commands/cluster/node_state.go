@@ -25,6 +25,7 @@ func nodeStateCommands() []cli.Command {
 				}
 				return ""
 			},
+			unsafe: stillNeeded,
 		}),
 		nodeStateCommand(nodeChange{
 			name: "decommission", summary: "move a node's replicas elsewhere and remove it",
@@ -37,6 +38,29 @@ func nodeStateCommands() []cli.Command {
 			state:  clusterv1.NodeState_NODE_STATE_LOST, removes: true, left: replicasLeft,
 		}),
 	}
+}
+
+// stillNeeded names a group that would lose its quorum without the drained node, because a voter on a running node does not
+// answer the group's leader. The check before the drain cannot see a broken connection between two followers.
+func stillNeeded(state State, node string) string {
+	for _, group := range state.GetMap().GetGroups() {
+		silent := state.report(state.Leader(group.GetGroupId()).Node, group.GetGroupId()).GetSilentFollowers()
+		answering, cutOff := 0, ""
+		for _, voter := range group.Voters() {
+			_, isSilent := silent[voter.GetReplicaId()]
+			switch {
+			case voter.GetNodeId() == node:
+			case !isSilent:
+				answering++
+			case state.Live(voter.GetNodeId()).GetAlive():
+				cutOff = voter.GetNodeId()
+			}
+		}
+		if cutOff != "" && group.ReplicaOn(node) != nil && 2*answering <= len(group.Voters()) {
+			return fmt.Sprintf("do not stop it yet: node %s does not answer the leader of group %d by Raft", cutOff, group.GetGroupId())
+		}
+	}
+	return ""
 }
 
 // replicasLeft tells what keeps a node from being removed.
@@ -61,6 +85,8 @@ type nodeChange struct {
 	removes bool
 	// What is left to do; empty once all is done.
 	left func(state State, node string) string
+	// Why the node is still needed once nothing is left; may be nil. It is not asked with -force.
+	unsafe func(state State, node string) string
 }
 
 func nodeStateCommand(n nodeChange) cli.Command {
@@ -107,7 +133,11 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 						if now := state.Node(id).GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_REMOVED && state.Node(id) != nil {
 							return "", fmt.Errorf("node %s is %s now: somebody else changed it", id, nodeState(now))
 						}
-						return n.left(state, id), nil
+						left := n.left(state, id)
+						if left == "" && n.unsafe != nil && !ch.force {
+							left = n.unsafe(state, id)
+						}
+						return left, nil
 					},
 				}, nil
 			}

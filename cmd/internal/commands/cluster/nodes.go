@@ -51,6 +51,8 @@ type nodeDetailView struct {
 	Alive       bool   `json:"alive"`
 	// The directory's leader took over a moment ago: nobody knows yet whether it is alive.
 	Unheard bool `json:"not_known_yet,omitempty"`
+	// Groups whose replica on the node does not answer its leader.
+	CutOffGroups []uint64 `json:"cut_off_groups,omitempty"`
 	// -1 if there was no report.
 	SilentSeconds float64 `json:"silent_seconds"`
 	Stopping      bool    `json:"stopping"`
@@ -85,7 +87,7 @@ func newNodesView(state State) nodesView {
 		view.Nodes = append(view.Nodes, nodeDetailView{
 			ID: node.GetNodeId(), Zone: node.GetZone(), State: nodeState(node.GetState()),
 			StateReason: node.GetStateReason(), StateSince: output.Moment(node.GetStateSince()),
-			Alive: live.GetAlive(), Unheard: live.GetUnheard(), SilentSeconds: silent, Stopping: report.GetStopping(),
+			Alive: live.GetAlive(), Unheard: live.GetUnheard(), CutOffGroups: live.GetCutOffGroups(), SilentSeconds: silent, Stopping: report.GetStopping(),
 			APIAddress: node.GetApiAddress(), RaftAddress: node.GetRaftAddress(),
 			Version: node.GetVersion(), MinFormat: node.GetMinFormat(), MaxFormat: node.GetMaxFormat(),
 			Boots: node.GetBoots(), JoinedAt: output.Moment(node.GetJoinedAt()), MapVersion: report.GetMapVersion(),
@@ -103,10 +105,15 @@ func newNodesView(state State) nodesView {
 
 func nodeState(state clusterv1.NodeState) string { return EnumName(state.String(), "NODE_STATE_") }
 
+// cutOffText is the column ALIVE of a node that reports, but does not answer by Raft.
+const cutOffText = "not by Raft"
+
 func (n nodeDetailView) aliveText() string {
 	switch {
 	case n.Stopping && n.Alive:
 		return "stopping"
+	case len(n.CutOffGroups) > 0:
+		return cutOffText
 	case n.Alive:
 		return "yes"
 	case n.Unheard:

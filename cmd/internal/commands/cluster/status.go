@@ -148,6 +148,8 @@ type nodeView struct {
 	APIAddress  string `json:"api_address"`
 	RaftAddress string `json:"raft_address"`
 	Error       string `json:"error,omitempty"`
+	// Groups whose replica on the node does not answer its leader.
+	CutOffGroups []uint64 `json:"cut_off_groups,omitempty"`
 }
 
 type replicaView struct {
@@ -226,7 +228,7 @@ func (v *statusView) addLiveness(seen sight) {
 	for i := range v.Nodes {
 		if live := seen.Live(v.Nodes[i].ID); live != nil && !live.GetUnheard() {
 			alive := live.GetAlive()
-			v.Nodes[i].Alive = &alive
+			v.Nodes[i].Alive, v.Nodes[i].CutOffGroups = &alive, live.GetCutOffGroups()
 		}
 	}
 }
@@ -235,6 +237,8 @@ func (n nodeView) aliveText() string {
 	switch {
 	case n.Alive == nil:
 		return ""
+	case len(n.CutOffGroups) > 0:
+		return cutOffText
 	case *n.Alive:
 		return "yes"
 	default:

@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// After the drain of a, b leads, and it turns out that Raft does not get from b to c.
+func TestDrainedNodeIsStillNeeded(t *testing.T) {
+	group := &clusterv1.Group{GroupId: 2}
+	state := State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Groups: []*clusterv1.Group{group}}}}
+	for i, node := range []string{"a", "b", "c"} {
+		id := uint64(i + 1)
+		group.Replicas = append(group.Replicas, &clusterv1.Replica{ReplicaId: id, NodeId: node, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER})
+		report := &nodev1.NodeReport{Replicas: []*nodev1.GroupReplica{{GroupId: 2, ReplicaId: id, LeaderReplicaId: 2, Term: 3}}}
+		state.Nodes = append(state.Nodes, &nodev1.NodeLiveness{NodeId: node, Alive: true, Report: report})
+	}
+	if reason := stillNeeded(state, "a"); reason != "" {
+		t.Errorf("all voters answer: %s", reason)
+	}
+	state.report("b", 2).SilentFollowers = map[uint64]int64{3: 0}
+	if reason := stillNeeded(state, "a"); !strings.Contains(reason, "node c does not answer the leader of group 2") {
+		t.Errorf("c is silent: %q", reason)
+	}
+	if reason := stillNeeded(state, "c"); reason != "" {
+		t.Errorf("the silent node itself: %s", reason)
+	}
+}

@@ -1,0 +1,62 @@
+package placement
+
+import (
+	"slices"
+	"time"
+)
+
+// judgeContact marks the replicas that run but do not answer their leader. Their nodes' own reports cannot show that, because
+// reports do not travel by Raft's connections. Leaders of older releases name no silent followers.
+func (w *world) judgeContact(g *group) {
+	leader := g.leading()
+	if leader == nil {
+		return
+	}
+	var cutOff []*replica
+	voters, alive := g.count()
+	for id, nanoseconds := range leader.report.GetSilentFollowers() {
+		r := g.replicas[id]
+		if r == nil || !r.member() || !r.runs() {
+			continue
+		}
+		// The time before the node came back does not count: its leader may not have reported since.
+		r.silent, r.silence = true, time.Duration(nanoseconds)
+		if since := w.Nodes[r.nodeID].HeardSince; since != 0 {
+			r.silence = min(r.silence, w.Now.Sub(since))
+		}
+		if r.silence > w.c.AliveWithin {
+			cutOff = append(cutOff, r)
+			alive -= yes(r.voter)
+		}
+	}
+	// A leader that misses a majority is about to step down, and may itself be the one that is cut off.
+	if alive < quorum(voters) {
+		return
+	}
+	for _, r := range cutOff {
+		r.cutOff, r.node.cutOff = true, true
+	}
+}
+
+// answers reports whether a decision may rely on the replica. This is stricter than alive, which tolerates some seconds of silence.
+func (r *replica) answers() bool { return r.alive() && !r.silent }
+
+// quorumWithout reports whether a majority of the remaining voters answers once a voter is removed.
+func (g *group) quorumWithout(leaving *replica) bool {
+	voters := g.voters()
+	return answering(voters, leaving) >= quorum(len(voters)-1)
+}
+
+// answering counts the voters that answer their leader, except for one.
+func answering(voters []*replica, except *replica) int {
+	n := 0
+	for _, r := range voters {
+		n += yes(r != except && r.answers())
+	}
+	return n
+}
+
+// Undecided reports whether a voter has been silent too briefly to count as cut off. The next reports usually settle that.
+func (g GroupHealth) Undecided() bool {
+	return slices.ContainsFunc(g.Replicas, func(r ReplicaHealth) bool { return r.Voter && r.Alive && r.Silent })
+}
