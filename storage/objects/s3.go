@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -127,7 +125,7 @@ func s3Transport(options S3Options, metrics prometheus.Registerer) (http.RoundTr
 	if err != nil {
 		return nil, err
 	}
-	transport.DialContext = (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext
+	transport.DialContext = dialContext
 	transport.MaxIdleConnsPerHost = 128
 	if !options.Insecure {
 		transport.TLSClientConfig.InsecureSkipVerify = options.InsecureSkipVerify

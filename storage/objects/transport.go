@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/dns"
 )
 
 const (
@@ -16,11 +18,14 @@ const (
 	skewTolerated = 5 * time.Minute
 )
 
+// dialContext connects to a store, also while the nameservers are slow or down.
+var dialContext = dns.Default.HTTPDialer(net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second})
+
 // newTransport is made for many small requests to one host.
 func newTransport(insecureSkipVerify bool) *http.Transport {
 	return &http.Transport{
 		Proxy:               proxyFor,
-		DialContext:         (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
+		DialContext:         dialContext,
 		TLSClientConfig:     &tls.Config{InsecureSkipVerify: insecureSkipVerify},
 		TLSHandshakeTimeout: 10 * time.Second,
 		MaxIdleConnsPerHost: 128,
