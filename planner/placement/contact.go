@@ -56,7 +56,11 @@ func answering(voters []*replica, except *replica) int {
 	return n
 }
 
-// Undecided reports whether a voter has been silent too briefly to count as cut off. The next reports usually settle that.
+// Undecided reports whether a voter has been silent too briefly to count as cut off, or a new leader has yet to report on
+// its followers. The next reports usually settle that.
 func (g GroupHealth) Undecided() bool {
+	if g.MembersUnknown {
+		return g.Alive >= g.Quorum
+	}
 	return slices.ContainsFunc(g.Replicas, func(r ReplicaHealth) bool { return r.Voter && r.Alive && r.Silent })
 }
