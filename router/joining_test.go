@@ -46,12 +46,10 @@ func (n *seedNode) RangeMap(context.Context, *nodev1.RangeMapRequest) (*nodev1.R
 }
 
 func (n *seedNode) WatchMap(_ *nodev1.WatchMapRequest, stream nodev1.NodeService_WatchMapServer) error {
-	m := n.m.Load()
-	if m == nil {
-		return status.Error(codes.FailedPrecondition, "the node waits for a cluster")
-	}
-	if err := stream.Send(&clusterv1.MapUpdate{Update: &clusterv1.MapUpdate_Snapshot{Snapshot: m}}); err != nil {
-		return err
+	if m := n.m.Load(); m != nil {
+		if err := stream.Send(&clusterv1.MapUpdate{Update: &clusterv1.MapUpdate_Snapshot{Snapshot: m}}); err != nil {
+			return err
+		}
 	}
 	<-stream.Context().Done()
 	return nil

@@ -107,7 +107,8 @@ func (w *Watcher) poll(ctx context.Context) {
 	var failures int
 	for turn := 0; ; turn++ {
 		var err error
-		if turn%watchedPollTurns == 0 || !w.watching() {
+		// A node without a cluster can be watched too, but sends nothing.
+		if turn%watchedPollTurns == 0 || !w.watching() || !w.source.Ready() {
 			err = w.source.Refresh(ctx)
 			w.suspectWatch(ctx)
 		}
