@@ -48,13 +48,17 @@ type checker struct {
 	applied map[uint64]uint64
 }
 
-// part runs one check, and prints its faults or that it found none.
-func (c *checker) part(name string, check func(report func(error)) error) {
-	before := c.faults
-	report := func(fault error) {
+// reporter returns a function that counts and prints the faults of a part.
+func (c *checker) reporter(name string) func(error) {
+	return func(fault error) {
 		c.faults++
 		fmt.Fprintf(c.out, "%s: %s\n", name, output.OneLine(fault.Error()))
 	}
+}
+
+// part runs one check, and prints its faults or that it found none.
+func (c *checker) part(name string, check func(report func(error)) error) {
+	before, report := c.faults, c.reporter(name)
 	if err := check(report); err != nil {
 		report(err)
 	}
@@ -73,6 +77,10 @@ func (c *checker) store(ctx context.Context, engine *kv.Engine) {
 			return
 		}
 		c.part(fmt.Sprintf("group %d", group), func(report func(error)) error { return c.group(ctx, engine, group, report) })
+	}
+	report := c.reporter("store")
+	if err := engine.CheckFiles(ctx, report); err != nil && ctx.Err() == nil {
+		report(err)
 	}
 }
 
