@@ -349,6 +349,7 @@ func (n *Node) reached(step string) {
 
 // Close stops the node in order: no new work, what is in flight, replicas, Raft,
 // store. What was applied is flushed, so that the next start replays little.
+// If a damaged file blocks all writes, that would never end: Close then returns an error, and the process must exit.
 func (n *Node) Close() error {
 	n.mu.Lock()
 	if n.closed {
@@ -357,6 +358,31 @@ func (n *Node) Close() error {
 	}
 	n.closed = true
 	n.mu.Unlock()
+	if n.host == nil {
+		return n.shutDown()
+	}
+	return unlessBlocked(n.shutDown, n.host.WritesBlocked)
+}
+
+// unlessBlocked waits for a function to end, and gives up on it once a check, made each second, returns an error.
+func unlessBlocked(run, blocked func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- run() }()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-ticker.C:
+			if err := blocked(); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func (n *Node) shutDown() error {
 	n.cancelBackground()
 	if n.disk.watchdog != nil {
 		n.disk.watchdog.Close()

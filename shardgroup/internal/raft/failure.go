@@ -182,18 +182,31 @@ func Unusable(err error, dataDir, nodeID string) error {
 // DiskDamage describes a damaged file of the store or the Raft log, and returns the empty string if none is known.
 // If the file blocks all writes, the node fails: it must not look alive.
 func (h *Host) DiskDamage() string {
-	blocksWrites, err := h.engine.Damage()
+	if err := h.WritesBlocked(); err != nil {
+		h.options.Fail(err)
+	}
+	if _, err := h.damage(); err != nil {
+		return fault.Reportable(err.Error())
+	}
+	return ""
+}
+
+// WritesBlocked returns an error that says what to do if a damaged file makes all writes wait for ever.
+func (h *Host) WritesBlocked() error {
+	blocksWrites, err := h.damage()
+	if !blocksWrites {
+		return nil
+	}
+	return fmt.Errorf("%w, so nothing more can be written; %s", err, wayOut(h.dataDir, h.nodeID))
+}
+
+func (h *Host) damage() (blocksWrites bool, err error) {
+	blocksWrites, err = h.engine.Damage()
 	if log := h.Log(); log != nil && !blocksWrites {
 		logBlocked, logErr := log.Damage()
 		blocksWrites, err = logBlocked, errors.Join(err, logErr)
 	}
-	if err == nil {
-		return ""
-	}
-	if blocksWrites {
-		h.options.Fail(fmt.Errorf("%w, so nothing more can be written; %s", err, wayOut(h.dataDir, h.nodeID)))
-	}
-	return fault.Reportable(err.Error())
+	return blocksWrites, err
 }
 
 // beforeFormat ends the process if the node cannot enter a data format. Neither the entry nor the replica's data is to
