@@ -3,6 +3,7 @@ package retention
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -195,7 +196,9 @@ func (s *sweep) judge(row Row) error {
 		if err != nil {
 			return err
 		}
-		if !before.stuck || before.asks.Code != planner.Unknown {
+		// Imported data is asked about even while it waits for an older partition: later it would look like any other.
+		arrived := func(c claim) bool { return s.leaps(row, c, before.due).Code == planner.ArrivedExpired }
+		if !before.stuck || before.asks.Code != planner.Unknown || slices.ContainsFunc(s.claims, arrived) {
 			asks = s.asks(row, before)
 		}
 		switch {

@@ -29,8 +29,8 @@ func (i *Import) announceExpired(ctx context.Context) {
 		i.options.Note(fmt.Sprintf("how much of the source is past its retention period is not known: %v; see: skerry retention plan", err))
 		return
 	case periods == nil:
-		i.options.Note("this cluster removes imported data that is past its retention period without asking, " +
-			"since it has an older release or data format 1. " + keepAdvice)
+		i.options.Note("this cluster may remove imported data that is past its retention period without asking, " +
+			"since it is not yet in data format 8: see skerry upgrade status. " + keepAdvice)
 		return
 	}
 	expired := i.countExpired(ctx, periods)

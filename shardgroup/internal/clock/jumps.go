@@ -28,12 +28,16 @@ func (c *Clock) noticeStep(now time.Time) time.Duration {
 	if (offset - c.steps[len(c.steps)-1].offset).Abs() <= Tolerance {
 		return offset
 	}
-	c.steps = slices.DeleteFunc(c.steps, func(s step) bool { return s.offset > offset })
+	// What is left of an earlier jump keeps that jump's time, since it may have been approved long ago.
+	landed := c.wall(now)
+	if cut := slices.IndexFunc(c.steps, func(s step) bool { return s.offset > offset }); cut >= 0 {
+		landed, c.steps = min(landed, c.steps[cut].landed), c.steps[:cut]
+	}
 	if len(c.steps) == stepsMax {
 		// Without this step a later jump can only appear larger.
 		c.steps = slices.Delete(c.steps, 1, 2)
 	}
-	c.steps = append(c.steps, step{landed: c.wall(now), offset: offset})
+	c.steps = append(c.steps, step{landed: landed, offset: offset})
 	return offset
 }
 

@@ -35,6 +35,12 @@ func TestJumpsAreMeasured(t *testing.T) {
 		set(0)
 		want("taken back", right, 0)
 
+		set(time.Hour)
+		approved := set(time.Hour)
+		set(time.Hour - 20*time.Second)
+		want("a small step back after an approved jump", approved, 0)
+		set(0)
+
 		// The jump that was taken back must not hide another one when its time has come.
 		time.Sleep(40 * day)
 		right = set(0)

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -211,7 +212,9 @@ func (d *Duties) ExplainRetention(ctx context.Context, v statemachine.View, grou
 		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
 	}
 	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
-	if config.Record != nil {
+	// The periods tell an import that expired data will wait for an approval. Before format 8 an older node may become the
+	// leader, and remove it.
+	if config.Record != nil && d.options.Cluster.DataFormat() >= clusterv1.EighthFormat {
 		response.Periods, err = d.describePeriods(limit)
 	}
 	return response, err

@@ -124,6 +124,14 @@ func (s *sweeper) sweep(ctx context.Context, epoch uint64, after retention.Place
 			return nil // whatever it has is on its way
 		}
 		config := s.config(v)
+		// The config has the clock's jump as of now. If the clock was just set back, the time above is still the wrong one.
+		again, err := s.clock.Trusted()
+		if err != nil {
+			return err
+		}
+		if again.Before(now) {
+			now = again
+		}
 		on = judged{
 			asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision(),
 			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.format() >= clusterv1.EighthFormat,
