@@ -62,9 +62,9 @@ func (r *Router) router() settings {
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
 		{"limits.max-answers-bytes", "BYTES", "memory for all answers until clients have received them, 100MiB or more; large answers wait up to a second for it, then are refused; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
-		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 100MiB or more; large requests may fill three quarters of it, " +
+		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters of it, " +
 			"and more are refused at once; 0 is automatic: 512MiB, less in a small container",
-			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(&r.RequestsBytesMax, 100<<20, 1<<50)},
+			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(&r.RequestsBytesMax, 128<<20, 1<<50)},
 		{"log.slow-query", "DURATION", "log queries that take this long or longer, with their cost; 0 for never",
 			(*duration)(&r.SlowQuery), between(&r.SlowQuery, 0, 24*time.Hour)},
 	}

@@ -19,8 +19,9 @@ type Sizes struct {
 // Ample are the sizes where memory is not limited.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
-// What automatic sizes do not fall below. One answer may take 100 MiB, and the add of the largest block 75 MiB.
-var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20, Requests: 100 << 20}
+// What automatic sizes do not fall below. One answer may take 100 MiB, and the add of the largest block 96 MiB,
+// which must fit into thirteen sixteenths of the memory for requests.
+var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20, Requests: 128 << 20}
 
 const (
 	// The Raft log's own store has up to four tables of 16 MiB in memory.

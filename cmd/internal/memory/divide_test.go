@@ -36,7 +36,7 @@ func TestDivide(t *testing.T) {
 			}
 		})
 	}
-	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib || p.Requests != 100*mib {
+	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib || p.Requests != 128*mib {
 		t.Errorf("400 MiB: %+v", p)
 	}
 	if p := memory.Divide(400*mib, memory.Sizes{StoreCache: 300 * mib}, true); p.Excess == 0 {

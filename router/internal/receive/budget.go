@@ -1,6 +1,7 @@
 package receive
 
 import (
+	"strings"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,7 +13,11 @@ const (
 	callBytes = 16 << 10
 	// smallBytes is the most that a small call takes. The add of a segment is far below it.
 	smallBytes = 2 << 20
+	// tinyBytes is the most that a public call may take to use the last of the clients' room.
+	tinyBytes = 512 << 10
 )
+
+const queryRoutes = "/metastore.v1.MetadataQueryService/"
 
 // Reasons for a refusal, as the metric's label names them.
 const (
@@ -26,9 +31,11 @@ const (
 // A call never waits for memory, because a waiting call would hold what its client has sent so far. Instead, the last
 // part of the budget is kept for the calls that matter most. Each kind of call may fill the budget up to its mark:
 //
-//	0 ─────────────────────────── 12/16 ──── 13/16 ──── 15/16 ──── 16/16
-//	                              large,     large,     small,     small,
-//	                              public     inner      public     inner
+//	0 ──────────────── 12/16 ──── 13/16 ──── 14/16 ──── 15/16 ──── 16/16
+//	                   large,     large,     small,     tiny,      small,
+//	                   public     inner      public     public     inner
+//
+// Queries never count as tiny. Thousands of them may wait for their turn, and must not take the room of adds.
 type Budget struct {
 	bytes int64
 	used  atomic.Int64
@@ -67,15 +74,21 @@ func (b *Budget) Collectors() []prometheus.Collector {
 }
 
 // mark returns how far a call that takes this many bytes may fill the budget.
-func (b *Budget) mark(bytes int64, inner bool) int64 {
-	sixteenths := int64(15)
-	if bytes > smallBytes {
+func (m *method) mark(bytes int64) int64 {
+	var sixteenths int64
+	switch {
+	case bytes > smallBytes && m.port.Inner:
+		sixteenths = 13
+	case bytes > smallBytes:
 		sixteenths = 12
+	case m.port.Inner:
+		sixteenths = 16
+	case bytes > tinyBytes || strings.HasPrefix(m.route, queryRoutes):
+		sixteenths = 14
+	default:
+		sixteenths = 15
 	}
-	if inner {
-		sixteenths++
-	}
-	return b.bytes / 16 * sixteenths
+	return m.budget.bytes / 16 * sixteenths
 }
 
 // take counts more bytes, unless the budget would be filled beyond the mark.

@@ -248,7 +248,7 @@ func (c *call) checkSize(size int64, note string) error {
 func (c *call) hold(request int64) error {
 	// Only the first frame of the headers has a known length. It is at most a quarter of what headers may take.
 	total := callBytes + 4*int64(c.from.HeaderWireLength()) + request
-	mark := c.budget.mark(total, c.port.Inner)
+	mark := c.mark(total)
 	if total <= c.held {
 		c.budget.release(c.held - total)
 	} else if !c.budget.take(total-c.held, mark) {

@@ -236,13 +236,18 @@ func TestSmallAndInnerCallsKeepTheirRoom(t *testing.T) {
 	want(t, "a small call", public.send(addRoute, "", filler(100<<10)), served, "")
 
 	waitForUse(t, budget, 47*mib, 47*mib+2*callBytes)
-	for range 12 {
+	for range 8 {
 		fill(mib)
 	}
+	for range 3 {
+		fill(400 << 10)
+	}
+	want(t, "a query", public.send(queryRoute, "", filler(10)), codes.Unavailable, "try again later")
+	want(t, "a tiny add", public.send(addRoute, "", filler(100<<10)), served, "")
 	want(t, "a small call beyond its mark", public.send(addRoute, "", filler(mib/2)), codes.Unavailable, "try again later")
 	want(t, "a small call of a node", inner.send(nodeRoute, "", filler(mib/2)), served, "")
-	if got := refusals(t, budget, reasonMemory); got != 3 {
-		t.Errorf("%v refusals for memory were counted, want 3", got)
+	if got := refusals(t, budget, reasonMemory); got != 4 {
+		t.Errorf("%v refusals for memory were counted, want 4", got)
 	}
 
 	cancel()
