@@ -132,8 +132,8 @@ func (w *world) weigh(g *group) {
 		if r.node != nil && r.role != leavingRole {
 			r.node.hold(g, 1)
 		}
-		// One that catches up, or has yet to start.
-		if r.role == learnerRole && r.trouble() == "" && !(r.member() && g.caughtUp(r, w.c.GapMax)) {
+		// One that catches up, or has yet to start. One that is cut off receives nothing, and must not hold up repairs.
+		if r.role == learnerRole && r.trouble() == "" && !r.cutOff && !(r.member() && g.caughtUp(r, w.c.GapMax)) {
 			w.countLearner(g)
 		}
 	}

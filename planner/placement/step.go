@@ -352,7 +352,7 @@ func (g *group) worst(kept []*replica) *replica {
 		return cmp.Or(
 			yes(a.report.GetFailure() == nil)-yes(b.report.GetFailure() == nil),
 			-compare(in[a.node.zone], in[b.node.zone]),
-			yes(a.node.alive)-yes(b.node.alive),
+			yes(a.node.alive && !a.cutOff)-yes(b.node.alive && !b.cutOff),
 			yes(a.node.noLeader() == "")-yes(b.node.noLeader() == ""),
 			controls(a)-controls(b),
 			-compare(streamsA, streamsB),
