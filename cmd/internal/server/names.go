@@ -14,6 +14,10 @@ import (
 // namesInterval is the longest time between two checks for names whose lookups fail or are slow.
 const namesInterval = 10 * time.Second
 
+// prefetchInterval is the time after which the names of all nodes are looked up again. DNS may learn the address of a node
+// only some time after the node has started.
+const prefetchInterval = time.Minute
+
 func (s *server) startWatchingNames() {
 	gauge := s.gauge("skerry_dns_troubled_names",
 		"Names whose last lookup failed or took over a second. Their last good addresses are used; the log names them.", nil)
@@ -25,7 +29,11 @@ func (s *server) startWatchingNames() {
 func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	var boots map[string]uint64
 	var reported map[string]string
+	prefetched := time.Now()
 	for {
+		if time.Since(prefetched) >= prefetchInterval {
+			boots, prefetched = nil, time.Now()
+		}
 		changed := s.router.Maps().Changed()
 		if m := s.router.Maps().Map(); m != nil {
 			boots = s.prefetchNames(m.Proto().GetNodes(), boots)

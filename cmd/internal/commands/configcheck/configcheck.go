@@ -39,6 +39,8 @@ type view struct {
 	Notes    []string         `json:"notes"`
 	// Nil for a router, and if the overrides cannot be read.
 	Retention *retentionView `json:"retention,omitempty"`
+	// A file, a folder or an address cannot be used.
+	unusable bool
 }
 
 func setUp(set *flag.FlagSet) cli.Action {
@@ -58,12 +60,14 @@ func setUp(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		if err := process.Check(server); err != nil {
-			return fmt.Errorf("skerry %s cannot work with these settings here: %w", server.Command, err)
-		}
 		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
 		if server.HasNode() {
 			err = v.examine(server.Node)
+		}
+		// The settings are shown in any case, since a file is often checked on another machine than the server's.
+		if unusable := process.Check(server); unusable != nil {
+			v.unusable = true
+			err = errors.Join(err, fmt.Errorf("skerry %s cannot work with these settings here: %w", server.Command, unusable))
 		}
 		if format.Value == "json" {
 			return errors.Join(output.WriteJSON(std.Out, v), err)
@@ -101,6 +105,10 @@ func (v view) write(w io.Writer) error {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(append(v.Notes, fmt.Sprintf("skerry %s accepts these settings", v.Command)), "\n"))
+	notes := v.Notes
+	if !v.unusable {
+		notes = append(notes, fmt.Sprintf("skerry %s accepts these settings", v.Command))
+	}
+	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(notes, "\n"))
 	return err
 }
