@@ -27,7 +27,7 @@ func (s service) approveRetention(ctx context.Context, request *nodev1.ApproveRe
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 {
 		return nil, fmt.Errorf("%w: an approval is for a period, and up to a moment", fault.ErrBadRequest)
 	}
-	if s.node.cluster.DataFormat() < clusterv1.SecondFormat {
+	if !s.node.cluster.Supports(clusterv1.FeatureRetentionApprovals) {
 		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of approvals", fault.ErrNotReady)
 	}
 	group, err := s.dataGroup(request.GetGroupId())

@@ -61,7 +61,7 @@ func (s service) importTombstones(ctx context.Context, request *nodev1.ImportTom
 		return nil, err
 	}
 	kind := raftlogv1.Kind_KIND_IMPORT_TOMBSTONES
-	if m := s.node.cluster.Map(); m != nil && m.Proto().GetCluster().FormatOrFirst() >= clusterv1.SecondFormat {
+	if m := s.node.cluster.Map(); m != nil && m.Proto().GetCluster().Supports(clusterv1.FeatureYieldingTombstones) {
 		kind = raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES
 	}
 	result, err := group.Propose(ctx, &raftlogv1.Command{

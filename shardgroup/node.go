@@ -218,7 +218,7 @@ func (n *Node) newHost(nodeID string) *raft.Host {
 		Duties:       n.begins,
 		Founding:     func() *clusterv1.RangeMap { return n.cluster.FirstMap() },
 		BeforeFormat: func(format uint32) error { return n.cluster.EnterFormat(format) },
-		Journaling:   func() bool { return n.cluster.Entered(clusterv1.SeventhFormat) },
+		Journaling:   func() bool { return n.cluster.Entered(clusterv1.FeatureJournal.Format()) },
 		Applied: func(groupID uint64) {
 			n.limits.turns.Wrote()
 			if groupID == clusterv1.DirectoryGroup {

@@ -24,18 +24,19 @@ func (s service) RemoveBlocks(ctx context.Context, request *nodev1.RemoveBlocksR
 // ForgetBlocks leaves their objects alone.
 func (s service) ForgetBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*nodev1.RemoveBlocksResponse, error) {
 	kind := raftlogv1.Kind_KIND_FORGET_BLOCKS
-	if request.GetBlocks().GetReplaced() && s.node.cluster.DataFormat() >= clusterv1.EighthFormat {
+	if request.GetBlocks().GetReplaced() && s.node.cluster.Supports(clusterv1.FeatureReplacedBlocks) {
 		kind = raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS
 	}
-	outcome, err := s.takeOut(ctx, request, kind, clusterv1.SixthFormat)
+	outcome, err := s.takeOut(ctx, request, kind, clusterv1.FeatureForgetBlocks)
 	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, fault.ToStatus(err, request.GetGroupId())
 }
 
 func (s service) removeBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error) {
-	return s.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.SecondFormat)
+	return s.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.FeatureRemoveBlocks)
 }
 
-func (s service) takeOut(ctx context.Context, request *nodev1.RemoveBlocksRequest, kind raftlogv1.Kind, format uint32) (*raftlogv1.RemovalOutcome, error) {
+func (s service) takeOut(ctx context.Context, request *nodev1.RemoveBlocksRequest, kind raftlogv1.Kind, feature clusterv1.Feature,
+) (*raftlogv1.RemovalOutcome, error) {
 	if n := len(request.GetBlocks().GetBlocks()); n == 0 || n > statemachine.RemovalMax {
 		return nil, fmt.Errorf("%w: %d blocks, want 1 to %d", fault.ErrBadRequest, n, statemachine.RemovalMax)
 	}
@@ -44,7 +45,7 @@ func (s service) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReques
 	}
 	// Replicas of older releases would stop at the command. The router has looked at its
 	// map, too: one of the two may be late.
-	if s.node.cluster.DataFormat() < format {
+	if !s.node.cluster.Supports(feature) {
 		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of removals", fault.ErrNotReady)
 	}
 	group, err := s.dataGroup(request.GetGroupId())

@@ -111,7 +111,7 @@ func (s service) digestReplica(ctx context.Context, request *nodev1.DigestReplic
 	if len(request.GetMark()) != raft.RequestIDBytes {
 		return nil, fmt.Errorf("%w: the mark has %d bytes, want %d", fault.ErrBadRequest, len(request.GetMark()), raft.RequestIDBytes)
 	}
-	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.SixthFormat, s.node.cluster.DataFormat()); err != nil {
+	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.FeatureComparisons.Format(), s.node.cluster.DataFormat()); err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
 	}
 	g, err := s.group(request.GetGroupId())

@@ -66,7 +66,7 @@ func (n *Node) proposeBlock(ctx context.Context, request *nodev1.AddBlockRequest
 		return false, err
 	}
 	kind := raftlogv1.Kind_KIND_ADD_BLOCK
-	if request.GetRange().GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && n.cluster.DataFormat() >= clusterv1.EighthFormat {
+	if request.GetRange().GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && n.cluster.Supports(clusterv1.FeatureReplacedBlocks) {
 		kind = raftlogv1.Kind_KIND_ADD_TENANT_BLOCK
 	}
 	result, err := group.ProposeAnd(ctx, &raftlogv1.Command{

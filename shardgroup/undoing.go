@@ -22,7 +22,7 @@ func (s service) UndoRetention(ctx context.Context, request *nodev1.UndoRetentio
 }
 
 func (s service) undoRetention(ctx context.Context, request *nodev1.UndoRetentionRequest) (*raftlogv1.RetentionUndone, error) {
-	if s.node.cluster.DataFormat() < clusterv1.SecondFormat {
+	if !s.node.cluster.Supports(clusterv1.FeatureRetentionApprovals) {
 		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of undoing", fault.ErrNotReady)
 	}
 	group, err := s.dataGroup(request.GetGroupId())

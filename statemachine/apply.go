@@ -33,14 +33,7 @@ type since struct {
 	handle handler
 }
 
-const (
-	first  = clusterv1.FirstFormat
-	second = clusterv1.SecondFormat
-	third  = clusterv1.ThirdFormat
-	fourth = clusterv1.FourthFormat
-	sixth  = clusterv1.SixthFormat
-	eighth = clusterv1.EighthFormat
-)
+const first = clusterv1.FirstFormat
 
 var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_INIT_GROUP:       {first, initGroup},
@@ -48,35 +41,35 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_ADD_BLOCK:        {first, addBlock},
 
 	raftlogv1.Kind_KIND_DECIDE_COMPACTION:        {first, decideCompaction},
-	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION: {third, decidePackedCompaction},
+	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION: {clusterv1.FeaturePackedTransfers.Format(), decidePackedCompaction},
 	raftlogv1.Kind_KIND_CONTROL_COMPACTION:       {first, controlCompaction},
 	raftlogv1.Kind_KIND_DECIDE_RETENTION:         {first, decideRetention},
 	raftlogv1.Kind_KIND_DELETE_TENANT:            {first, deleteTenant},
 
 	raftlogv1.Kind_KIND_REPLACE_RANGES: {first, replaceRanges},
-	raftlogv1.Kind_KIND_MOVE_RANGE:     {fourth, moveRange},
+	raftlogv1.Kind_KIND_MOVE_RANGE:     {clusterv1.FeatureMoves.Format(), moveRange},
 
 	raftlogv1.Kind_KIND_ACCEPT_TRANSFERS: {first, acceptTransfers},
 	raftlogv1.Kind_KIND_ACK_TRANSFERS:    {first, ackTransfers},
 
 	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:          {first, importTombstones},
-	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: {second, importYieldingTombstones},
+	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: {clusterv1.FeatureYieldingTombstones.Format(), importYieldingTombstones},
 
-	raftlogv1.Kind_KIND_REMOVE_BLOCKS: {second, removeBlocks},
+	raftlogv1.Kind_KIND_REMOVE_BLOCKS: {clusterv1.FeatureRemoveBlocks.Format(), removeBlocks},
 
-	raftlogv1.Kind_KIND_SWEEP_RETENTION:   {second, sweepRetention},
-	raftlogv1.Kind_KIND_APPROVE_RETENTION: {second, approveRetention},
-	raftlogv1.Kind_KIND_UNDO_RETENTION:    {second, undoRetention},
+	raftlogv1.Kind_KIND_SWEEP_RETENTION:   {clusterv1.FeatureRetentionApprovals.Format(), sweepRetention},
+	raftlogv1.Kind_KIND_APPROVE_RETENTION: {clusterv1.FeatureRetentionApprovals.Format(), approveRetention},
+	raftlogv1.Kind_KIND_UNDO_RETENTION:    {clusterv1.FeatureRetentionApprovals.Format(), undoRetention},
 
-	raftlogv1.Kind_KIND_RESTORE:       {sixth, restore},
-	raftlogv1.Kind_KIND_FORGET_BLOCKS: {sixth, removeBlocks},
-	raftlogv1.Kind_KIND_MARK:          {sixth, mark},
-	raftlogv1.Kind_KIND_FORGET_STRAYS: {sixth, forgetStrays},
+	raftlogv1.Kind_KIND_RESTORE:       {clusterv1.FeatureBackups.Format(), restore},
+	raftlogv1.Kind_KIND_FORGET_BLOCKS: {clusterv1.FeatureForgetBlocks.Format(), removeBlocks},
+	raftlogv1.Kind_KIND_MARK:          {clusterv1.FeatureComparisons.Format(), mark},
+	raftlogv1.Kind_KIND_FORGET_STRAYS: {clusterv1.FeatureStrayHandover.Format(), forgetStrays},
 
-	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {eighth, addBlock},
-	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {eighth, decidePackedCompaction},
-	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {eighth, removeBlocks},
-	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {eighth, confirmDeletions},
+	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {clusterv1.FeatureReplacedBlocks.Format(), addBlock},
+	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {clusterv1.FeatureReplacedBlocks.Format(), decidePackedCompaction},
+	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), removeBlocks},
+	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), confirmDeletions},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{
@@ -84,7 +77,7 @@ var directoryHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP:    {first, claimLeadership},
 	raftlogv1.Kind_KIND_CHANGE_DIRECTORY:    {first, changeDirectory},
 	raftlogv1.Kind_KIND_ACTIVATE_FORMAT:     {first, changeDirectory},
-	raftlogv1.Kind_KIND_MARK:                {sixth, mark},
+	raftlogv1.Kind_KIND_MARK:                {clusterv1.FeatureComparisons.Format(), mark},
 }
 
 // update is one Update call in progress. Its methods are what several commands need; the rest is

@@ -163,7 +163,7 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 	case *raftlogv1.Saved_Transfer:
 		return u.reissue(is.Transfer)
 	case *raftlogv1.Saved_Replaced:
-		if err := u.enter(eighth); err != nil {
+		if err := u.enter(clusterv1.FeatureReplacedBlocks.Format()); err != nil {
 			return err
 		}
 		// The row's day starts again, because the time since the backup was no running time.

@@ -37,7 +37,7 @@ func TestHeadersOfFormats(t *testing.T) {
 	if first := stored(h); first[0] != headerFormat || len(first) != headerFixed+len(h.leader) {
 		t.Errorf("a header of the first format is %x", first)
 	}
-	h.format = second
+	h.format = clusterv1.SecondFormat
 	newer := stored(h)
 	if newer[0] == headerFormat {
 		t.Error("the first release would read a header of the second format")
@@ -52,7 +52,9 @@ func TestHeadersOfFormats(t *testing.T) {
 // Who is told before a format is written can make earlier releases refuse the directory.
 func TestFormatsAreEnteredBeforeTheyAreWritten(t *testing.T) {
 	from := kvtest.DB(t, 1)
-	if err := from.Update(func(tx *kv.Tx) error { return (&header{applied: 5, groupID: 2, format: second}).store(tx) }); err != nil {
+	if err := from.Update(func(tx *kv.Tx) error {
+		return (&header{applied: 5, groupID: 2, format: clusterv1.SecondFormat}).store(tx)
+	}); err != nil {
 		t.Fatal(err)
 	}
 	var snapshot bytes.Buffer

@@ -3,6 +3,7 @@ package statemachine
 import (
 	"sync/atomic"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
@@ -159,7 +160,7 @@ func loadGroupState(tx *kv.Tx) (*groupState, error) {
 
 // loadMoves reads the moves of a group that ever took part in one.
 func loadMoves(tx *kv.Tx, h *header) ([]*raftlogv1.Move, uint64, error) {
-	if h.format < fourth {
+	if !clusterv1.FeatureMoves.In(h.format) {
 		return nil, 0, nil
 	}
 	return moves.Load(tx)

@@ -62,7 +62,7 @@ func (d *diagnosis) formats() {
 		versions[n.GetVersion()]++
 	}
 	callers := d.namelessCallers()
-	if active >= clusterv1.SecondFormat && len(callers) > 0 {
+	if clusterv1.FeatureNamedCalls.In(active) && len(callers) > 0 {
 		d.find(warning, "old-router", "cluster", "routers of an older version call from "+strings.Join(callers, ", ")+", and are refused",
 			"who uses them can neither add nor query", "upgrade or stop them")
 	}

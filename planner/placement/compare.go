@@ -13,7 +13,7 @@ import (
 // because those that differed have gone.
 func ComparisonDue(p Picture, g *clusterv1.Group) bool {
 	cluster, last := p.Map.GetCluster(), g.GetComparison()
-	if cluster.FormatOrFirst() < clusterv1.SixthFormat || cluster.GetRestoration().Loading() {
+	if !cluster.Supports(clusterv1.FeatureComparisons) || cluster.GetRestoration().Loading() {
 		return false
 	}
 	return last.GetRound() < cluster.GetComparisons() || len(last.GetDifferences()) > 0 && len(g.Differing()) == 0 ||

@@ -120,7 +120,7 @@ func (c *change) decide() (step, error) {
 	case *raftlogv1.DirectoryChange_RegisterNode:
 		return c.registerNode(change.RegisterNode.GetNode())
 	case *raftlogv1.DirectoryChange_AdmitNode:
-		return c.of(clusterv1.SecondFormat, func() (step, error) { return c.admitNode(change.AdmitNode.GetNode(), change.AdmitNode.GetOver()) })
+		return c.of(clusterv1.FeatureAddressReuse, func() (step, error) { return c.admitNode(change.AdmitNode.GetNode(), change.AdmitNode.GetOver()) })
 	case *raftlogv1.DirectoryChange_SetNodeState:
 		return c.setNodeState(change.SetNodeState)
 	case *raftlogv1.DirectoryChange_CreateGroup:
@@ -144,41 +144,42 @@ func (c *change) decide() (step, error) {
 	case *raftlogv1.DirectoryChange_ActivateFormat:
 		return c.activateFormat(change.ActivateFormat.GetFormat(), change.ActivateFormat.GetTakenOver())
 	case *raftlogv1.DirectoryChange_LeaveGroup:
-		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.leaveGroup(change.LeaveGroup) })
+		return c.of(clusterv1.FeatureMoves, func() (step, error) { return c.leaveGroup(change.LeaveGroup) })
 	case *raftlogv1.DirectoryChange_RemoveGroup:
-		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.removeGroup(change.RemoveGroup.GetGroupId()) })
+		return c.of(clusterv1.FeatureMoves, func() (step, error) { return c.removeGroup(change.RemoveGroup.GetGroupId()) })
 	case *raftlogv1.DirectoryChange_TakeOver:
-		return c.of(clusterv1.SecondFormat, c.takeOver)
+		return c.of(clusterv1.FeatureTakeOver, c.takeOver)
 	case *raftlogv1.DirectoryChange_StartMove:
-		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.startMove(change.StartMove) })
+		return c.of(clusterv1.FeatureMoves, func() (step, error) { return c.startMove(change.StartMove) })
 	case *raftlogv1.DirectoryChange_DecideMove:
-		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.decideMove(change.DecideMove) })
+		return c.of(clusterv1.FeatureMoves, func() (step, error) { return c.decideMove(change.DecideMove) })
 	case *raftlogv1.DirectoryChange_EndMove:
-		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.endMove(change.EndMove) })
+		return c.of(clusterv1.FeatureMoves, func() (step, error) { return c.endMove(change.EndMove) })
 	case *raftlogv1.DirectoryChange_PauseMove:
-		return c.of(clusterv1.FourthFormat, func() (step, error) { return c.pauseMove(change.PauseMove) })
+		return c.of(clusterv1.FeatureMoves, func() (step, error) { return c.pauseMove(change.PauseMove) })
 	case *raftlogv1.DirectoryChange_BeginRebalance:
-		return c.of(clusterv1.FifthFormat, func() (step, error) { return c.beginRebalance(change.BeginRebalance) })
+		return c.of(clusterv1.FeatureRebalancing, func() (step, error) { return c.beginRebalance(change.BeginRebalance) })
 	case *raftlogv1.DirectoryChange_SteerRebalance:
-		return c.of(clusterv1.FifthFormat, func() (step, error) { return c.steerRebalance(change.SteerRebalance) })
+		return c.of(clusterv1.FeatureRebalancing, func() (step, error) { return c.steerRebalance(change.SteerRebalance) })
 	case *raftlogv1.DirectoryChange_RecordBackup:
-		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.recordBackup(change.RecordBackup) })
+		return c.of(clusterv1.FeatureBackups, func() (step, error) { return c.recordBackup(change.RecordBackup) })
 	case *raftlogv1.DirectoryChange_RecoverGroups:
-		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.recoverGroups(change.RecoverGroups) })
+		return c.of(clusterv1.FeatureBackups, func() (step, error) { return c.recoverGroups(change.RecoverGroups) })
 	case *raftlogv1.DirectoryChange_AdvanceRestoration:
-		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.advanceRestoration(change.AdvanceRestoration) })
+		return c.of(clusterv1.FeatureBackups, func() (step, error) { return c.advanceRestoration(change.AdvanceRestoration) })
 	case *raftlogv1.DirectoryChange_AskComparisons:
-		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.askComparisons(change.AskComparisons) })
+		return c.of(clusterv1.FeatureComparisons, func() (step, error) { return c.askComparisons(change.AskComparisons) })
 	case *raftlogv1.DirectoryChange_RecordComparison:
-		return c.of(clusterv1.SixthFormat, func() (step, error) { return c.recordComparison(change.RecordComparison) })
+		return c.of(clusterv1.FeatureComparisons, func() (step, error) { return c.recordComparison(change.RecordComparison) })
 	}
 	return badChange("no change of the directory that this release knows")
 }
 
 // of decides on a change that came with a data format, and refuses it before that is in use.
-func (c *change) of(format uint32, decide func() (step, error)) (step, error) {
-	if active := c.cluster.FormatOrFirst(); active < format {
-		return refuse("the change needs data format %d, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize", format, active)
+func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
+	if !c.cluster.Supports(feature) {
+		return refuse("the change needs data format %d, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
+			feature.Format(), c.cluster.FormatOrFirst())
 	}
 	return decide()
 }

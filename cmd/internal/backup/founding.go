@@ -41,7 +41,7 @@ func (b Backup) Groups() (groups, ofStream int) {
 // but for the replication factor.
 func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	cluster, old := first.GetCluster(), b.GetMap().GetCluster()
-	if needed := max(clusterv1.SixthFormat, old.FormatOrFirst()); cluster.FormatOrFirst() < needed {
+	if needed := max(clusterv1.FeatureBackups.Format(), old.FormatOrFirst()); cluster.FormatOrFirst() < needed {
 		return fmt.Errorf("the restore takes data format %d, some nodes work with up to %d: upgrade them", needed, cluster.FormatOrFirst())
 	}
 	var groups []uint64

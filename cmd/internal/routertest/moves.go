@@ -14,9 +14,9 @@ import (
 
 // LetMove has the cluster use the data format from which on ranges can move.
 func (f *Cluster) LetMove() {
-	f.State.Map.Cluster.ActiveVersion = clusterv1.FourthFormat
+	f.State.Map.Cluster.ActiveVersion = clusterv1.FeatureMoves.Format()
 	for _, node := range f.State.Map.Nodes {
-		node.MaxFormat = clusterv1.FourthFormat
+		node.MaxFormat = clusterv1.FeatureMoves.Format()
 	}
 }
 

@@ -44,7 +44,7 @@ func (c Cluster) unplanned() bool {
 }
 
 func (c Cluster) off() bool {
-	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF || c.Map.GetCluster().FormatOrFirst() < clusterv1.FifthFormat
+	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF || !c.Map.GetCluster().Supports(clusterv1.FeatureRebalancing)
 }
 
 // since returns from when on something has been so at each look; 0 if it is not.

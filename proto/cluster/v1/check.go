@@ -60,8 +60,8 @@ func checkPredecessors(c *Cluster) error {
 	switch {
 	case len(ids) == 0:
 		return nil
-	case c.FormatOrFirst() < EighthFormat:
-		return fmt.Errorf("a list of predecessors needs data format %d, the cluster has format %d", EighthFormat, c.FormatOrFirst())
+	case !c.Supports(FeatureSuccession):
+		return fmt.Errorf("a list of predecessors needs data format %d, the cluster has format %d", FeatureSuccession.Format(), c.FormatOrFirst())
 	case len(ids) > MaxPredecessors:
 		return fmt.Errorf("the cluster has %d predecessors, at most %d are allowed", len(ids), MaxPredecessors)
 	case slices.Contains(ids, "") || slices.Contains(ids, c.GetClusterId()):

@@ -90,4 +90,6 @@ func (s *Settings) CheckRebalancing(format uint32) error {
 }
 
 // CanRebalance says why a cluster of a data format cannot rebalance; nil if it can.
-func CanRebalance(format uint32) error { return NeedsFormat("rebalancing", FifthFormat, format) }
+func CanRebalance(format uint32) error {
+	return NeedsFormat("rebalancing", FeatureRebalancing.Format(), format)
+}

@@ -50,7 +50,7 @@ func (s *Settings) Check(format uint32) error {
 	case s.GetBackupKeep() > MaxBackupsKept:
 		return fmt.Errorf("backup-keep is %d: want 1 to %d", s.GetBackupKeep(), MaxBackupsKept)
 	}
-	return NeedsFormat("a schedule of backups or comparisons", SixthFormat, format)
+	return NeedsFormat("a schedule of backups or comparisons", FeatureBackups.Format(), format)
 }
 
 // NeedsFormat says why something cannot be done in a cluster of a data format; nil if it can.

@@ -9,7 +9,7 @@ const MaxPredecessors = 32
 // superseded. Their nodes and routers stop when they meet it. It reports false if the cluster's data format cannot
 // record that.
 func (c *Cluster) Supersede(old *Cluster) bool {
-	if c.FormatOrFirst() < EighthFormat {
+	if !c.Supports(FeatureSuccession) {
 		return false
 	}
 	all := append(slices.Clone(old.GetPredecessors()), old.GetClusterId())

@@ -4,5 +4,5 @@ package clusterv1
 // cluster's. Until then they belong to the metastore that it is to replace, if there is
 // one. Clusters of the first format have recorded nothing, and take what they find.
 func (c *Cluster) TakenOver() bool {
-	return c.GetTakenOverAt() != 0 || c.FormatOrFirst() < SecondFormat
+	return c.GetTakenOverAt() != 0 || !c.Supports(FeatureTakeOver)
 }

@@ -29,7 +29,7 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
 		return nil, status.Error(codes.InvalidArgument, "an approval is for a period, and up to a moment")
 	}
-	if err := s.needsFormat(ctx, clusterv1.SecondFormat, approveCall, "retention asks for approvals"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, approveCall, "retention asks for approvals"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, approveCall, request.GetGroupIds(), 0,
@@ -51,7 +51,7 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	if request.GetSince() <= 0 {
 		return nil, status.Error(codes.InvalidArgument, "say since when removals are to be undone")
 	}
-	if err := s.needsFormat(ctx, clusterv1.SecondFormat, undoCall, "removals can be undone"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, undoCall, "removals can be undone"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, undoCall, request.GetGroupIds(), 0,
@@ -70,15 +70,15 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 
 // RemoveBlocks has the group that owns the blocks' point take them out of the index.
 func (s *Service) RemoveBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
-	return s.takeOut(ctx, request, clusterv1.SecondFormat, nodev1.NodeServiceClient.RemoveBlocks)
+	return s.takeOut(ctx, request, clusterv1.FeatureRemoveBlocks, nodev1.NodeServiceClient.RemoveBlocks)
 }
 
 // ForgetBlocks leaves their objects alone.
 func (s *Service) ForgetBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
-	return s.takeOut(ctx, request, clusterv1.SixthFormat, nodev1.NodeServiceClient.ForgetBlocks)
+	return s.takeOut(ctx, request, clusterv1.FeatureForgetBlocks, nodev1.NodeServiceClient.ForgetBlocks)
 }
 
-func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequest, format uint32,
+func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequest, feature clusterv1.Feature,
 	method func(nodev1.NodeServiceClient, context.Context, *nodev1.RemoveBlocksRequest, ...grpc.CallOption) (*nodev1.RemoveBlocksResponse, error),
 ) (*adminv1.RemoveBlocksResponse, error) {
 	blocks := request.GetBlocks()
@@ -93,7 +93,7 @@ func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequ
 	if !utf8.ValidString(blocks.GetTenant()) {
 		return nil, status.Errorf(codes.InvalidArgument, "the tenant %.64q is not UTF-8", blocks.GetTenant())
 	}
-	if err := s.needsFormat(ctx, format, removeCall, "blocks can be removed"); err != nil {
+	if err := s.needsFormat(ctx, feature, removeCall, "blocks can be removed"); err != nil {
 		return nil, err
 	}
 	response := &adminv1.RemoveBlocksResponse{}

@@ -246,11 +246,11 @@ func (s *Service) mapSays(ctx context.Context, call string, holds func(*clusterv
 }
 
 // needsFormat refuses what a cluster cannot do that older releases may belong to: they do not know the command.
-func (s *Service) needsFormat(ctx context.Context, format uint32, call, what string) error {
-	if has, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return c.FormatOrFirst() >= format }); has || err != nil {
+func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, call, what string) error {
+	if has, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return c.Supports(feature) }); has || err != nil {
 		return err
 	}
 	return status.Errorf(codes.FailedPrecondition,
 		"%s from data format %d on, the cluster uses %d: once all nodes run this release, say skerry upgrade finalize",
-		what, format, s.fanout.Source.Map().Proto().GetCluster().FormatOrFirst())
+		what, feature.Format(), s.fanout.Source.Map().Proto().GetCluster().FormatOrFirst())
 }

@@ -325,7 +325,7 @@ func (n pooledNodes) nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (n
 		return n.own, nil
 	}
 	meant := nodev1.Names{ClusterID: cluster.GetClusterId(), NodeID: node.GetNodeId()}
-	return n.pool.NamedClient(node.GetApiAddress(), meant, cluster.FormatOrFirst() >= clusterv1.SecondFormat)
+	return n.pool.NamedClient(node.GetApiAddress(), meant, cluster.Supports(clusterv1.FeatureNamedCalls))
 }
 
 func (n pooledNodes) Own() (string, nodev1.NodeServiceClient) { return n.ownID, n.own }

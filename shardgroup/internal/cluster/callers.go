@@ -95,7 +95,7 @@ func (c *Callers) check(ctx context.Context, method string) error {
 		return nil
 	}
 	host := callerHost(ctx)
-	if c.cluster.DataFormat() >= clusterv1.SecondFormat {
+	if c.cluster.Supports(clusterv1.FeatureNamedCalls) {
 		if introductions[method] || method == nodev1.NodeService_GroupStatus_FullMethodName {
 			return nil // it changes nothing, and its answer says whose it is
 		}

@@ -248,6 +248,9 @@ func (c *Cluster) DataFormat() uint32 {
 	return clusterv1.FirstFormat
 }
 
+// Supports reports whether the cluster's data format has a feature, as far as the node knows.
+func (c *Cluster) Supports(feature clusterv1.Feature) bool { return feature.In(c.DataFormat()) }
+
 // Peer returns the client of another node.
 func (c *Cluster) Peer(nodeID string) (nodev1.NodeServiceClient, error) {
 	address := c.Book.API(nodeID)
@@ -271,5 +274,5 @@ func (c *Cluster) namedPeer(address, nodeID string) (nodev1.NodeServiceClient, e
 	if c.options.NamedPeers == nil {
 		return c.Stranger(address)
 	}
-	return c.options.NamedPeers(address, nodev1.Names{ClusterID: c.ClusterID(), NodeID: nodeID}, c.DataFormat() >= clusterv1.SecondFormat)
+	return c.options.NamedPeers(address, nodev1.Names{ClusterID: c.ClusterID(), NodeID: nodeID}, c.Supports(clusterv1.FeatureNamedCalls))
 }

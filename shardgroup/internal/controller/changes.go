@@ -37,7 +37,7 @@ func Change(ctx context.Context, directory *raft.Replica, requestID []byte, chan
 // that do not know it must stop: they may run for a moment, on the directory of a node that
 // was away while the format was activated.
 func kindOf(change *raftlogv1.DirectoryChange) raftlogv1.Kind {
-	if change.GetActivateFormat().GetFormat() >= clusterv1.SecondFormat {
+	if clusterv1.FeatureActivationCommand.In(change.GetActivateFormat().GetFormat()) {
 		return raftlogv1.Kind_KIND_ACTIVATE_FORMAT
 	}
 	return raftlogv1.Kind_KIND_CHANGE_DIRECTORY

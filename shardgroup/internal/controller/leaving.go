@@ -78,7 +78,8 @@ func emptying(picture placement.Picture, operations []*clusterv1.Operation, id u
 			StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: target}}}
 	}
 	// A report with ranges or moves is too old to tell of strays. Older formats cannot hand them over.
-	if r := leading(picture)[id]; picture.Map.GetCluster().FormatOrFirst() >= clusterv1.SixthFormat && (r.GetStrays() || len(r.GetRanges())+len(r.GetMoves()) > 0) {
+	r := leading(picture)[id]
+	if picture.Map.GetCluster().Supports(clusterv1.FeatureStrayHandover) && (r.GetStrays() || len(r.GetRanges())+len(r.GetMoves()) > 0) {
 		return nil
 	}
 	return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_RemoveGroup{RemoveGroup: &raftlogv1.RemoveGroup{GroupId: id}}}

@@ -15,9 +15,9 @@ import (
 
 // moveRange begins to move a range to another group.
 func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*nodev1.OperateResponse, error) {
-	if format := o.picture.Map.GetCluster().FormatOrFirst(); format < clusterv1.FourthFormat {
+	if format := o.picture.Map.GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(format) {
 		return nil, fmt.Errorf("%w: ranges move from data format %d on, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
-			fault.ErrUnwise, clusterv1.FourthFormat, format)
+			fault.ErrUnwise, clusterv1.FeatureMoves.Format(), format)
 	}
 	// The range of a move that was begun may not be there any more when the request is repeated.
 	if i := slices.IndexFunc(o.operations, func(op *clusterv1.Operation) bool { return bytes.Equal(op.GetRequestId(), o.request.GetRequestId()) }); i >= 0 {

@@ -364,7 +364,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 
 // namesKnown refuses data format 2 while processes call that would be refused in it.
 func (o *operating) namesKnown(format uint32) error {
-	if o.request.GetForce() || format < clusterv1.SecondFormat || o.picture.Map.GetCluster().FormatOrFirst() >= clusterv1.SecondFormat {
+	if o.request.GetForce() || !clusterv1.FeatureNamedCalls.In(format) || o.picture.Map.GetCluster().Supports(clusterv1.FeatureNamedCalls) {
 		return nil
 	}
 	var hosts []string

@@ -15,7 +15,7 @@ import (
 
 // safeguard carries out the actions about backups, restores and comparisons.
 func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, error) {
-	if err := clusterv1.NeedsFormat("this", clusterv1.SixthFormat, o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
+	if err := clusterv1.NeedsFormat("this", clusterv1.FeatureBackups.Format(), o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 	}
 	change := &raftlogv1.DirectoryChange{}

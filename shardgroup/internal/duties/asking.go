@@ -29,7 +29,7 @@ const askedTenantsMax = 5
 // node has heard of the map.
 func (d *Duties) retentionConfig(v statemachine.View) retention.Config {
 	config := d.options.Retention
-	if d.options.Cluster.DataFormat() < clusterv1.SecondFormat && v.Retention.GetRevision() == 0 {
+	if !d.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) && v.Retention.GetRevision() == 0 {
 		return config
 	}
 	mark := v.Retention.GetMark()

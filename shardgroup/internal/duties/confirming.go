@@ -81,7 +81,7 @@ func (d *Duties) confirmDeletions(ctx context.Context, g *raft.Replica) {
 // confirmingBucket returns the bucket in which deletions are checked. It is nil if the node has none, or if the data
 // format is too old: then the reports of workers are believed.
 func (d *Duties) confirmingBucket() objects.Bucket {
-	if d.options.Cluster.DataFormat() < clusterv1.EighthFormat {
+	if !d.options.Cluster.Supports(clusterv1.FeatureConfirmedDeletions) {
 		return nil
 	}
 	return d.options.Bucket()

@@ -74,7 +74,7 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 	if one == nil {
 		target := &other{duties: c.duties, group: operation.GetAfter()[0].GetGroupId()}
 		options := copying.Defaults()
-		if c.duties.options.Cluster.Map().Proto().GetCluster().FormatOrFirst() < clusterv1.FifthFormat {
+		if !c.duties.options.Cluster.Map().Proto().GetCluster().Supports(clusterv1.FeatureFollowingCopies) {
 			options.FollowEach = 0 // nodes of the release before may stop if an index shard goes of which they have a part
 		}
 		one = &copied{turn: make(chan struct{}, 1), copier: copying.New(tenure, operation, own{c.duties, c.group}, target, options)}

@@ -214,7 +214,7 @@ func (d *Duties) ExplainRetention(ctx context.Context, v statemachine.View, grou
 	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
 	// The periods tell an import that expired data will wait for an approval. Before format 8 an older node may become the
 	// leader, and remove it.
-	if config.Record != nil && d.options.Cluster.DataFormat() >= clusterv1.EighthFormat {
+	if config.Record != nil && d.options.Cluster.Supports(clusterv1.FeatureStandingApprovals) {
 		response.Periods, err = d.describePeriods(limit)
 	}
 	return response, err

@@ -319,9 +319,9 @@ func (p *polls) propose(ctx context.Context, d decision) error {
 	}
 	kind := raftlogv1.Kind_KIND_DECIDE_COMPACTION
 	switch {
-	case p.format() >= clusterv1.EighthFormat:
+	case clusterv1.FeatureReplacedBlocks.In(p.format()):
 		kind = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
-	case p.format() >= clusterv1.ThirdFormat:
+	case clusterv1.FeaturePackedTransfers.In(p.format()):
 		kind = raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION
 	}
 	result, err := p.group.Propose(ctx, &raftlogv1.Command{

@@ -33,7 +33,7 @@ func (d *Duties) sendStrays(ctx context.Context, g *raft.Replica) {
 	failing := false
 	for loops.Pause(ctx, d.options.StrayInterval); ctx.Err() == nil; loops.Pause(ctx, d.options.StrayInterval) {
 		m := d.options.Cluster.Map()
-		if m == nil || d.options.Cluster.DataFormat() < clusterv1.SixthFormat {
+		if m == nil || !d.options.Cluster.Supports(clusterv1.FeatureStrayHandover) {
 			continue
 		}
 		err := d.sendStraysOnce(ctx, g, m)

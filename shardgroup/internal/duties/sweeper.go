@@ -134,7 +134,7 @@ func (s *sweeper) sweep(ctx context.Context, epoch uint64, after retention.Place
 		}
 		on = judged{
 			asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision(),
-			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.format() >= clusterv1.EighthFormat,
+			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: clusterv1.FeatureStandingApprovals.In(s.format()),
 		}
 		plan, err = planRetention(ctx, v, config, s.periods, func() time.Time { return now }, after)
 		return err

@@ -81,7 +81,7 @@ func readDirectory(ctx context.Context, g *raft.Replica) (*clusterv1.Map, error)
 // wait: another node is recorded at its address, and may be there.
 func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *clusterv1.Node, processID string) (*raftlogv1.DirectoryChange, error) {
 	var over []*raftlogv1.NodeStart
-	admits := m.Proto().GetCluster().FormatOrFirst() >= clusterv1.SecondFormat
+	admits := m.Proto().GetCluster().Supports(clusterv1.FeatureAddressReuse)
 	for _, other := range m.Proto().GetNodes() {
 		address := statemachine.SharedAddress(other, came)
 		if address == "" || other.GetNodeId() == came.GetNodeId() || other.Gone() {

@@ -185,7 +185,7 @@ func (w *Writer) put(name, value []byte) error {
 	case tagOutbox:
 		return outbox.Install(w.Tx, key, present(value))
 	case tagReplaced:
-		w.Format = clusterv1.EighthFormat
+		w.Format = clusterv1.FeatureReplacedBlocks.Format()
 		return w.Replaced.Install(key, present(value))
 	case tagTombstones, tagShared:
 		stored := &raftlogv1.Tombstone{}

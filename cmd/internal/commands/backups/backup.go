@@ -74,7 +74,7 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 			if err != nil {
 				return err
 			}
-			if m.GetCluster().FormatOrFirst() >= clusterv1.SixthFormat {
+			if m.GetCluster().Supports(clusterv1.FeatureBackups) {
 				if _, err := o.Operate(ctx, backup.Recording(b.Record())); err != nil {
 					fmt.Fprintln(std.Err, "note: the backup is complete, but the cluster has no record of it:", output.OneLine(err.Error()))
 				}

@@ -151,7 +151,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 		case node.Gone():
 		case p == nil:
 			r.say("node %s at %s does not answer", node.GetNodeId(), node.GetApiAddress())
-		case !p.hello.GetNode().WorksWith(clusterv1.SixthFormat):
+		case !p.hello.GetNode().WorksWith(clusterv1.FeatureBackups.Format()):
 			return backup.Backup{}, fmt.Errorf("the node at %s runs release %s: start it with this one; nothing was changed", p.address, p.hello.GetNode().GetVersion())
 		default:
 			r.say("node %s at %s is left", node.GetNodeId(), p.address)

@@ -144,7 +144,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			}
 			// Data format 1 refuses the change, which matters only if the owner record holds the cluster back.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
-			if state.GetMap().GetCluster().FormatOrFirst() < clusterv1.SecondFormat && !held {
+			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
 				return &cluster.Wish{Nothing: "the cluster has taken over its bucket already"}, nil
 			}
 			return &cluster.Wish{Action: func(request *nodev1.OperateRequest) {

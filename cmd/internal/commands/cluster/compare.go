@@ -65,7 +65,7 @@ func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
 // compare returns the state once all groups were compared anew.
 func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, error) {
 	cluster := state.GetMap().GetCluster()
-	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.SixthFormat, cluster.FormatOrFirst()); err != nil {
+	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.FeatureComparisons.Format(), cluster.FormatOrFirst()); err != nil {
 		return state, err
 	}
 	round := cluster.GetComparisons() + 1

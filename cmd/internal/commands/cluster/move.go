@@ -92,8 +92,9 @@ func planMove(state State, id, to uint64) (*Wish, error) {
 
 // rangesMove demands a data format in which ranges can move.
 func rangesMove(state State) error {
-	if active := state.GetMap().GetCluster().FormatOrFirst(); active < clusterv1.FourthFormat {
-		return fmt.Errorf("ranges can move from data format %d on, and the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize", clusterv1.FourthFormat, active)
+	if active := state.GetMap().GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(active) {
+		return fmt.Errorf("ranges can move from data format %d on, and the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
+			clusterv1.FeatureMoves.Format(), active)
 	}
 	return nil
 }

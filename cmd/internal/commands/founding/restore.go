@@ -72,7 +72,7 @@ func (i *initialization) warnUnlessSuperseding(std cli.Streams, plan founding) {
 		return
 	}
 	why := "it was created without -take-over"
-	if cluster.FormatOrFirst() < clusterv1.EighthFormat {
+	if !cluster.Supports(clusterv1.FeatureSuccession) {
 		why = "its nodes run an older release"
 	}
 	fmt.Fprintf(std.Err, "warning: cluster %s does not supersede the old cluster %s, because %s: the old nodes and routers do not stop by themselves, "+
