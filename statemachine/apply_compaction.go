@@ -25,15 +25,8 @@ func (u *update) stale(epoch uint64) *raftlogv1.Result {
 	}
 }
 
-// decideCompaction applies what one poll of a worker does: as a whole, or, if
-// the state is not that which the decision saw, not at all. What jobs make of segments
-// waits in the index.
-func decideCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	return u.decideCompaction(command, false)
-}
-
-// decidePackedCompaction is decideCompaction, but what jobs make of segments waits in the
-// transfers themselves.
+// decidePackedCompaction applies what one poll of a worker does: as a whole, or, if the state is not
+// that which the decision saw, not at all. What jobs make of segments waits in the transfers themselves.
 func decidePackedCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.decideCompaction(command, true)
 }

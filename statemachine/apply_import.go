@@ -15,15 +15,10 @@ import (
 
 var errTombstone = errors.New("malformed tombstone")
 
-// importTombstones holds tombstones that another metastore had. One that is held
-// already stays as it is. One for objects of blocks in the index would take what
-// queries find: it is left out, whatever the other metastore thought.
-func importTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	return u.importTombstones(command, false)
-}
-
-// importYieldingTombstones is importTombstones from the second format on. Blocks may be on
-// their way from their stream while a tombstone for their objects comes: it yields to them.
+// importYieldingTombstones holds tombstones that another metastore had. One that is held already stays
+// as it is. One for objects of blocks in the index would take what queries find: it is left out, whatever
+// the other metastore thought. Blocks may be on their way from their stream while a tombstone for their
+// objects comes: it yields to them.
 func importYieldingTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.importTombstones(command, true)
 }

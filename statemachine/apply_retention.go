@@ -29,25 +29,6 @@ type dataShard struct {
 	shard  uint32
 }
 
-// decideRetention removes index shards whose data is past its period, with what
-// waits for their blocks, and leaves a tombstone for each. One that has changed
-// since the decision stays: the next sweep judges it again. Jobs keep sources
-// that are gone; their results are dropped (see complete).
-func decideRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	decision := &raftlogv1.RetentionDecision{}
-	if err := decision.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
-	if refused := refuseRetention(u, decision); refused != nil {
-		return refused, nil
-	}
-	outcome, err := applyRetention(u, decision, 0, nil)
-	if err != nil {
-		return nil, err
-	}
-	return retained(outcome)
-}
-
 func retained(outcome *raftlogv1.RetentionOutcome) (*raftlogv1.Result, error) {
 	payload, err := outcome.MarshalVT()
 	result := results.OK()
@@ -70,8 +51,10 @@ func refuseRetention(u *update, decision *raftlogv1.RetentionDecision) *raftlogv
 	return nil
 }
 
-// applyRetention removes the index shards of a decision that have not changed since. Their
-// tombstones begin to wait after a time.
+// applyRetention removes index shards whose data is past its period, with what waits for their blocks,
+// and leaves a tombstone for each. The tombstones begin to wait after a time. An index shard that has
+// changed since the decision stays: the next sweep judges it again. Jobs keep sources that are gone;
+// their results are dropped (see complete).
 func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.Duration, spared *sparing) (*raftlogv1.RetentionOutcome, error) {
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
@@ -137,7 +120,7 @@ var (
 // not of data.
 var retentionKey = []byte("retention")
 
-// sweepRetention removes index shards as decideRetention does, and notes how far
+// sweepRetention removes index shards with applyRetention, and notes how far
 // retention has come. It is refused if the record says something else than the sweep
 // was decided on: what was allowed then may not be now.
 func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {

@@ -60,16 +60,6 @@ func (g *Group) find(is func(*Replica) bool) *Replica {
 	return nil
 }
 
-// FoundersOrReplicas returns the members that the group began with. Groups of
-// the first releases do not record them; until their replicas first change,
-// those are the founders.
-func (g *Group) FoundersOrReplicas() []*Replica {
-	if len(g.GetFounders()) > 0 {
-		return g.GetFounders()
-	}
-	return g.GetReplicas()
-}
-
 // Ended tells whether nothing is left to do for the operation.
 func (o *Operation) Ended() bool {
 	return o.GetState() == Operation_STATE_DONE || o.GetState() == Operation_STATE_FAILED

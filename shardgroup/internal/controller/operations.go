@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,7 +14,6 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
@@ -360,24 +358,4 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		return []string{"the settings mean the same as before"}
 	}
 	return steps
-}
-
-// namesKnown refuses data format 2 while processes call that would be refused in it.
-func (o *operating) namesKnown(format uint32) error {
-	if o.request.GetForce() || !clusterv1.FeatureNamedCalls.In(format) || o.picture.Map.GetCluster().Supports(clusterv1.FeatureNamedCalls) {
-		return nil
-	}
-	var hosts []string
-	for _, node := range o.picture.Map.GetNodes() {
-		view := o.picture.Nodes[node.GetNodeId()]
-		if o.picture.Now.Sub(view.LastHeard) <= cluster.NamelessPatience { // a dead node's last report stays
-			hosts = append(hosts, view.Report.GetNamelessCallers()...)
-		}
-	}
-	if len(hosts) == 0 {
-		return nil
-	}
-	slices.Sort(hosts)
-	return fmt.Errorf("%w: routers of an older release still call, from %s: upgrade or stop them first; a process that was upgraded a moment ago counts for %s (-force if you know better)",
-		fault.ErrUnwise, strings.Join(slices.Compact(hosts), ", "), cluster.NamelessPatience)
 }

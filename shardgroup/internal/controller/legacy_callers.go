@@ -1,0 +1,32 @@
+package controller
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+)
+
+// namesKnown refuses data format 2 while processes call that would be refused in it.
+func (o *operating) namesKnown(format uint32) error {
+	if o.request.GetForce() || !clusterv1.FeatureNamedCalls.In(format) || o.picture.Map.GetCluster().Supports(clusterv1.FeatureNamedCalls) {
+		return nil
+	}
+	var hosts []string
+	for _, node := range o.picture.Map.GetNodes() {
+		view := o.picture.Nodes[node.GetNodeId()]
+		if o.picture.Now.Sub(view.LastHeard) <= cluster.NamelessPatience { // a dead node's last report stays
+			hosts = append(hosts, view.Report.GetNamelessCallers()...)
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	slices.Sort(hosts)
+	return fmt.Errorf("%w: routers of an older release still call, from %s: upgrade or stop them first; "+
+		"a process that was upgraded a moment ago counts for %s (-force if you know better)",
+		fault.ErrUnwise, strings.Join(slices.Compact(hosts), ", "), cluster.NamelessPatience)
+}
