@@ -86,7 +86,7 @@ func TestReportsGoToTheirGroups(t *testing.T) {
 		t.Errorf("no answer for %v; jobs without capacity: %v", want, answer.CompactionJobs)
 	}
 	seen := map[uint64]bool{}
-	for _, e := range c.calls(fanout.ReportCall) {
+	for _, e := range c.calls(fanout.ReportCall.Name) {
 		if seen[e.group] {
 			t.Errorf("group %d was called twice", e.group)
 		}
@@ -101,7 +101,7 @@ func TestReportsGoToTheirGroups(t *testing.T) {
 			}
 		}
 	}
-	if others := len(c.calls(fanout.ProbeCall)) + len(c.calls(fanout.OfferCall)); others > 0 {
+	if others := len(c.calls(fanout.ProbeCall.Name)) + len(c.calls(fanout.OfferCall.Name)); others > 0 {
 		t.Errorf("%d calls for no slots", others)
 	}
 }
@@ -131,10 +131,10 @@ func TestResultForADeadGroupFailsThePoll(t *testing.T) {
 			t.Errorf("the worker was answered after %v", waited)
 		}
 		// The healthy group renewed the lease, and nothing was assigned in vain.
-		if len(c.calls(fanout.ReportCall)) < 2 || len(c.calls(fanout.OfferCall)) > 0 {
-			t.Errorf("%d reports, %d offers", len(c.calls(fanout.ReportCall)), len(c.calls(fanout.OfferCall)))
+		if len(c.calls(fanout.ReportCall.Name)) < 2 || len(c.calls(fanout.OfferCall.Name)) > 0 {
+			t.Errorf("%d reports, %d offers", len(c.calls(fanout.ReportCall.Name)), len(c.calls(fanout.OfferCall.Name)))
 		}
-		renewed := slices.ContainsFunc(c.calls(fanout.ReportCall), func(e entry) bool { return e.group == groups[0] })
+		renewed := slices.ContainsFunc(c.calls(fanout.ReportCall.Name), func(e entry) bool { return e.group == groups[0] })
 		if !renewed {
 			t.Error("the healthy group did not get its report")
 		}
@@ -228,7 +228,7 @@ func TestIdleGroupsAreNotAskedAgainAtOnce(t *testing.T) {
 			for range 20 {
 				mustPoll(t, r, 4)
 			}
-			if got := len(c.calls(fanout.OfferCall)); got != test.offers {
+			if got := len(c.calls(fanout.OfferCall.Name)); got != test.offers {
 				t.Errorf("%s: the group got %d offers in one second, want %d", name, got, test.offers)
 			}
 		})
@@ -256,7 +256,7 @@ func TestReportsFollowTheirRange(t *testing.T) {
 			if len(answer.Assignments) != 1 || answer.Assignments[0].Name != second.Name {
 				t.Errorf("hints %v: got %v", hints, answer.Assignments)
 			}
-			calls := c.calls(fanout.ReportCall)
+			calls := c.calls(fanout.ReportCall.Name)
 			if last := calls[len(calls)-1]; last.group != target {
 				t.Errorf("hints %v: the reports ended at group %d, want %d", hints, last.group, target)
 			}
@@ -292,7 +292,7 @@ func TestUnreadableResultIsIgnored(t *testing.T) {
 	bad = succeeded(bad)
 	bad.CompactedBlocks.NewBlocks = []*metastorev1.BlockMeta{{Id: blockID(1), StringTable: []string{"", "\xff"}}}
 	mustPoll(t, r, 0, bad, succeeded(good))
-	for _, e := range c.calls(fanout.ReportCall) {
+	for _, e := range c.calls(fanout.ReportCall.Name) {
 		for _, update := range e.request.(*nodev1.PollCompactionRequest).Poll.StatusUpdates {
 			if update.Name == bad.Name {
 				t.Error("a result that no node can decode was sent on")
@@ -314,12 +314,12 @@ func TestManyUpdates(t *testing.T) {
 	}
 	start := time.Now()
 	mustPoll(t, r, 0, updates...)
-	t.Logf("%d reports to %d groups in %v", jobs, len(c.calls(fanout.ReportCall)), time.Since(start))
+	t.Logf("%d reports to %d groups in %v", jobs, len(c.calls(fanout.ReportCall.Name)), time.Since(start))
 	reported := 0
-	for _, e := range c.calls(fanout.ReportCall) {
+	for _, e := range c.calls(fanout.ReportCall.Name) {
 		reported += len(e.request.(*nodev1.PollCompactionRequest).Poll.StatusUpdates)
 	}
-	if calls := len(c.calls(fanout.ReportCall)); reported != jobs || calls > 16 {
+	if calls := len(c.calls(fanout.ReportCall.Name)); reported != jobs || calls > 16 {
 		t.Errorf("%d reports in %d calls", reported, calls)
 	}
 	_, err := pollJobs(t.Context(), r, 0, append(updates, updates[0])...)
@@ -485,7 +485,7 @@ func TestConcurrentPollsSpread(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			return nil
 		})
-		before := len(c.calls(fanout.OfferCall))
+		before := len(c.calls(fanout.OfferCall.Name))
 		var all sync.WaitGroup
 		got := make([]int, workers)
 		for i := range workers {
@@ -496,7 +496,7 @@ func TestConcurrentPollsSpread(t *testing.T) {
 		}
 		all.Wait()
 		asked := map[uint64]int{}
-		for _, e := range c.calls(fanout.OfferCall)[before:] {
+		for _, e := range c.calls(fanout.OfferCall.Name)[before:] {
 			asked[e.group]++
 		}
 		total := 0
@@ -592,7 +592,7 @@ func TestOffersAreNotRepeated(t *testing.T) {
 			r := c.start(t, Options{})
 			c.queue(2, 0, 10, 1)
 			c.setBefore(func(e entry) error {
-				if e.call == fanout.OfferCall {
+				if e.call == fanout.OfferCall.Name {
 					return routeFault(codes.Unavailable, reason)
 				}
 				return nil
@@ -600,7 +600,7 @@ func TestOffersAreNotRepeated(t *testing.T) {
 			if jobs := mustPoll(t, r, 4).CompactionJobs; len(jobs) > 0 {
 				t.Errorf("got %v", jobs)
 			}
-			if got := len(c.calls(fanout.OfferCall)); got != want {
+			if got := len(c.calls(fanout.OfferCall.Name)); got != want {
 				t.Errorf("%v: %d offers, want %d", reason, got, want)
 			}
 		})

@@ -19,7 +19,7 @@ import (
 
 // The directory of the fake cluster: n2 leads, others name it.
 func (n *fakeNode) Operate(ctx context.Context, in *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
-	if err := n.check(ctx, fanout.OperateCall, 1, in); err != nil {
+	if err := n.check(ctx, fanout.OperateCall.Name, 1, in); err != nil {
 		return nil, err
 	}
 	if n.id != "n2" {
@@ -29,7 +29,7 @@ func (n *fakeNode) Operate(ctx context.Context, in *nodev1.OperateRequest) (*nod
 }
 
 func (n *fakeNode) ClusterState(ctx context.Context, in *nodev1.ClusterStateRequest) (*nodev1.ClusterStateResponse, error) {
-	if err := n.check(ctx, fanout.StateCall, 1, in); err != nil {
+	if err := n.check(ctx, fanout.StateCall.Name, 1, in); err != nil {
 		return nil, err
 	}
 	if n.id != "n2" {
@@ -48,7 +48,7 @@ func TestOperationsGoToTheDirectorysLeader(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 5)
 		r := c.start(t, Options{})
 		// Answers get lost: the repeat carries the same id.
-		c.setBefore(failing(fanout.OperateCall, 3, status.Error(codes.Unavailable, "connection reset")))
+		c.setBefore(failing(fanout.OperateCall.Name, 3, status.Error(codes.Unavailable, "connection reset")))
 		for range 10 {
 			outcome, err := operate(t.Context(), r, &nodev1.OperateRequest{Actor: "me"})
 			if err != nil || !outcome.GetChanged() {
@@ -60,7 +60,7 @@ func TestOperationsGoToTheDirectorysLeader(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 		}
-		calls := c.calls(fanout.OperateCall)
+		calls := c.calls(fanout.OperateCall.Name)
 		if len(calls) > 9+15 {
 			t.Errorf("%d calls for 10 operations", len(calls))
 		}
@@ -82,7 +82,7 @@ func TestOperationsAreChecked(t *testing.T) {
 		"none": nil, "a short id": {RequestId: []byte("1")}, "no UTF-8": {Reason: "\xff"},
 	} {
 		_, err := operate(t.Context(), r, operation)
-		if wantCode(t, err, codes.InvalidArgument); len(c.calls(fanout.OperateCall)) != 0 {
+		if wantCode(t, err, codes.InvalidArgument); len(c.calls(fanout.OperateCall.Name)) != 0 {
 			t.Errorf("%s: passed on", name)
 		}
 	}
@@ -90,11 +90,11 @@ func TestOperationsAreChecked(t *testing.T) {
 	if _, err := operate(t.Context(), r, &nodev1.OperateRequest{RequestId: mine}); err != nil {
 		t.Fatal(err)
 	}
-	if calls := c.calls(fanout.OperateCall); !bytes.Equal(calls[len(calls)-1].request.(*nodev1.OperateRequest).GetRequestId(), mine) {
+	if calls := c.calls(fanout.OperateCall.Name); !bytes.Equal(calls[len(calls)-1].request.(*nodev1.OperateRequest).GetRequestId(), mine) {
 		t.Error("the caller's request id was not kept")
 	}
 	// Refusals come through.
-	c.setBefore(failing(fanout.OperateCall, 100, status.Error(codes.FailedPrecondition, "group 3 would lose its quorum")))
+	c.setBefore(failing(fanout.OperateCall.Name, 100, status.Error(codes.FailedPrecondition, "group 3 would lose its quorum")))
 	_, err := operate(t.Context(), r, &nodev1.OperateRequest{})
 	if s := wantCode(t, err, codes.FailedPrecondition); !strings.Contains(s.Message(), "quorum") {
 		t.Errorf("got %v", s)
@@ -127,7 +127,7 @@ func TestStateWithoutDirectoryNamesFullDisks(t *testing.T) {
 		c.status = []*nodev1.GroupReplica{{GroupId: 2, State: nodev1.ReplicaState_REPLICA_STATE_SUSPENDED}}
 		c.disk = &nodev1.DiskReport{Folder: "/data/skerry", FreeBytes: 5 << 20, TotalBytes: 1 << 30}
 		c.setBefore(func(e entry) error {
-			if e.call == fanout.StateCall {
+			if e.call == fanout.StateCall.Name {
 				return leaderFault("")
 			}
 			return nil
@@ -159,7 +159,7 @@ func TestStateWithoutDirectory(t *testing.T) {
 		hang := hanging("n3")
 		c.setBefore(func(e entry) error {
 			switch e.call {
-			case fanout.StateCall, fanout.OperateCall:
+			case fanout.StateCall.Name, fanout.OperateCall.Name:
 				if e.node != "n3" {
 					return leaderFault("n3")
 				}
@@ -219,7 +219,7 @@ func TestLeaderlessGroupsTogether(t *testing.T) {
 		c := newFakeCluster(t, 3, 1, 3)
 		r := c.start(t, Options{})
 		c.setBefore(func(e entry) error {
-			if e.node != "n1" || e.call == fanout.StateCall {
+			if e.node != "n1" || e.call == fanout.StateCall.Name {
 				return status.Error(codes.Unavailable, "gone")
 			}
 			return nil

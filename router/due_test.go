@@ -47,7 +47,7 @@ func TestAPollTakesItsJobsFromOneGroup(t *testing.T) {
 				t.Fatalf("got %d jobs for 24 slots", len(jobs))
 			}
 		}
-		if offers := len(c.calls(fanout.OfferCall)); offers != polls {
+		if offers := len(c.calls(fanout.OfferCall.Name)); offers != polls {
 			t.Errorf("%d polls made %d offers", polls, offers)
 		}
 	})
@@ -65,7 +65,7 @@ func TestProbesDoNotGrowWithPolls(t *testing.T) {
 				}
 			}
 			pollFor(4*life + life/2)
-			if probes, offers := len(c.calls(fanout.ProbeCall)), len(c.calls(fanout.OfferCall)); probes != 5*groups || offers > 0 {
+			if probes, offers := len(c.calls(fanout.ProbeCall.Name)), len(c.calls(fanout.OfferCall.Name)); probes != 5*groups || offers > 0 {
 				t.Errorf("%d idle groups got %d probes and %d offers, want %d probes", groups, probes, offers, 5*groups)
 			}
 			c.queue(3, 1, 1, time.Now().UnixNano())

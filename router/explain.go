@@ -40,14 +40,14 @@ type askQuery func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.
 
 // query runs a query on the groups of its spans, until what it collected makes an
 // answer, and reports its cost.
-func (r *Router) query(ctx context.Context, name string, s *selection, into merge.Collected, ask askQuery) error {
-	question := r.overloads.question(name, s.request)
+func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into merge.Collected, ask askQuery) error {
+	question := r.overloads.question(call.Name, s.request)
 	if err := r.overloads.refuse(question); err != nil {
-		r.fanout.CountOverload(name)
+		r.fanout.CountOverload(call.Name)
 		return err
 	}
 	cost := fanout.NewCost()
-	err := r.reader.Read(ctx, name, r.options.QueryBudget, s.spans, receive.HeaderSet(ctx, StrictHeader), cost, into,
+	err := r.reader.Read(ctx, call, r.options.QueryBudget, s.spans, receive.HeaderSet(ctx, StrictHeader), cost, into,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			part, take, err := ask(ctx, node, p)
 			if err != nil {
@@ -64,7 +64,7 @@ func (r *Router) query(ctx context.Context, name string, s *selection, into merg
 	} else if err == nil {
 		r.overloads.answered(question)
 	}
-	r.report(ctx, name, s, cost.Explain(), err)
+	r.report(ctx, call.Name, s, cost.Explain(), err)
 	return err
 }
 

@@ -107,13 +107,13 @@ func (n *fakeNode) PollCompaction(ctx context.Context, in *nodev1.PollCompaction
 	if updates, size := len(in.GetPoll().GetStatusUpdates()), in.SizeVT(); updates > fakeReportsMax || size > fakeReportBytesMax {
 		return nil, status.Errorf(codes.InvalidArgument, "%d reports with %d bytes in a poll", updates, size)
 	}
-	call := fanout.OfferCall
+	call := fanout.OfferCall.Name
 	if in.GetReportsOnly() {
-		call = fanout.ProbeCall
+		call = fanout.ProbeCall.Name
 	}
 	var refs []*clusterv1.RangeRef
 	for _, update := range in.GetPoll().GetStatusUpdates() {
-		call = fanout.ReportCall
+		call = fanout.ReportCall.Name
 		tenant, shard, _, err := metastorev1.ParseJobName(update.GetName())
 		if err != nil {
 			return nil, err
@@ -324,7 +324,7 @@ func (n *fakeNode) ControlCompaction(ctx context.Context, in *nodev1.ControlComp
 		n.cluster.mu.Unlock()
 		refs = append(refs, &clusterv1.RangeRef{Keyspace: at.Keyspace, Lo: at.Lo, Hi: at.Hi, Epoch: epoch})
 	}
-	if err := n.check(ctx, fanout.ControlCall, in.GetGroupId(), in, refs...); err != nil {
+	if err := n.check(ctx, fanout.ControlCall.Name, in.GetGroupId(), in, refs...); err != nil {
 		return nil, err
 	}
 	n.cluster.mu.Lock()

@@ -45,7 +45,7 @@ func newFakeTransfers() fakeTransfers {
 
 // TransferStatus lists blocks that wait, one transfer each.
 func (n *fakeNode) TransferStatus(ctx context.Context, in *nodev1.TransferStatusRequest) (*nodev1.TransferStatusResponse, error) {
-	if err := n.check(ctx, fanout.WaitingCall, in.GetGroupId(), in); err != nil {
+	if err := n.check(ctx, fanout.WaitingCall.Name, in.GetGroupId(), in); err != nil {
 		return nil, err
 	}
 	c := n.cluster

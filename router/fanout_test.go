@@ -446,24 +446,24 @@ func TestHangingNode(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		err = r.fanout.Run(t.Context(), "AddBlock", time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, hang)
+		err = r.fanout.Run(t.Context(), fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, hang)
 		wantCode(t, err, codes.Unavailable)
 		// The node's clock ended first.
 		early := func(ctx context.Context, e nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			note(e)
 			return nil, status.Error(codes.DeadlineExceeded, "too late")
 		}
-		err = r.fanout.Run(t.Context(), "AddBlock", time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
+		err = r.fanout.Run(t.Context(), fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
 		wantCode(t, err, codes.Unavailable)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		err = r.fanout.Run(ctx, "AddBlock", time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
+		err = r.fanout.Run(ctx, fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
 		wantCode(t, err, codes.DeadlineExceeded)
 		synctest.Wait() // for signs of life from both nodes
 		// The caller would have waited longer.
 		ctx, cancel = context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		err = r.fanout.Run(ctx, "AddBlock", time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
+		err = r.fanout.Run(ctx, fanout.AddBlockCall, time.Second, []fanout.Span{fanout.PointSpan("acme", 1)}, early)
 		wantCode(t, err, codes.Unavailable)
 		// Each attempt, of the next request too, begins with the other replica.
 		for i := range asked[1:] {
@@ -616,7 +616,7 @@ func TestFanOutIsBounded(t *testing.T) {
 		c := newFakeCluster(t, 20, 1, 1)
 		r := c.start(t, Options{FanOut: 3})
 		var running, most atomic.Int32
-		err := r.fanout.Run(t.Context(), "test", time.Minute, []fanout.Span{fanout.AllTenants()}, func(ctx context.Context, _ nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
+		err := r.fanout.Run(t.Context(), fanout.Call{Name: "test"}, time.Minute, []fanout.Span{fanout.AllTenants()}, func(ctx context.Context, _ nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			if n := running.Add(1); n > most.Load() {
 				most.Store(n)
 			}

@@ -87,7 +87,7 @@ func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev
 	whole := ctx
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewByID(list, size)
-	err := s.router.fanout.Rounds(ctx, "GetBlockMetadata", s.router.options.GetBlocksBudget, found.First(), nil, found.Next,
+	err := s.router.fanout.Rounds(ctx, fanout.GetBlocksCall, s.router.options.GetBlocksBudget, found.First(), nil, found.Next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := node.GetBlocks(ctx, &nodev1.GetBlocksRequest{
 				GroupId: p.Group, Range: p.Refs[0], Tenant: list.GetTenant(), Shard: list.GetShard(),

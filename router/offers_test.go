@@ -32,7 +32,7 @@ func busyGroups(t *testing.T, oldest ...time.Duration) (*fakeCluster, *Router, [
 
 // withOffers counts the calls with reports that also had slots, and those that had none.
 func withOffers(c *fakeCluster) (with, without int) {
-	for _, e := range c.calls(fanout.ReportCall) {
+	for _, e := range c.calls(fanout.ReportCall.Name) {
 		if e.request.(*nodev1.PollCompactionRequest).GetAlsoFill() {
 			with++
 		} else {
@@ -45,7 +45,7 @@ func withOffers(c *fakeCluster) (with, without int) {
 func TestReportsOfOneGroupTakeTheOfferAlong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r, groups, updates := busyGroups(t, time.Hour+time.Second, time.Hour)
-		offers, had := len(c.calls(fanout.OfferCall)), c.assigned(groups[0], 0)
+		offers, had := len(c.calls(fanout.OfferCall.Name)), c.assigned(groups[0], 0)
 		_, done := c.running("tenant", 1)
 		_, lost := c.running("tenant", 1)
 		lost.Token++
@@ -55,7 +55,7 @@ func TestReportsOfOneGroupTakeTheOfferAlong(t *testing.T) {
 			t.Errorf("answer: %v", answer)
 		}
 		with, without := withOffers(c)
-		if more := len(c.calls(fanout.OfferCall)) - offers; with != 1 || without != 0 || more != 0 {
+		if more := len(c.calls(fanout.OfferCall.Name)) - offers; with != 1 || without != 0 || more != 0 {
 			t.Errorf("%d reports with an offer, %d without, %d offers alone", with, without, more)
 		}
 		if got := c.assigned(groups[0], 0) - had - 2; got != 4 {

@@ -118,7 +118,7 @@ func TestTransferStatus(t *testing.T) {
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	for _, e := range c.calls(fanout.WaitingCall) {
+	for _, e := range c.calls(fanout.WaitingCall.Name) {
 		if request := e.request.(*nodev1.TransferStatusRequest); request.Limit != 7 || !request.FromLeader {
 			t.Errorf("asked for %v", request)
 		}

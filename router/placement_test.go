@@ -14,7 +14,7 @@ import (
 )
 
 func (n *fakeNode) DescribePlacement(ctx context.Context, in *nodev1.DescribePlacementRequest) (*nodev1.DescribePlacementResponse, error) {
-	if err := n.check(ctx, fanout.PlacementCall, 1, in); err != nil {
+	if err := n.check(ctx, fanout.PlacementCall.Name, 1, in); err != nil {
 		return nil, err
 	}
 	if n.id != "n2" {
@@ -34,7 +34,7 @@ func TestPlacementIsDescribed(t *testing.T) {
 		if page := answer.GetPage(); err != nil || page.GetNodeId() != "n2" || page.GetBucket() != "acme" {
 			t.Errorf("got %v, %v", answer, err)
 		}
-		c.setBefore(failing(fanout.PlacementCall, 100, status.Error(codes.FailedPrecondition, "off")))
+		c.setBefore(failing(fanout.PlacementCall.Name, 100, status.Error(codes.FailedPrecondition, "off")))
 		_, err = s.DescribePlacement(t.Context(), request)
 		wantCode(t, err, codes.FailedPrecondition)
 		_, err = s.DescribePlacement(t.Context(), &adminv1.DescribePlacementRequest{})

@@ -49,7 +49,7 @@ func steadyCost(t *testing.T, groups, routers int) (cost pollCost) {
 		if jobs < queued*9/10 {
 			t.Errorf("with %d groups only %d of %d jobs were handed out", groups, jobs, queued)
 		}
-		calls := len(c.calls(fanout.ProbeCall)) + len(c.calls(fanout.OfferCall)) + len(c.calls(fanout.ReportCall))
+		calls := len(c.calls(fanout.ProbeCall.Name)) + len(c.calls(fanout.OfferCall.Name)) + len(c.calls(fanout.ReportCall.Name))
 		cost = pollCost{float64(entries) / float64(jobs), float64(calls) / float64(jobs)}
 		t.Logf("%d groups, %d routers: %.3f entries and %.3f calls a job", groups, routers, cost.entries, cost.calls)
 	})

@@ -31,7 +31,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	whole := ctx // those of single calls end before their answers are taken in
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewBlocks(size)
-	err = s.router.query(ctx, "QueryMetadata", selection, found,
+	err = s.router.query(ctx, fanout.QueryCall, selection, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
 			answer, err := node.QueryBlocks(ctx, selection.ask(p, size.Left()))
 			if !slices.IsSortedFunc(answer.GetBlocks(), merge.CompareBlocks) {
@@ -72,7 +72,7 @@ func (s *queryService) QueryMetadataLabels(ctx context.Context, request *metasto
 	whole := ctx // those of single calls end before their answers are taken in
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewLabels(size)
-	err = s.router.query(ctx, "QueryMetadataLabels", selection, found,
+	err = s.router.query(ctx, fanout.QueryLabelsCall, selection, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
 			answer, err := node.QueryLabels(ctx, selection.ask(p, size.Left()))
 			return answer.GetCost(), func() error {

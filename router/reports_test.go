@@ -37,7 +37,7 @@ func manyReports(jobs int, status metastorev1.CompactionJobStatus) []*metastorev
 func reported(t testing.TB, c *fakeCluster, took func(entry) bool) (calls []int) {
 	t.Helper()
 	seen := map[string]bool{}
-	for _, e := range c.calls(fanout.ReportCall) {
+	for _, e := range c.calls(fanout.ReportCall.Name) {
 		if !took(e) {
 			continue
 		}
@@ -147,7 +147,7 @@ func TestRangeMovesBetweenReports(t *testing.T) {
 		to := from%4 + 2
 		var once sync.Once
 		c.setBefore(func(entry) error {
-			if len(c.calls(fanout.ReportCall)) == 2 {
+			if len(c.calls(fanout.ReportCall.Name)) == 2 {
 				once.Do(func() { c.move(t, keyspace, point, to) })
 			}
 			return nil

@@ -44,7 +44,7 @@ func (s *tenantService) GetTenants(ctx context.Context, _ *metastorev1.GetTenant
 		phases = phases[1:]
 		return phases[0], nil
 	}
-	err := s.router.fanout.Rounds(ctx, "GetTenants", s.router.options.QueryBudget, phases[0], nil, next,
+	err := s.router.fanout.Rounds(ctx, fanout.GetTenantsCall, s.router.options.QueryBudget, phases[0], nil, next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := node.ListTenants(ctx, &nodev1.ListTenantsRequest{GroupId: p.Group, Ranges: p.Refs})
 			return func() error {
@@ -74,7 +74,7 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 		spans = append(spans, fanout.TenantSpan(tenant))
 	}
 	found := new(merge.Stats)
-	err := s.router.reader.Read(ctx, "GetTenant", s.router.options.QueryBudget, spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
+	err := s.router.reader.Read(ctx, fanout.GetTenantCall, s.router.options.QueryBudget, spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := node.TenantStats(ctx, &nodev1.TenantStatsRequest{GroupId: p.Group, Ranges: p.Refs, Tenant: tenant})
 			return func() error { return found.Add(answer) }, err
@@ -109,7 +109,7 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 	// Streams first. Were a tenant's group to know of a deletion that a stream's does
 	// not, it would refuse what the stream makes of older and younger segments together.
 	for _, where := range []fanout.Span{fanout.AllStreams(), fanout.TenantSpan(tenant)} {
-		err := s.router.fanout.Run(ctx, "DeleteTenant", s.router.options.QueryBudget/2, []fanout.Span{where},
+		err := s.router.fanout.Run(ctx, fanout.DeleteTenantCall, s.router.options.QueryBudget/2, []fanout.Span{where},
 			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 				_, err := node.DeleteTenant(ctx, &nodev1.DeleteTenantRequest{GroupId: p.Group, Ranges: p.Refs, Tenant: tenant, Until: until})
 				return nil, err

@@ -56,7 +56,7 @@ func (s *tenantStatsService) ListTenantStats(ctx context.Context, request *admin
 	selection := newSelection(nil, tenants)
 	found := merge.NewTenantStats(tenants)
 	var unknown atomic.Bool // to a node
-	err := s.router.reader.Read(ctx, "ListTenantStats", s.router.options.QueryBudget, selection.spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
+	err := s.router.reader.Read(ctx, fanout.ListTenantStatsCall, s.router.options.QueryBudget, selection.spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			asked := selection.tenantsOf(p)
 			answer, err := node.ListTenantStats(ctx, &nodev1.ListTenantStatsRequest{GroupId: p.Group, Ranges: p.Refs, Tenants: asked})

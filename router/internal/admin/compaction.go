@@ -21,7 +21,7 @@ import (
 
 // CompactionStatus tells what waits for compaction, group by group.
 func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.CompactionStatusRequest) (*adminv1.CompactionStatusResponse, error) {
-	answers, err := askGroups(ctx, s, "CompactionStatus", request.GetGroupIds(), request.GetLimit(),
+	answers, err := askGroups(ctx, s, fanout.CompactionStatusCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
 			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{GroupId: id, Limit: request.GetLimit()})
 		})
@@ -54,7 +54,7 @@ func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.Compact
 
 // ListTombstones lists objects that are to be deleted, group by group.
 func (s *Service) ListTombstones(ctx context.Context, request *adminv1.ListTombstonesRequest) (*adminv1.ListTombstonesResponse, error) {
-	answers, err := askGroups(ctx, s, "ListTombstones", request.GetGroupIds(), request.GetLimit(),
+	answers, err := askGroups(ctx, s, fanout.ListTombstonesCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ListTombstonesResponse, error) {
 			return node.ListTombstones(ctx, &nodev1.ListTombstonesRequest{GroupId: id, Limit: request.GetLimit()})
 		})
@@ -100,7 +100,7 @@ func (s *Service) TransferStatus(ctx context.Context, request *adminv1.TransferS
 
 // PlanRetention tells what the next sweeps would remove, group by group.
 func (s *Service) PlanRetention(ctx context.Context, request *adminv1.PlanRetentionRequest) (*adminv1.PlanRetentionResponse, error) {
-	answers, err := askGroups(ctx, s, "PlanRetention", request.GetGroupIds(), request.GetLimit(),
+	answers, err := askGroups(ctx, s, fanout.PlanRetentionCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.PlanRetentionResponse, error) {
 			return node.PlanRetention(ctx, &nodev1.PlanRetentionRequest{GroupId: id, Limit: request.GetLimit()})
 		})

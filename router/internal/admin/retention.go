@@ -15,12 +15,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-const (
-	approveCall = "ApproveRetention"
-	undoCall    = "UndoRetention"
-	removeCall  = "RemoveBlocks"
-	removalMax  = 1000
-)
+const removalMax = 1000
 
 // ApproveRetention tells groups that retention may go as far as it asks. Each group
 // stands for itself: those that did not hear it are listed with the reason.
@@ -29,10 +24,10 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
 		return nil, status.Error(codes.InvalidArgument, "an approval is for a period, and up to a moment")
 	}
-	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, approveCall, "retention asks for approvals"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "retention asks for approvals"); err != nil {
 		return nil, err
 	}
-	answers, err := askGroups(ctx, s, approveCall, request.GetGroupIds(), 0,
+	answers, err := askGroups(ctx, s, fanout.ApproveRetentionCall, request.GetGroupIds(), 0,
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ApproveRetentionResponse, error) {
 			return node.ApproveRetention(ctx, &nodev1.ApproveRetentionRequest{GroupId: id, Approval: approval, DryRun: request.GetDryRun()})
 		})
@@ -51,10 +46,10 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	if request.GetSince() <= 0 {
 		return nil, status.Error(codes.InvalidArgument, "say since when removals are to be undone")
 	}
-	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, undoCall, "removals can be undone"); err != nil {
+	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.UndoRetentionCall, "removals can be undone"); err != nil {
 		return nil, err
 	}
-	answers, err := askGroups(ctx, s, undoCall, request.GetGroupIds(), 0,
+	answers, err := askGroups(ctx, s, fanout.UndoRetentionCall, request.GetGroupIds(), 0,
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.UndoRetentionResponse, error) {
 			return node.UndoRetention(ctx, &nodev1.UndoRetentionRequest{GroupId: id, Since: request.GetSince(), DryRun: request.GetDryRun()})
 		})
@@ -93,11 +88,11 @@ func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequ
 	if !utf8.ValidString(blocks.GetTenant()) {
 		return nil, status.Errorf(codes.InvalidArgument, "the tenant %.64q is not UTF-8", blocks.GetTenant())
 	}
-	if err := s.needsFormat(ctx, feature, removeCall, "blocks can be removed"); err != nil {
+	if err := s.needsFormat(ctx, feature, fanout.RemoveBlocksCall, "blocks can be removed"); err != nil {
 		return nil, err
 	}
 	response := &adminv1.RemoveBlocksResponse{}
-	err := s.fanout.Run(ctx, removeCall, s.options.LongBudget, []fanout.Span{fanout.PointSpan(blocks.GetTenant(), blocks.GetShard())},
+	err := s.fanout.Run(ctx, fanout.RemoveBlocksCall, s.options.LongBudget, []fanout.Span{fanout.PointSpan(blocks.GetTenant(), blocks.GetShard())},
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := method(node, ctx, &nodev1.RemoveBlocksRequest{GroupId: p.Group, Range: p.Refs[0], Blocks: blocks})
 			return func() error { response.Outcome = answer.GetOutcome(); return nil }, err

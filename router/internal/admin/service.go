@@ -171,7 +171,9 @@ type groupAnswer[A any] struct {
 
 // askGroups asks groups at the same time, in the answer by id. A group that cannot
 // be asked is listed with the reason: an operator looks at a broken cluster, too.
-func askGroups[A interface{ SizeVT() int }](ctx context.Context, s *Service, name string, ids []uint64, limit uint32, call groupCall[A]) ([]groupAnswer[A], error) {
+func askGroups[A interface{ SizeVT() int }](
+	ctx context.Context, s *Service, call fanout.Call, ids []uint64, limit uint32, ask groupCall[A],
+) ([]groupAnswer[A], error) {
 	if limit > listLimitMax {
 		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, at most %d are listed", limit, listLimitMax)
 	}
@@ -179,7 +181,7 @@ func askGroups[A interface{ SizeVT() int }](ctx context.Context, s *Service, nam
 	defer cancel()
 	m, err := s.fanout.Source.Await(inner)
 	if err != nil {
-		return nil, s.fanout.Ended(ctx, inner, name, err)
+		return nil, s.fanout.Ended(ctx, inner, call.Name, err)
 	}
 	ids = slices.Clone(ids)
 	for _, id := range ids {
@@ -203,8 +205,8 @@ func askGroups[A interface{ SizeVT() int }](ctx context.Context, s *Service, nam
 		all.Go(func() {
 			limited, cancel := context.WithTimeout(inner, statusTimeout)
 			defer cancel()
-			err := s.fanout.Group(limited, name, id, calls, nil, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-				answer, err := call(ctx, node, id)
+			err := s.fanout.Group(limited, call, id, calls, nil, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
+				answer, err := ask(ctx, node, id)
 				if err == nil {
 					answers[i].answer = answer
 					size.Add(int64(answer.SizeVT()))
@@ -227,7 +229,7 @@ func askGroups[A interface{ SizeVT() int }](ctx context.Context, s *Service, nam
 }
 
 // mapSays tells whether something holds of the cluster. A map that denies it may be late, and is read once more.
-func (s *Service) mapSays(ctx context.Context, call string, holds func(*clusterv1.Cluster) bool) (bool, error) {
+func (s *Service) mapSays(ctx context.Context, call fanout.Call, holds func(*clusterv1.Cluster) bool) (bool, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
 	for attempt := range 2 {
@@ -239,14 +241,14 @@ func (s *Service) mapSays(ctx context.Context, call string, holds func(*clusterv
 			err = s.fanout.Source.Refresh(inner)
 		}
 		if err != nil {
-			return false, s.fanout.Ended(ctx, inner, call, err)
+			return false, s.fanout.Ended(ctx, inner, call.Name, err)
 		}
 	}
 	return false, nil
 }
 
 // needsFormat refuses what a cluster cannot do that older releases may belong to: they do not know the command.
-func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, call, what string) error {
+func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, call fanout.Call, what string) error {
 	if has, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return c.Supports(feature) }); has || err != nil {
 		return err
 	}

@@ -38,8 +38,8 @@ func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) t
 		return 0
 	}
 	bound := j.first << timeouts
-	if led(j.name) {
-		bound = j.giveUps.after(groupCall{group, j.name}, bound)
+	if j.call.toLeader() {
+		bound = j.giveUps.after(groupCall{group, j.call.Name}, bound)
 	}
 	if time.Until(deadline) < bound+tooLate {
 		return 0
@@ -48,12 +48,12 @@ func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) t
 }
 
 // firstBound is the bound of a request's first attempts.
-func firstBound(ctx context.Context, name string) time.Duration {
+func firstBound(ctx context.Context, call Call) time.Duration {
 	deadline, ok := ctx.Deadline()
 	switch {
-	case !ok || once(name):
+	case !ok || call.once:
 		return 0
-	case led(name):
+	case call.toLeader():
 		return max(shortestWrite, time.Until(deadline)/5)
 	default:
 		return max(shortestRead, time.Until(deadline)/3)
@@ -66,14 +66,14 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 	if err := j.enter(ctx); err != nil {
 		return "", err
 	}
-	node, ok := j.replicas.choose(m, m.Group(p.Group), j.name, a)
+	node, ok := j.replicas.choose(m, m.Group(p.Group), j.call, a)
 	if !ok {
 		j.leave()
 		return "", j.judged(status.Error(codes.Unavailable, "no replica is known"))
 	}
 	bound := j.bound(ctx, p.Group, len(askable(m.Group(p.Group))), a.timeouts)
 	var r result
-	if hedged(j.name) && len(askable(m.Group(p.Group))) > 1 {
+	if j.call.hedged() && len(askable(m.Group(p.Group))) > 1 {
 		r = j.hedge(ctx, m, p, node, a, bound)
 	} else {
 		r = j.send(ctx, m, p, node, bound)
@@ -87,7 +87,7 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 
 // judged counts an attempt's end.
 func (j *job) judged(err error) error {
-	j.metrics.attempts.WithLabelValues(j.name, judge(err).outcome).Inc()
+	j.metrics.attempts.WithLabelValues(j.call.Name, judge(err).outcome).Inc()
 	return err
 }
 
@@ -119,7 +119,7 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 		r.err = status.Errorf(codes.Unavailable, "node %s: %v", node, err)
 		return r
 	}
-	if hedged(j.name) {
+	if j.call.hedged() {
 		p.received = j.metrics.received.WithLabelValues(m.Node(node).GetZone())
 	}
 	calls := j.replicas.underWay(node)
@@ -131,17 +131,17 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 		limited, cancel = context.WithTimeout(ctx, bound)
 	}
 	defer cancel()
-	limited, span := j.tracing.call(limited, j.name, p.Group, node)
+	limited, span := j.tracing.call(limited, j.call.Name, p.Group, node)
 	r.take, r.err = j.ask(limited, client, p)
 	r.took = time.Since(start)
 	if r.err != nil {
 		r.take = nil
-	} else if led(j.name) {
-		j.giveUps.took(groupCall{p.Group, j.name}, r.took)
+	} else if j.call.toLeader() {
+		j.giveUps.took(groupCall{p.Group, j.call.Name}, r.took)
 	}
 	if j.late(ctx, bound, r.err) {
 		r.err = &lateError{node, r.took}
-		if led(j.name) {
+		if j.call.toLeader() {
 			j.giveUps.spend()
 		}
 	}
@@ -173,13 +173,13 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			r := result{node: node}
 			defer func() { results <- r }()
 			defer j.leave()
-			defer j.background.Recover(panicText, j.name, &r.err)
+			defer j.background.Recover(panicText, j.call.Name, &r.err)
 			growStack(0)
 			r = j.send(ctx, m, p, node, bound)
 		}()
 	}
 	launch(first, bound)
-	timer := time.NewTimer(j.hedges.delay(j.name))
+	timer := time.NewTimer(j.hedges.delay(j.call.Name))
 	defer timer.Stop()
 	second, flying := "", 1
 	for {
@@ -192,7 +192,7 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 		case r := <-results:
 			flying--
 			if r.err == nil {
-				j.hedges.took(j.name, time.Since(start))
+				j.hedges.took(j.call.Name, time.Since(start))
 				j.hedgeEnded(m, p, first, second, r, time.Since(start), flying > 0)
 				return r
 			}
@@ -202,7 +202,7 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			}
 			// The other one may do better.
 			if _ = j.judged(r.err); v.action == elsewhere {
-				j.replicas.failed(m, j.name, p.Group, r.node, r.err)
+				j.replicas.failed(m, j.call, p.Group, r.node, r.err)
 			}
 		}
 	}
@@ -230,7 +230,7 @@ func (j *job) second(m *clusterv1.Map, p Part, first string, a attempt) string {
 	}
 	if !j.hedges.allow() {
 		j.leave()
-		j.metrics.hedges.WithLabelValues(j.name, "refused").Inc()
+		j.metrics.hedges.WithLabelValues(j.call.Name, "refused").Inc()
 		return ""
 	}
 	return node
@@ -243,10 +243,10 @@ func (j *job) hedgeEnded(m *clusterv1.Map, p Part, first, second string, won res
 	case second == "":
 		return
 	case won.node != second:
-		j.metrics.hedges.WithLabelValues(j.name, "lost").Inc()
+		j.metrics.hedges.WithLabelValues(j.call.Name, "lost").Inc()
 		return
 	}
-	j.metrics.hedges.WithLabelValues(j.name, "won").Inc()
+	j.metrics.hedges.WithLabelValues(j.call.Name, "won").Inc()
 	if open && won.took*2 < elapsed {
 		j.replicas.overtaken(m, p.Group, first)
 	}

@@ -34,50 +34,6 @@ const immediateReroutes = 3
 // How long other replicas are asked after one refused a read since it is overloaded.
 const overloadPatience = 500 * time.Millisecond
 
-// Calls that leaders take best, or alone.
-const (
-	AddBlockCall  = "AddBlock"
-	ReportCall    = "PollCompaction/reports"
-	OfferCall     = "PollCompaction/offer"
-	ProbeCall     = "PollCompaction/probe"
-	ControlCall   = "ControlCompaction"
-	OperateCall   = "Operate"
-	StateCall     = "ClusterState"
-	RebalanceCall = "PlanRebalance"
-	PlacementCall = "DescribePlacement"
-	WaitingCall   = "TransferStatus"
-	ImportCall    = "ImportTombstones"
-)
-
-// once tells whether a call is never given up for another one: what it did would
-// be lost.
-func once(call string) bool { return call == OfferCall || call == ProbeCall }
-
-// leading tells whether only the leader answers a call.
-func leading(call string) bool {
-	switch call {
-	case ReportCall, OfferCall, ProbeCall, OperateCall, StateCall, RebalanceCall, PlacementCall:
-		return true
-	}
-	return false
-}
-
-// led tells whether a call goes to the group's leader, if that is known. Nodes of
-// older releases answer a WaitingCall although they do not lead.
-func led(call string) bool {
-	return leading(call) || call == AddBlockCall || call == ControlCall || call == WaitingCall || call == ImportCall
-}
-
-// hedged tells whether a second replica may be asked while the first one takes
-// its time: reads only.
-func hedged(call string) bool {
-	switch call {
-	case "GetBlockMetadata", "QueryMetadata", "QueryMetadataLabels", "GetTenants", "GetTenant":
-		return true
-	}
-	return false
-}
-
 // Span is a part of the hash space that a request touches.
 type Span struct {
 	Keyspace clusterv1.Keyspace
@@ -147,24 +103,24 @@ func New(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Grou
 
 // Run asks the owner of every point of the spans, each exactly once with
 // success, or returns a public error (see edge). The budget bounds all of it.
-func (f *Fanout) Run(ctx context.Context, name string, budget time.Duration, spans []Span, ask Ask) error {
-	return f.Rounds(ctx, name, budget, spans, nil, func() ([]Span, error) { return nil, nil }, ask)
+func (f *Fanout) Run(ctx context.Context, call Call, budget time.Duration, spans []Span, ask Ask) error {
+	return f.Rounds(ctx, call, budget, spans, nil, func() ([]Span, error) { return nil, nil }, ask)
 }
 
 // Rounds is Run, and then again, within the same budget, with the spans that next
 // returns, until it returns none. No answer of a round is taken in after its end.
 // The calls are added to the cost, which may be nil.
-func (f *Fanout) Rounds(ctx context.Context, name string, budget time.Duration, spans []Span, cost *Cost, next func() ([]Span, error), ask Ask) error {
+func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, spans []Span, cost *Cost, next func() ([]Span, error), ask Ask) error {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
-	j := &job{Fanout: f, name: name, ask: ask, cost: cost, slots: make(chan struct{}, f.limit), first: firstBound(inner, name)}
+	j := &job{Fanout: f, call: call, ask: ask, cost: cost, slots: make(chan struct{}, f.limit), first: firstBound(inner, call)}
 	for len(spans) > 0 {
 		err := j.serve(inner, spans, backoff.Backoff{})
 		if err == nil {
 			spans, err = next()
 		}
 		if err != nil {
-			return f.edge(ctx, inner, name, err)
+			return f.edge(ctx, inner, call.Name, err)
 		}
 	}
 	return nil
@@ -173,11 +129,11 @@ func (f *Fanout) Rounds(ctx context.Context, name string, budget time.Duration, 
 // RunEach is Run for requests whose parts stand for themselves: a failure of one
 // part does not end the others, and is handed to lost with the spans that stay
 // unanswered. lost may be called concurrently.
-func (f *Fanout) RunEach(ctx context.Context, name string, spans []Span, ask Ask, lost func([]Span, error)) {
+func (f *Fanout) RunEach(ctx context.Context, call Call, spans []Span, ask Ask, lost func([]Span, error)) {
 	if len(spans) == 0 {
 		return
 	}
-	j := &job{Fanout: f, name: name, ask: ask, lost: lost, slots: make(chan struct{}, f.limit), first: firstBound(ctx, name)}
+	j := &job{Fanout: f, call: call, ask: ask, lost: lost, slots: make(chan struct{}, f.limit), first: firstBound(ctx, call)}
 	if err := j.guarded(ctx, spans, backoff.Backoff{}); err != nil {
 		lost(spans, err)
 	}
@@ -186,7 +142,7 @@ func (f *Fanout) RunEach(ctx context.Context, name string, spans []Span, ask Ask
 // job is one request under way.
 type job struct {
 	*Fanout
-	name  string
+	call  Call
 	ask   Ask
 	cost  *Cost
 	lost  func([]Span, error) // see RunEach; nil if one failure fails all
@@ -217,12 +173,12 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 		j.cost.judged(v.action)
 		switch v.action {
 		case accept:
-			j.replicas.answered(j.name, p.Group, node)
+			j.replicas.answered(j.call, p.Group, node)
 			return nil
 		case surface:
 			if nodeclient.AsStatus(err).Code() == codes.DeadlineExceeded {
 				// The replica may hang: let the next request try another.
-				j.replicas.failed(m, j.name, p.Group, node, err)
+				j.replicas.failed(m, j.call, p.Group, node, err)
 			}
 			return err
 		case repeat:
@@ -236,7 +192,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 				next, pauses, err = attempt{}, backoff.Backoff{}, nil
 			}
 		case relieve:
-			if !hedged(j.name) {
+			if !j.call.hedged() {
 				err = j.pause(ctx, p, err, pauses.Overload)
 				break
 			}
@@ -247,7 +203,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			}
 			return &overloadError{err}
 		case elsewhere:
-			j.replicas.failed(m, j.name, p.Group, node, err)
+			j.replicas.failed(m, j.call, p.Group, node, err)
 			next.tried = append(next.tried, node)
 			if v.outcome == timedOut {
 				next.timeouts++
@@ -317,7 +273,7 @@ func (j *job) divide(ctx context.Context, parts []Part, pauses backoff.Backoff) 
 
 // guarded is serve on a goroutine of our own.
 func (j *job) guarded(ctx context.Context, spans []Span, pauses backoff.Backoff) (err error) {
-	defer j.background.Recover(panicText, j.name, &err)
+	defer j.background.Recover(panicText, j.call.Name, &err)
 	return j.serve(ctx, spans, pauses)
 }
 

@@ -19,9 +19,9 @@ import (
 
 // Group sends one call to a group as such, whatever it owns: its replicas are
 // asked in turn, once each, as long as another try is allowed after an error; nil allows all.
-func (f *Fanout) Group(ctx context.Context, name string, id uint64, slots chan struct{}, again func(error) bool, ask Ask) (err error) {
-	defer f.background.Recover(panicText, name, &err)
-	j := &job{Fanout: f, name: name, ask: ask, slots: slots}
+func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan struct{}, again func(error) bool, ask Ask) (err error) {
+	defer f.background.Recover(panicText, call.Name, &err)
+	j := &job{Fanout: f, call: call, ask: ask, slots: slots}
 	m, err := f.Source.Await(ctx)
 	if err != nil {
 		return &spentError{err}
@@ -31,11 +31,11 @@ func (f *Fanout) Group(ctx context.Context, name string, id uint64, slots chan s
 		node, err := j.try(ctx, m, Part{Group: id}, attempt{tried: tried})
 		v := judge(err)
 		if v.action == accept {
-			j.replicas.answered(name, id, node)
+			j.replicas.answered(call, id, node)
 			return nil
 		}
 		if v.action == elsewhere || nodeclient.AsStatus(err).Code() == codes.DeadlineExceeded {
-			j.replicas.failed(m, j.name, id, node, err)
+			j.replicas.failed(m, j.call, id, node, err)
 		}
 		tried = append(tried, node)
 		if v.action != elsewhere || again != nil && !again(err) || len(tried) >= len(askable(m.Group(id))) || ctx.Err() != nil {
@@ -49,15 +49,15 @@ const directoryBound = 2 * time.Second
 
 // Directory has the directory's leader answer a call, or returns an error for an
 // operator. The calls must be idempotent.
-func (f *Fanout) Directory(ctx context.Context, name string, budget time.Duration, ask Ask) (err error) {
+func (f *Fanout) Directory(ctx context.Context, call Call, budget time.Duration, ask Ask) (err error) {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
-	defer f.background.Recover(panicText, name, &err)
-	j := &job{Fanout: f, name: name, ask: ask, slots: make(chan struct{}, 1), first: directoryBound}
+	defer f.background.Recover(panicText, call.Name, &err)
+	j := &job{Fanout: f, call: call, ask: ask, slots: make(chan struct{}, 1), first: directoryBound}
 	err = j.lead(inner, clusterv1.DirectoryGroup)
 	var spent *spentError
 	if code := nodeclient.AsStatus(err).Code(); err != nil && (errors.As(err, &spent) || code == codes.Canceled || code == codes.DeadlineExceeded) {
-		return f.Ended(ctx, inner, name, err)
+		return f.Ended(ctx, inner, call.Name, err)
 	}
 	if err != nil {
 		return status.Error(nodeclient.AsStatus(err).Code(), nodeclient.AsStatus(err).Message())
@@ -81,14 +81,14 @@ func (j *job) lead(ctx context.Context, group uint64) error {
 		pause := pauses.Retry
 		switch v := judge(err); v.action {
 		case accept:
-			j.replicas.answered(j.name, group, node)
+			j.replicas.answered(j.call, group, node)
 			return nil
 		case surface:
 			return err
 		case relieve:
 			pause = pauses.Overload
 		default:
-			j.replicas.failed(m, j.name, group, node, err)
+			j.replicas.failed(m, j.call, group, node, err)
 			if v.outcome == timedOut {
 				next.timeouts++
 			}

@@ -104,18 +104,18 @@ func askable(group *clusterv1.Group) []*clusterv1.Replica {
 // choose returns the node to ask: the one to ask again if it has a replica, the leader if
 // that is known and the call needs it, else one that was not tried; ok is false if the group
 // has no replica.
-func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call string, a attempt) (node string, ok bool) {
+func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call Call, a attempt) (node string, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if a.again != "" {
 		if slices.ContainsFunc(askable(group), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == a.again }) {
 			return a.again, true
 		}
-	} else if led(call) {
+	} else if call.toLeader() {
 		if leading := r.leader(m, group); leading != "" && !slices.Contains(a.tried, leading) {
 			return leading, true
 		}
-	} else if hedged(call) {
+	} else if call.hedged() {
 		if near := r.near(m, group, a.tried); near != "" {
 			return near, true
 		}
@@ -149,8 +149,8 @@ func (r *replicas) suspected(node string) bool {
 }
 
 // answered learns from an answer that only a leader can give.
-func (r *replicas) answered(call string, group uint64, node string) {
-	if leading(call) {
+func (r *replicas) answered(call Call, group uint64, node string) {
+	if call.leaderOnly() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.leads(group, node)
@@ -160,7 +160,7 @@ func (r *replicas) answered(call string, group uint64, node string) {
 // failed learns from a failure: the replica is left alone for a while, and so is
 // the whole node if it does not answer anything. A leader that failed is asked for again
 // at once.
-func (r *replicas) failed(m *clusterv1.Map, call string, group uint64, node string, err error) {
+func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string, err error) {
 	if node == "" {
 		return
 	}
@@ -176,7 +176,7 @@ func (r *replicas) failed(m *clusterv1.Map, call string, group uint64, node stri
 				r.leads(group, hint)
 			}
 		}
-		if led(call) {
+		if call.toLeader() {
 			return // a follower in good health
 		}
 	}

@@ -137,9 +137,11 @@ func (a *agreement) exhausted(reason, format string, args ...any) error {
 
 // Read runs a request until what it collected makes an answer: if strict, one that is a
 // snapshot of all streams and tenants asked for. The cost may be nil.
-func (r *Reader) Read(ctx context.Context, name string, budget time.Duration, spans []fanout.Span, strict bool, cost *fanout.Cost, into Collected, ask fanout.Ask) error {
-	a := &agreement{Reader: r, call: name, into: into, cost: cost, all: spans, strict: strict}
-	err := r.fanout.Rounds(ctx, name, budget, spans, cost, a.next,
+func (r *Reader) Read(
+	ctx context.Context, call fanout.Call, budget time.Duration, spans []fanout.Span, strict bool, cost *fanout.Cost, into Collected, ask fanout.Ask,
+) error {
+	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: spans, strict: strict}
+	err := r.fanout.Rounds(ctx, call, budget, spans, cost, a.next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			take, err := ask(ctx, node, p)
 			return func() error {
@@ -147,7 +149,7 @@ func (r *Reader) Read(ctx context.Context, name string, budget time.Duration, sp
 				return take()
 			}, err
 		})
-	r.metrics.rereads.WithLabelValues(name).Observe(float64(a.rounds))
+	r.metrics.rereads.WithLabelValues(call.Name).Observe(float64(a.rounds))
 	return err
 }
 

@@ -1,0 +1,69 @@
+package fanout
+
+// Call is a kind of request to a group, with the rules for sending it.
+type Call struct {
+	// Name labels metrics, traces and log lines.
+	Name   string
+	target target
+	// An attempt of a call with once set is never abandoned for another attempt, because what it did would be lost.
+	once bool
+}
+
+// target says which replica of a group gets a call.
+type target int
+
+const (
+	// anyReplica calls go to one replica at a time.
+	anyReplica target = iota
+	// hedgedReplica calls also go to a second replica if the first is slow. Only reads may be hedged.
+	hedgedReplica
+	// preferLeader calls go to the leader if the router knows it. Followers may answer them too.
+	preferLeader
+	// onlyLeader calls are answered by the leader alone, so a response shows who leads.
+	onlyLeader
+)
+
+// Calls for writers, queries and tenants.
+var (
+	AddBlockCall        = Call{Name: "AddBlock", target: preferLeader}
+	GetBlocksCall       = Call{Name: "GetBlockMetadata", target: hedgedReplica}
+	QueryCall           = Call{Name: "QueryMetadata", target: hedgedReplica}
+	QueryLabelsCall     = Call{Name: "QueryMetadataLabels", target: hedgedReplica}
+	GetTenantsCall      = Call{Name: "GetTenants", target: hedgedReplica}
+	GetTenantCall       = Call{Name: "GetTenant", target: hedgedReplica}
+	ListTenantStatsCall = Call{Name: "ListTenantStats"}
+	DeleteTenantCall    = Call{Name: "DeleteTenant"}
+)
+
+// Calls for the polls of compaction-workers.
+var (
+	ReportCall = Call{Name: "PollCompaction/reports", target: onlyLeader}
+	OfferCall  = Call{Name: "PollCompaction/offer", target: onlyLeader, once: true}
+	ProbeCall  = Call{Name: "PollCompaction/probe", target: onlyLeader, once: true}
+)
+
+// Calls for operators.
+var (
+	OperateCall   = Call{Name: "Operate", target: onlyLeader}
+	StateCall     = Call{Name: "ClusterState", target: onlyLeader}
+	RebalanceCall = Call{Name: "PlanRebalance", target: onlyLeader}
+	PlacementCall = Call{Name: "DescribePlacement", target: onlyLeader}
+
+	ControlCall = Call{Name: "ControlCompaction", target: preferLeader}
+	ImportCall  = Call{Name: "ImportTombstones", target: preferLeader}
+	// Nodes of older releases answer a WaitingCall although they do not lead.
+	WaitingCall = Call{Name: "TransferStatus", target: preferLeader}
+
+	CompactionStatusCall = Call{Name: "CompactionStatus"}
+	ListTombstonesCall   = Call{Name: "ListTombstones"}
+	PlanRetentionCall    = Call{Name: "PlanRetention"}
+	ApproveRetentionCall = Call{Name: "ApproveRetention"}
+	UndoRetentionCall    = Call{Name: "UndoRetention"}
+	RemoveBlocksCall     = Call{Name: "RemoveBlocks"}
+)
+
+func (c Call) hedged() bool     { return c.target == hedgedReplica }
+func (c Call) leaderOnly() bool { return c.target == onlyLeader }
+
+// toLeader reports whether the call goes to the group's leader, if the router knows it.
+func (c Call) toLeader() bool { return c.target == preferLeader || c.target == onlyLeader }
