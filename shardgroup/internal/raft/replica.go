@@ -1,5 +1,5 @@
 // Package raft runs replicas of Raft groups: it proposes, reads, follows leaders, changes members, makes
-// snapshot records, and keeps log and store together. Nobody else knows dragonboat.
+// snapshot records, and keeps log and store together. It has most of the workarounds that docs/dragonboat.md lists.
 package raft
 
 import (
