@@ -32,7 +32,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/certs"
 	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
-	"github.com/skerrydb/skerry/cmd/internal/textfile/textfiletest"
+	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/textfile"
+	"github.com/skerrydb/skerry/internal/textfile"
 )
 
 // Client says how a program calls a server that has a gate.

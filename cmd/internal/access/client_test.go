@@ -15,7 +15,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/certs"
 	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
-	"github.com/skerrydb/skerry/cmd/internal/textfile/textfiletest"
+	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 

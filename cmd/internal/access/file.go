@@ -16,7 +16,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/skerrydb/skerry/cmd/internal/textfile"
+	"github.com/skerrydb/skerry/internal/textfile"
 )
 
 const (

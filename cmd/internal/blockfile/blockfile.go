@@ -25,7 +25,7 @@ import (
 	"io"
 	"iter"
 
-	"github.com/skerrydb/skerry/cmd/internal/textfile"
+	"github.com/skerrydb/skerry/internal/textfile"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/cmd/internal/textfile/textfiletest"
+	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 

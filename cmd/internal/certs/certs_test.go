@@ -30,7 +30,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/certs"
 	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
-	"github.com/skerrydb/skerry/cmd/internal/textfile/textfiletest"
+	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
 )
 
 const never = -1

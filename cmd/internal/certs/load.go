@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/textfile"
+	"github.com/skerrydb/skerry/internal/textfile"
 )
 
 // A chain and a bundle of authorities are some kilobytes.

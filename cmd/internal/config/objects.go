@@ -12,12 +12,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/azure"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/cos"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/gcs"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/swift"
 	"github.com/skerrydb/skerry/cmd/internal/redact"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/azure"
+	"github.com/skerrydb/skerry/storage/objects/cos"
+	"github.com/skerrydb/skerry/storage/objects/gcs"
+	"github.com/skerrydb/skerry/storage/objects/swift"
 )
 
 // Backends of the object store, under Pyroscope's names.

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/textfile/textfiletest"
+	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
 )
 
 func environment(pairs ...string) func(string) (string, bool) {

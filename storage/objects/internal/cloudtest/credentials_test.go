@@ -1,6 +1,6 @@
 //go:build !nogcs && !noazure && !noswift && !nocos
 
-package clouds_test
+package cloudtest
 
 import (
 	"crypto/rand"
@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/azure"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/gcs"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/azure"
+	"github.com/skerrydb/skerry/storage/objects/gcs"
 )
 
 func file(t *testing.T, content string) string {

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/google"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/internal/rest"
-	"github.com/skerrydb/skerry/cmd/internal/textfile"
+	"github.com/skerrydb/skerry/internal/textfile"
+	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
 // The scope that all kinds of credentials take; roles say what they may do.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/skerrydb/skerry/cmd/internal/textfile/textfiletest"
+	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
 )
 
 func write(t *testing.T, content string) string {

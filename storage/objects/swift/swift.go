@@ -17,8 +17,8 @@ import (
 
 	"github.com/ncw/swift/v2"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/internal/rest"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
 // statusRateLimited is Swift's own.

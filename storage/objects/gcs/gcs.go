@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/internal/rest"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
 type service struct {

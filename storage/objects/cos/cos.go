@@ -16,8 +16,8 @@ import (
 
 	"github.com/tencentyun/cos-go-sdk-v5"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/internal/rest"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/internal/rest"
 )
 
 // service leaves signatures to the library. The library's client would bring Tencent's

@@ -1,6 +1,6 @@
 //go:build !nocos
 
-package clouds_test
+package cloudtest
 
 import (
 	"crypto/hmac"
@@ -17,8 +17,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 	"github.com/minio/minio-go/v7/pkg/signer"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/cos"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/cos"
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )
 

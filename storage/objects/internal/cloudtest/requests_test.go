@@ -1,6 +1,6 @@
 //go:build !nogcs && !noazure && !noswift && !nocos
 
-package clouds_test
+package cloudtest
 
 import (
 	"errors"

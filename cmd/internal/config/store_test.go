@@ -1,4 +1,4 @@
-package clouds_test
+package config_test
 
 import (
 	"context"
@@ -16,16 +16,7 @@ import (
 
 var store = flag.String("store", "", "file of settings that names a bucket to run the acceptance suite in")
 
-func open(t *testing.T, options objects.Options) objects.Bucket {
-	t.Helper()
-	bucket, err := objects.Open(options, prometheus.NewRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return bucket
-}
-
-// Each test has a new prefix, and empties it.
+// TestStore runs the acceptance suite in the bucket that a settings file names. Each test has a new prefix, and empties it.
 func TestStore(t *testing.T) {
 	if *store == "" {
 		t.Skip("no -store is named")
@@ -42,7 +33,10 @@ func TestStore(t *testing.T) {
 	if options.Remote != nil {
 		options.Remote.PageEntries = 3 // so that lists have many pages
 	}
-	whole := open(t, options)
+	whole, err := objects.Open(options, prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
 	objectstest.Run(t, func(t *testing.T) objects.Bucket {
 		if strings.HasPrefix(whole.String(), "swift:") && strings.Contains(t.Name(), "one_of_many") {
 			t.Skip("Swift tests the condition when a write begins: of several at once more than one may pass")

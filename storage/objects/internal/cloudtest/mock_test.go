@@ -1,6 +1,6 @@
 //go:build !nogcs && !noazure && !noswift && !nocos
 
-package clouds_test
+package cloudtest
 
 import (
 	"errors"
@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/clouds/azure"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/cos"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/gcs"
-	"github.com/skerrydb/skerry/cmd/internal/clouds/swift"
 	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/storage/objects/azure"
+	"github.com/skerrydb/skerry/storage/objects/cos"
+	"github.com/skerrydb/skerry/storage/objects/gcs"
+	"github.com/skerrydb/skerry/storage/objects/swift"
 )
 
 // No error may hold it.
