@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )

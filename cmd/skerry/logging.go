@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/netfault"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/internal/netfault"
 )
 
 // newLogger writes to standard error: standard output is for what the operator

@@ -35,3 +35,16 @@ func (p *ProgressLine) Clear() {
 		fmt.Fprint(p.Std.Err, output.ClearLine)
 	}
 }
+
+// ShowProgress runs work that reports what it does, and with how many of about how many blocks, and shows that to the user.
+func ShowProgress(std Streams, work func(progress func(what string, blocks, of uint64)) error) error {
+	line := ProgressLine{Std: std, Lines: output.ImportLineInterval, Told: time.Now()}
+	defer line.Clear()
+	return work(func(what string, blocks, of uint64) {
+		if of > 0 {
+			of = max(of, blocks) // the total was counted before the work started
+			what += fmt.Sprintf(": %s of %s blocks, %d %%", output.Thousands(blocks), output.Thousands(of), 100*blocks/of)
+		}
+		line.Write(what)
+	})
+}

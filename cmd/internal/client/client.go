@@ -21,9 +21,9 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/netfault"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	"github.com/skerrydb/skerry/cmd/internal/signpost"
+	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/proto/selector"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )

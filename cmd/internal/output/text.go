@@ -7,21 +7,11 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/skerrydb/skerry/cmd/internal/netfault"
+	"github.com/skerrydb/skerry/internal/netfault"
 )
 
 // OneLine keeps what others wrote, servers too, from spoiling the terminal.
-func OneLine(text string) string {
-	return strings.Map(func(r rune) rune {
-		switch {
-		case r == '\n' || r == '\t':
-			return ' '
-		case r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0:
-			return '?'
-		}
-		return r
-	}, strings.TrimSpace(netfault.Plain(text)))
-}
+func OneLine(text string) string { return netfault.OneLine(text) }
 
 // Printable shows nothing as a dash, and quotes what a terminal might obey. New
 // lines part the lines of a cell.

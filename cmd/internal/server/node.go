@@ -9,7 +9,9 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/shardgroup/disk"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -41,8 +43,8 @@ func (s *server) startNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	backups := &schedule{pool: s.pool, places: s.settings.Place, log: s.log.Named("backup"), dataDir: s.settings.DataDir}
-	options.BackupFolderError = backups.lastFolderError
+	backups := backup.NewSchedule(s.settings.Place, s.settings.DataDir, options.Version, s.log.Named("backup"))
+	options.BackupFolderError = backups.FolderError
 	node, err := shardgroup.Open(ctx, options, s.log, s.metrics)
 	if err != nil {
 		return err
@@ -58,14 +60,23 @@ func (s *server) startNode(ctx context.Context) error {
 	if err := node.RecoverDeadLetters(s.objects, s.settings.DeadLetters.Interval); err != nil {
 		return err
 	}
-	backups.node = node
-	s.background.Go(func() { backups.run(s.streams) })
+	s.background.Go(func() { backups.Run(s.streams, node, s.reachFrom(node)) })
 	if !s.settings.SpreadsDatasets() {
 		return nil
 	}
 	spreading := s.settings.Spread.Options()
 	spreading.Bucket = s.objects
 	return node.SpreadDatasets(spreading)
+}
+
+// reachFrom lets a backup call this node in the process, and the other nodes through the pool.
+func (s *server) reachFrom(node *shardgroup.Node) backup.Reach {
+	return func(id string) (backup.Node, error) {
+		if id == node.ID() {
+			return router.Direct(node.Service()), nil
+		}
+		return s.pool.NamedClient(node.Map().Node(id).GetApiAddress(), nodev1.Names{ClusterID: node.ClusterID(), NodeID: id}, true)
+	}
 }
 
 // nodeOptions translates the settings.

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/access"
-	"github.com/skerrydb/skerry/cmd/internal/netfault"
+	"github.com/skerrydb/skerry/internal/netfault"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )

@@ -87,6 +87,10 @@ var borders = []border{
 		reason: "it introduces planner and state machine to each other, and knows nothing of those who route to it",
 	},
 	{
+		folder: "shardgroup/backup", ours: []string{"storage/objects", "proto", "internal"},
+		reason: "it works through the node API only, so that a command and a node's schedule do the same",
+	},
+	{
 		folder: "router", ours: []string{"router", "planner/offers", "proto", "internal"},
 		reason: "it runs without state, also in a process without groups: groups are reached by their API only",
 	},

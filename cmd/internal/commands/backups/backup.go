@@ -9,14 +9,15 @@ import (
 	"io"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/build"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 const placesHelp = `A PLACE is a folder, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://) with the
@@ -65,7 +66,7 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 			}
 			return showSaved(std, c, b, began)
 		}
-		return operating(ctx, c, func(o backup.Operator, m *clusterv1.RangeMap) error {
+		return operating(ctx, c, func(o bucket.Operator, m *clusterv1.RangeMap) error {
 			store, err := places.Create(*to)
 			if err != nil {
 				return err
@@ -75,7 +76,7 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 				return err
 			}
 			if m.GetCluster().Supports(clusterv1.FeatureBackups) {
-				if _, err := o.Operate(ctx, backup.Recording(b.Record())); err != nil {
+				if _, err := o.Operate(ctx, b.Recording()); err != nil {
 					fmt.Fprintln(std.Err, "note: the backup is complete, but the cluster has no record of it:", output.OneLine(err.Error()))
 				}
 			}
@@ -94,13 +95,13 @@ func showSaved(std cli.Streams, c *client.Client, b backup.Backup, began time.Ti
 }
 
 // operating runs a function with a router that answers, and its map.
-func operating(ctx context.Context, c *client.Client, do func(backup.Operator, *clusterv1.RangeMap) error) error {
+func operating(ctx context.Context, c *client.Client, do func(bucket.Operator, *clusterv1.RangeMap) error) error {
 	conn, err := c.Dial()
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	o := backup.NewOperator(c, conn)
+	o := bucket.NewOperator(c, conn)
 	m, err := o.Map(ctx)
 	if err != nil {
 		return err
@@ -117,7 +118,7 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 			unreadable(group, why)
 		}
 	}
-	err = backup.Shown(std, func(progress backup.Progress) error {
+	err = cli.ShowProgress(std, func(progress backup.Progress) error {
 		options.Version, options.Progress = build.Read().Version, progress
 		b, err = store.Take(ctx, options)
 		return err

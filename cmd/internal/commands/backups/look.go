@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -147,7 +147,7 @@ func verify(ctx context.Context, l look) error {
 	if err != nil {
 		return err
 	}
-	if err := backup.Shown(l.std, func(progress backup.Progress) error { return b.Verify(ctx, progress) }); err != nil {
+	if err := cli.ShowProgress(l.std, func(progress backup.Progress) error { return b.Verify(ctx, progress) }); err != nil {
 		return interrupted(ctx, err)
 	}
 	v := viewOf(b)
@@ -167,7 +167,7 @@ func remove(ctx context.Context, l look) error {
 	if err != nil {
 		return err
 	}
-	if err := backup.Shown(l.std, func(progress backup.Progress) error { return store.Remove(ctx, e, progress) }); err != nil {
+	if err := cli.ShowProgress(l.std, func(progress backup.Progress) error { return store.Remove(ctx, e, progress) }); err != nil {
 		return interrupted(ctx, err)
 	}
 	return l.say(view{ID: e.ID, Name: l.name, Cluster: e.Cluster}, "removed %s", l.name)

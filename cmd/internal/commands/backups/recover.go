@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
@@ -21,6 +20,7 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 const recoverHelp = `For nodes that are lost for good. If they can come back, start them instead: then nothing
@@ -77,7 +77,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 			}
 			groups = append(groups, id)
 		}
-		return operating(ctx, r.client, func(o backup.Operator, m *clusterv1.RangeMap) error {
+		return operating(ctx, r.client, func(o bucket.Operator, m *clusterv1.RangeMap) error {
 			return r.groups(ctx, o, m, slices.Compact(slices.Sorted(slices.Values(groups))))
 		})
 	}
@@ -207,7 +207,7 @@ func (r *recovery) describe(cut *backup.Cut) error {
 }
 
 // groups puts new groups in the place of lost ones, or goes on with that.
-func (r *recovery) groups(ctx context.Context, o backup.Operator, m *clusterv1.RangeMap, lost []uint64) error {
+func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.RangeMap, lost []uint64) error {
 	if err := r.takeOver.CheckAccess(ctx, r.client); err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (r *recovery) replaced(ctx context.Context, m *clusterv1.RangeMap, lost []u
 	return !slices.ContainsFunc(lost, func(id uint64) bool { return has(m, id) || !has(b.GetMap(), id) })
 }
 
-func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup) error {
+func (r *recovery) fill(ctx context.Context, o bucket.Operator, b backup.Backup) error {
 	m, err := o.Map(ctx)
 	restored := m.GetCluster().GetRestoration()
 	if restored.GetBackupId() != b.GetId() {
@@ -286,7 +286,7 @@ func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup)
 		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, restored.GetGroupIds()...); err != nil {
 			r.say("warning: %v; skerry rebuild tries again", err)
 		}
-		err = backup.Shown(r.std, func(progress backup.Progress) error { return b.Load(ctx, backup.Through(o.Admin), m, progress) })
+		err = cli.ShowProgress(r.std, func(progress backup.Progress) error { return b.Load(ctx, backup.Through(o.Admin), m, progress) })
 	}
 	if err == nil {
 		_, err = o.Operate(ctx, backup.Advance(b.GetId(), clusterv1.Restoration_STATE_LOADED))
@@ -296,9 +296,9 @@ func (r *recovery) fill(ctx context.Context, o backup.Operator, b backup.Backup)
 	}
 	r.say("new: %s", nodev1.GroupNames(restored.GetGroupIds()))
 	if r.takeOver.Wanted() {
-		fmt.Fprint(r.std.Out, b.Loaded())
+		fmt.Fprint(r.std.Out, bucket.Loaded(b))
 		return r.takeOver.Catch(ctx, r.std, r.client)
 	}
-	_, err = fmt.Fprint(r.std.Out, b.Restored())
+	_, err = fmt.Fprint(r.std.Out, bucket.Restored(b))
 	return err
 }

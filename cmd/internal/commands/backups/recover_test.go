@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 func TestForceExemptsOnlyUnreadableGroups(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
@@ -23,6 +22,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
@@ -62,7 +62,7 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 			}
 			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))
 		}
-		next := b.Restored()
+		next := bucket.Restored(b)
 		if takeOver.Wanted() {
 			next = ""
 		}
@@ -118,11 +118,11 @@ func (r *soleRestore) run(ctx context.Context, dir string) error {
 
 func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *clusterv1.RangeMap) error {
 	founders := map[string]nodev1.NodeServiceClient{node.ID(): router.Direct(node.Service())}
-	err := backup.Shown(r.std, func(progress backup.Progress) error { return r.backup.Fill(ctx, founders, first, progress) })
+	err := cli.ShowProgress(r.std, func(progress backup.Progress) error { return r.backup.Fill(ctx, founders, first, progress) })
 	if err != nil || !r.takeOver.Wanted() {
 		return err
 	}
-	fmt.Fprint(r.std.Out, r.backup.Loaded())
+	fmt.Fprint(r.std.Out, bucket.Loaded(r.backup))
 	r.tookOver = true
 	// The node needs the bucket for the owner record. Dead letters wait for the server, since this directory may yet be discarded.
 	if err := node.RecoverDeadLetters(r.takeOver.Bucket(), 0); err != nil {
@@ -149,7 +149,7 @@ func setUpFinish(set *flag.FlagSet) cli.Action {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return operating(ctx, c, func(o backup.Operator, m *clusterv1.RangeMap) error {
+		return operating(ctx, c, func(o bucket.Operator, m *clusterv1.RangeMap) error {
 			outcome, err := o.Finish(ctx, m.GetCluster().GetRestoration())
 			if err != nil {
 				return err

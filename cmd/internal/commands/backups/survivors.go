@@ -14,12 +14,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/signpost"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // retirePatience is what a node may take to stop, and to start empty.
@@ -237,7 +238,7 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 // retire returns once the node at an address is not of the old cluster any more.
 func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, why string) error {
 	accepted := false
-	err := backup.Insist(ctx, retirePatience, func() error {
+	err := retry.Transient(ctx, retirePatience, func() error {
 		ctx, cancel := context.WithTimeout(ctx, retirePatience)
 		defer cancel()
 		switch p, err := r.greet(ctx, address); {

@@ -10,7 +10,6 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc/codes"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/rebuild"
@@ -27,8 +26,8 @@ func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, 
 	return answer.GetOutcome().GetRemoved(), err
 }
 
-func (i *clusterIndex) restorer() backup.Operator {
-	return backup.Operator{Client: i.operator, Admin: i.admin}
+func (i *clusterIndex) restorer() Operator {
+	return Operator{Client: i.operator, Admin: i.admin}
 }
 
 // afterRestore has a rebuild catch up, if the cluster waits for that. It returns the restoration then.
@@ -42,7 +41,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	case err != nil:
 		return nil, err
 	case r.Loading():
-		return nil, backup.ErrLoading
+		return nil, ErrLoading
 	case !r.Open() && dropAbsent:
 		return nil, flags.Usagef("-drop-absent is only for a cluster that was just restored")
 	case !r.Open():

@@ -12,16 +12,17 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/flags"
 	"github.com/skerrydb/skerry/cmd/internal/output"
 	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -181,12 +182,12 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 
 // awaitLoaded returns the cluster's restoration. Without a leader of the directory, a router reports its own map, which may be late.
 func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
-	_ = backup.Insist(ctx, loadedTimeout, func() error { // err has the same error, worded for people
+	_ = retry.Transient(ctx, loadedTimeout, func() error { // err has the same error, worded for people
 		var m *clusterv1.RangeMap
 		m, err = i.restorer().Map(ctx)
 		restoration = m.GetCluster().GetRestoration()
 		if restoration.Loading() {
-			err = backup.ErrLoading
+			err = ErrLoading
 		}
 		if err == nil || noOperatorAccess(err) {
 			return nil

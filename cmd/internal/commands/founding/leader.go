@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -21,7 +21,7 @@ type directory struct {
 // operate repeats a request while leaders change.
 func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) error {
 	request.Actor = client.Actor()
-	return backup.Insist(ctx, d.waitTimeout, func() (err error) {
+	return retry.Transient(ctx, d.waitTimeout, func() (err error) {
 		for _, founder := range d.founders {
 			err = d.operateAt(ctx, founder, request)
 			if leader := leaderIn(err); leader != "" {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
-	"github.com/skerrydb/skerry/cmd/internal/netfault"
 	"github.com/skerrydb/skerry/cmd/internal/signpost"
+	"github.com/skerrydb/skerry/internal/netfault"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 

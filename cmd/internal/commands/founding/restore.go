@@ -8,12 +8,12 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // Restore creates the successor of the backup's cluster from waiting nodes, and fills it; or goes on with that.
@@ -28,7 +28,7 @@ func Restore(ctx context.Context, std cli.Streams, c client.Client, addresses []
 func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	b, err := i.places.Backup(ctx, i.restore)
 	if err = cmp.Or(err, b.Whole()); err == nil {
-		err = backup.Shown(std, func(progress backup.Progress) error { return b.Verify(ctx, progress) })
+		err = cli.ShowProgress(std, func(progress backup.Progress) error { return b.Verify(ctx, progress) })
 	}
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
@@ -97,14 +97,14 @@ func (i *initialization) fill(ctx context.Context, std cli.Streams, peers *peers
 		if err := d.load(ctx, std, plan.layout); err != nil {
 			return fmt.Errorf("%w; the restore is not complete: repeat this command, it goes on where it was", err)
 		}
-		outcome = i.backup.Restored()
+		outcome = bucket.Restored(*i.backup)
 	}
 	if i.takeOver.Wanted() {
-		fmt.Fprint(std.Out, i.backup.Loaded())
+		fmt.Fprint(std.Out, bucket.Loaded(*i.backup))
 		return i.takeOver.Catch(ctx, std, i.clientOf(nodes[0]))
 	}
 	if i.supersedes {
-		if err := d.operate(ctx, backup.TakingOver(i.reason)); err != nil {
+		if err := d.operate(ctx, bucket.TakingOver(i.reason)); err != nil {
 			return fmt.Errorf("the backup is loaded, but the cluster has not taken over its bucket: %s; repeat this command", status.Convert(err).Message())
 		}
 	}
@@ -114,7 +114,7 @@ func (i *initialization) fill(ctx context.Context, std cli.Streams, peers *peers
 
 func (d directory) load(ctx context.Context, std cli.Streams, first *clusterv1.RangeMap) error {
 	reach := func(id string) (backup.Node, error) { return d.founders[id], nil }
-	if err := backup.Shown(std, func(progress backup.Progress) error { return d.backup.Load(ctx, reach, first, progress) }); err != nil {
+	if err := cli.ShowProgress(std, func(progress backup.Progress) error { return d.backup.Load(ctx, reach, first, progress) }); err != nil {
 		return err
 	}
 	return d.operate(ctx, backup.Advance(d.backup.GetId(), clusterv1.Restoration_STATE_LOADED))

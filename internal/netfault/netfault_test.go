@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/skerrydb/skerry/cmd/internal/netfault"
+	"github.com/skerrydb/skerry/internal/netfault"
 )
 
 // TestPlainOfGRPC lets gRPC itself fail: its words may change with its releases.

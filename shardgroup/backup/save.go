@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -96,7 +97,7 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 		return Backup{}, err
 	}
 	b := Backup{&nodev1.Manifest{
-		Id: cut.At.UTC().Format(idLayout), TakenAt: cut.At.UnixNano(), Version: w.Version, Kind: w.Kind, Map: m, Missing: cut.Missing, Survivors: w.Survivors,
+		Id: cut.at.UTC().Format(idLayout), TakenAt: cut.at.UnixNano(), Version: w.Version, Kind: w.Kind, Map: m, Missing: cut.Missing, Survivors: w.Survivors,
 	}, s}
 	w.blocks, w.all, w.damaged = 0, 0, nil
 	for _, group := range slices.Sorted(maps.Keys(cut.owned)) {
@@ -160,7 +161,7 @@ func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error
 func (w *writer) read(ctx context.Context, request *nodev1.ReadTableRequest, take func(*nodev1.ReadTableResponse)) error {
 	for len(request.GetSpans()) > 0 {
 		var answer *nodev1.ReadTableResponse
-		if err := Insist(ctx, pinTimeout, func() (err error) {
+		if err := retry.Transient(ctx, pinTimeout, func() (err error) {
 			answer, err = call(ctx, w.Reach, readTimeout, Node.ReadTable, request)
 			return err
 		}); err != nil || answer.GetTable() == nil {
@@ -190,7 +191,7 @@ func (w *writer) store(ctx context.Context, b Backup, answer *nodev1.ReadTableRe
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case errors.Is(err, ErrDamaged):
+	case errors.Is(err, errDamaged):
 		delete(w.stored, t.GetName())
 		w.damaged = fmt.Errorf("%w: %w", errAgain, err)
 	case err != nil:
@@ -201,9 +202,4 @@ func (w *writer) store(ctx context.Context, b Backup, answer *nodev1.ReadTableRe
 	w.blocks += t.GetBlocks()
 	w.Progress("saving", w.blocks, w.all)
 	return nil
-}
-
-// Record is what the directory keeps of the backup.
-func (b Backup) Record() *clusterv1.BackupRecord {
-	return &clusterv1.BackupRecord{Id: b.GetId(), Place: b.Store.Place, TakenAt: b.GetTakenAt()}
 }

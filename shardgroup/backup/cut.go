@@ -29,7 +29,6 @@ type Cut struct {
 	Map *clusterv1.RangeMap
 	// Groups of which the furthest replica counts, whatever it lacks.
 	Lost []uint64
-	At   time.Time
 	// By group. A lost one may have none.
 	States map[uint64]*nodev1.PinnedGroup
 	// Points of lost groups that no state has.
@@ -44,6 +43,7 @@ type Cut struct {
 	unreadable map[replicaName]unreadableReplica
 	unpinned   []*nodev1.PinnedGroup
 
+	at       time.Time
 	reach    Reach
 	session  string
 	nodes    []string
@@ -57,7 +57,7 @@ func NewCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 }
 
 func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint64, unreadable map[replicaName]unreadableReplica) (*Cut, error) {
-	c := &Cut{Map: m, Lost: lost, At: time.Now(), States: map[uint64]*nodev1.PinnedGroup{}, unreadable: unreadable, reach: reach, session: rand.Text()}
+	c := &Cut{Map: m, Lost: lost, at: time.Now(), States: map[uint64]*nodev1.PinnedGroup{}, unreadable: unreadable, reach: reach, session: rand.Text()}
 	ctx, c.stop = context.WithCancel(ctx)
 	for _, node := range m.GetNodes() {
 		if !node.Gone() {

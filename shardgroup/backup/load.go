@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -190,7 +191,7 @@ func (l *loader) send(ctx context.Context, f *feed) error {
 				return cmp.Or(ctx.Err(), fmt.Errorf("group %d was filled with other items: go on with the release that began the restore", id))
 			}
 			step.Position, step.Items = has.GetPosition(), step.GetItems()[has.GetPosition()-step.GetPosition():]
-			if err := Insist(ctx, stepPatience, func() error {
+			if err := retry.Transient(ctx, stepPatience, func() error {
 				request := &nodev1.RestoreGroupRequest{NodeId: voters[turn%len(voters)].GetNodeId(), GroupId: id, Step: step}
 				answer, err := call(ctx, l.reach, stepTimeout, Node.RestoreGroup, request)
 				if has = answer.GetProgress(); err != nil {

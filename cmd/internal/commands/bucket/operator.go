@@ -1,22 +1,28 @@
-package backup
+package bucket
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-// Operator is a command's way to a router.
+// Operator makes the calls to a router that the commands for backups, restores and rebuilds share.
 type Operator struct {
 	Client *client.Client
 	Admin  adminv1.AdminServiceClient
@@ -43,7 +49,7 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 // insist is Operate for a request that may be repeated. It outlasts an election.
 func (o Operator) insist(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
-	_ = Insist(ctx, 3*o.Client.Timeout, func() error { // last has the same error, worded for people
+	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // last has the same error, worded for people
 		_, last = o.Operate(ctx, request)
 		if failed := (*client.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()
@@ -73,7 +79,7 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 	if len(groups) == 0 {
 		return err
 	}
-	err = Insist(ctx, o.Client.Timeout, func() error {
+	err = retry.Transient(ctx, o.Client.Timeout, func() error {
 		answer, err := client.Call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
 		if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status.Code() == codes.FailedPrecondition {
 			return status.Error(codes.Unavailable, failed.Status.Message()) // the router's map may be late
@@ -104,7 +110,7 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	}
 	// An interruption between the two steps would leave compaction paused, with no restore open that explains it.
 	ctx = context.WithoutCancel(ctx)
-	if err := o.insist(ctx, Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
+	if err := o.insist(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
 	}
 	if r.GetPaused() {
@@ -126,4 +132,32 @@ func (o Operator) Finished(ctx context.Context) (string, error) {
 		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
 	}
 	return "the restore is complete; compaction goes on", nil
+}
+
+// TakingOver asks the cluster to make itself the owner of its bucket.
+func TakingOver(reason string) *nodev1.OperateRequest {
+	action := &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
+	return &nodev1.OperateRequest{RequestId: []byte(rand.Text()[:16]), Reason: reason, Action: action}
+}
+
+// Loaded is the line that tells a command's user what a backup has restored.
+func Loaded(b backup.Backup) string {
+	blocks, _ := backup.Sum(b.Tables())
+	return fmt.Sprintf("restored %s from backup %s\n", output.Plural(blocks, "block"), b.GetId())
+}
+
+// Restored is Loaded, and what is left to do.
+func Restored(b backup.Backup) string {
+	r := b.Restoration(nil, "")
+	since := ""
+	if r.GetSince() > 0 {
+		since = " -since " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
+	}
+	return fmt.Sprintf(`%s
+Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
+that, and makes this cluster the bucket's owner: do not run it for a copy beside a live cluster. Add -addr, and the
+nodes' -storage settings:
+
+  skerry rebuild%s
+`, Loaded(b), since)
 }

@@ -1,4 +1,4 @@
-package server
+package backup
 
 import (
 	"context"
@@ -10,13 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/cmd/internal/backup"
-	"github.com/skerrydb/skerry/cmd/internal/build"
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/internal/netfault"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/router"
-	"github.com/skerrydb/skerry/shardgroup"
 )
 
 // Both are shorter if the schedule is tighter.
@@ -30,14 +26,24 @@ const (
 // folderTimeout bounds the wait for a check of the folder.
 const folderTimeout = 20 * time.Second
 
-// schedule makes the backups that the cluster's settings ask for, while the node leads the directory. When the last one
-// was is in the map, so the next leader goes on from there.
-type schedule struct {
-	node    *shardgroup.Node
-	pool    *router.Pool
-	places  backup.Places
-	log     *zap.Logger
+// Host is the node that runs a Schedule. A shardgroup.Node is one.
+type Host interface {
+	Map() *clusterv1.Map
+	LeaderEpoch(groupID uint64) uint64
+	Service() nodev1.NodeServiceServer
+}
+
+// Schedule makes the backups that the cluster's settings ask for, while the node leads the directory. The map has the
+// time of the last backup, so the next leader goes on from there.
+type Schedule struct {
+	places  Places
 	dataDir string
+	version string
+	log     *zap.Logger
+
+	// Run sets these.
+	node  Host
+	reach Reach
 
 	// The time and the error of the last check of the folder.
 	watched     time.Time
@@ -51,7 +57,14 @@ type schedule struct {
 	triedPlace  string
 }
 
-func (s *schedule) run(ctx context.Context) {
+// NewSchedule returns the schedule of a node, given the node's data directory and release.
+func NewSchedule(places Places, dataDir, version string, log *zap.Logger) *Schedule {
+	return &Schedule{places: places, dataDir: dataDir, version: version, log: log}
+}
+
+// Run follows the schedule until the context ends. Call it once.
+func (s *Schedule) Run(ctx context.Context, node Host, reach Reach) {
+	s.node, s.reach = node, reach
 	look := time.NewTicker(time.Second)
 	defer look.Stop()
 	for {
@@ -71,35 +84,35 @@ func (s *schedule) run(ctx context.Context) {
 		}
 		if err := s.backUp(ctx, cluster); err != nil && ctx.Err() == nil {
 			s.log.Error("a backup failed, will try again", zap.Error(err))
-			s.record(ctx, &clusterv1.BackupRecord{Error: output.OneLine(err.Error())})
+			s.record(ctx, recording(&clusterv1.BackupRecord{Error: netfault.OneLine(err.Error())}))
 		}
 		s.tried, s.triedPlace = time.Now(), cluster.GetSettings().GetBackupTo()
 	}
 }
 
 // watchFolder checks the folder on every node, so that doctor reports one that is not shared before the leader changes.
-func (s *schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) {
+func (s *Schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) {
 	if time.Since(s.watched) < min(cluster.GetSettings().BackupEveryOrDefault(), folderInterval) {
 		return
 	}
 	s.watched = time.Now()
 	text := ""
 	if err := s.checkFolder(ctx, cluster); err != nil && !cluster.MayBeCopy() {
-		text = output.OneLine(err.Error())
+		text = netfault.OneLine(err.Error())
 	}
 	s.folderError.Store(&text)
 }
 
 // checkFolder runs the check in a goroutine that nobody waits for at a stop, because a call to a hung network volume
 // cannot be interrupted. While one check of a place hangs, no other begins.
-func (s *schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
+func (s *Schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place := cluster.GetSettings().GetBackupTo()
 	hangs := fmt.Errorf("the folder %s has not answered for %s: check its volume", place, folderTimeout)
 	if s.overdue != nil && len(s.overdue) == 0 && s.overduePlace == place {
 		return hangs
 	}
 	result := make(chan error, 1)
-	go func() { result <- s.places.CheckFolder(ctx, cluster) }()
+	go func() { result <- s.places.checkFolder(ctx, cluster) }()
 	select {
 	case err := <-result:
 		return err
@@ -111,8 +124,8 @@ func (s *schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) 
 	}
 }
 
-// lastFolderError returns the result of the last check of the folder, for the node's reports.
-func (s *schedule) lastFolderError() string {
+// FolderError returns the result of the last check of the folder, for the node's reports.
+func (s *Schedule) FolderError() string {
 	if text := s.folderError.Load(); text != nil {
 		return *text
 	}
@@ -121,7 +134,7 @@ func (s *schedule) lastFolderError() string {
 
 // due goes by the schedule's own place: a backup to another one does not count. A restored cluster has inherited the
 // place, and leaves it alone while the original may still be in use.
-func (s *schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
+func (s *Schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
 	place, every, last := cluster.GetSettings().GetBackupTo(), cluster.GetSettings().BackupEveryOrDefault(), cluster.GetBackup()
 	if place == "" || cluster.GetRestoration().Loading() || cluster.MayBeCopy() {
 		return false
@@ -132,7 +145,7 @@ func (s *schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
 	return last.GetPlace() != place || now.Sub(time.Unix(0, last.GetTakenAt())).Abs() >= every
 }
 
-func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error {
+func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error {
 	if err := s.checkFolder(ctx, cluster); err != nil {
 		return err
 	}
@@ -146,19 +159,19 @@ func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	}
 	began := time.Now()
 	s.told = began
-	b, err := store.Take(ctx, backup.Options{
-		Reach: s.reach, Kind: nodev1.Manifest_KIND_SCHEDULED, Version: build.Read().Version, Progress: s.progress,
+	b, err := store.Take(ctx, Options{
+		Reach: s.reach, Kind: nodev1.Manifest_KIND_SCHEDULED, Version: s.version, Progress: s.progress,
 		Map: func(context.Context) (*clusterv1.RangeMap, error) { return s.node.Map().Proto(), nil },
 	})
 	if err != nil {
 		return s.trimIfFull(ctx, cluster, err)
 	}
-	blocks, _ := backup.Sum(b.Tables())
+	blocks, _ := Sum(b.Tables())
 	s.log.Info("made a backup",
 		zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
 	// The record clears the last error. It follows pruning, so that the alert does not pause while pruning fails again.
-	err = b.Prune(ctx, keep, s.progress)
-	s.record(ctx, b.Record())
+	err = b.prune(ctx, keep, s.progress)
+	s.record(ctx, b.Recording())
 	if err != nil {
 		return fmt.Errorf("it is whole, but old ones were not removed: %w", err)
 	}
@@ -166,13 +179,13 @@ func (s *schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 }
 
 // trimIfFull removes the backups beyond backup-keep if a backup has failed for lack of room. It returns that failure.
-func (s *schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, failure error) error {
-	if !errors.Is(failure, backup.ErrFull) {
+func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, failure error) error {
+	if !errors.Is(failure, ErrFull) {
 		return failure
 	}
 	store, err := s.places.Existing(cluster.GetSettings().GetBackupTo()) // unlike Create, this writes nothing
 	if err == nil {
-		err = store.Trim(ctx, cluster.GetClusterId(), int(cluster.GetSettings().BackupKeepOrDefault()), s.progress)
+		err = store.trim(ctx, cluster.GetClusterId(), int(cluster.GetSettings().BackupKeepOrDefault()), s.progress)
 	}
 	if err != nil {
 		return fmt.Errorf("%w; backups beyond backup-keep could not be removed completely: %w", failure, err)
@@ -180,23 +193,16 @@ func (s *schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, f
 	return failure
 }
 
-func (s *schedule) progress(what string, blocks, of uint64) {
+func (s *Schedule) progress(what string, blocks, of uint64) {
 	if time.Since(s.told) > 30*time.Second {
 		s.told = time.Now()
 		s.log.Info("a backup is under way", zap.String("doing", what), zap.Uint64("blocks", blocks), zap.Uint64("of", of))
 	}
 }
 
-func (s *schedule) reach(id string) (backup.Node, error) {
-	if id == s.node.ID() {
-		return router.Direct(s.node.Service()), nil
-	}
-	return s.pool.NamedClient(s.node.Map().Node(id).GetApiAddress(), nodev1.Names{ClusterID: s.node.ClusterID(), NodeID: id}, true)
-}
-
 // record fails if another node leads by now. That one makes a backup of its own.
-func (s *schedule) record(ctx context.Context, record *clusterv1.BackupRecord) {
-	if _, err := s.node.Service().Operate(ctx, backup.Recording(record)); err != nil {
+func (s *Schedule) record(ctx context.Context, request *nodev1.OperateRequest) {
+	if _, err := s.node.Service().Operate(ctx, request); err != nil {
 		s.log.Warn("the directory has no record of a backup", zap.Error(err))
 	}
 }

@@ -30,8 +30,8 @@ const (
 	objectMax = 256 << 20
 )
 
-// ErrDamaged is wrapped by errors about what is missing or has changed in a backup.
-var ErrDamaged = errors.New("the backup is damaged")
+// errDamaged is wrapped by errors about what is missing or has changed in a backup.
+var errDamaged = errors.New("the backup is damaged")
 
 // Store is a place with backups, of any number of clusters:
 //
@@ -123,9 +123,9 @@ func (s Store) Open(ctx context.Context, e Entry) (Backup, error) {
 	case written > format:
 		return b, fmt.Errorf("backup %s has format %d, this release reads up to %d: use the release that wrote it, or a newer one", e.ID, written, format)
 	case err != nil || !bytes.Equal(said, sum[:]) || protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(rest, b.Manifest) != nil:
-		return b, fmt.Errorf("%w: %s is cut short, was changed, or is no manifest: use another backup", ErrDamaged, e.name())
+		return b, fmt.Errorf("%w: %s is cut short, was changed, or is no manifest: use another backup", errDamaged, e.name())
 	case b.GetId() != e.ID || b.Cluster() != e.Cluster:
-		return b, fmt.Errorf("%w: %s belongs to %s: copy a cluster's folder as a whole", ErrDamaged, e.name(), Entry{b.Cluster(), b.GetId()}.name())
+		return b, fmt.Errorf("%w: %s belongs to %s: copy a cluster's folder as a whole", errDamaged, e.name(), Entry{b.Cluster(), b.GetId()}.name())
 	}
 	return b, nil
 }
@@ -143,7 +143,7 @@ func (b Backup) publish(ctx context.Context) error {
 	if err := b.Store.Bucket.Put(ctx, e.name(), fmt.Appendf(nil, firstLine+"\n%s", format, sha256.Sum256(content), content)); err != nil {
 		return err
 	}
-	if _, err = b.Store.Open(ctx, e); errors.Is(err, ErrDamaged) {
+	if _, err = b.Store.Open(ctx, e); errors.Is(err, errDamaged) {
 		return errors.Join(err, b.Store.Bucket.Delete(ctx, e.name()))
 	}
 	return err
@@ -160,13 +160,13 @@ func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
 	content, err := b.Store.Bucket.Get(ctx, name, objectMax)
 	switch {
 	case errors.Is(err, objects.ErrNotFound):
-		return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, name)
+		return nil, fmt.Errorf("%w: %s is missing", errDamaged, name)
 	case err != nil:
 		return nil, err
 	}
 	encoded, err := decompressor().DecodeAll(content, nil)
 	if err != nil || fmt.Sprintf("%x", sha256.Sum256(encoded)) != t.GetName() {
-		return nil, fmt.Errorf("%w: %s is cut short or was changed", ErrDamaged, name)
+		return nil, fmt.Errorf("%w: %s is cut short or was changed", errDamaged, name)
 	}
 	return encoded, nil
 }
@@ -201,7 +201,7 @@ func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nod
 }
 
 // Progress is told what is being done, and with how many of about how many blocks; one call at a time.
-type Progress func(what string, blocks, of uint64)
+type Progress = func(what string, blocks, of uint64)
 
 // Verify reads all of the backup.
 func (b Backup) Verify(ctx context.Context, progress Progress) error {

@@ -25,9 +25,9 @@ func (s Store) Remove(ctx context.Context, e Entry, progress Progress) error {
 
 func keepAll(Backup) bool { return true }
 
-// Prune removes the oldest scheduled backups of the cluster, so that keep of them stay. This one is among them, whatever
+// prune removes the oldest scheduled backups of the cluster, so that keep of them stay. This one is among them, whatever
 // clocks said of the others.
-func (b Backup) Prune(ctx context.Context, keep int, progress Progress) error {
+func (b Backup) prune(ctx context.Context, keep int, progress Progress) error {
 	return b.Store.locked(ctx, b.Cluster(), progress, func(ctx context.Context) error {
 		return b.Store.sweep(ctx, b.Cluster(), func(other Backup) bool {
 			if other.GetKind() != nodev1.Manifest_KIND_SCHEDULED || other.GetId() == b.GetId() {
@@ -54,7 +54,7 @@ func (s Store) sweep(ctx context.Context, cluster string, stays func(Backup) boo
 		b, err := s.Open(ctx, e)
 		switch {
 		case errors.Is(err, objects.ErrNotFound):
-		case errors.Is(err, ErrDamaged):
+		case errors.Is(err, errDamaged):
 			return fmt.Errorf("%w; no table is deleted while it is there: skerry backup remove %s/%s", err, s.Place, e.ID)
 		case err != nil:
 			return err

@@ -13,11 +13,11 @@ import (
 // folderLag is how long a network file system may hide what another machine has written.
 const folderLag = 2 * time.Minute
 
-// CheckFolder returns an error if the cluster's scheduled backups go to a folder, and this machine does not see that
+// checkFolder returns an error if the cluster's scheduled backups go to a folder, and this machine does not see that
 // folder. A volume that is not mounted, or not shared, leaves a path on the machine's own disk. So the folder must
 // exist, and must have received the last backup that the directory has recorded there, or a later one. A backup by
 // hand is thus how an operator says that a new volume is the right one.
-func (p Places) CheckFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
+func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place, last := cluster.GetSettings().GetBackupTo(), cluster.GetBackup()
 	if place == "" {
 		return nil

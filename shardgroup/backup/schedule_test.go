@@ -1,4 +1,4 @@
-package server
+package backup
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func TestScheduleAfterARestore(t *testing.T) {
 			ClusterId: "new", Predecessors: test.predecessors, Settings: &clusterv1.Settings{BackupTo: "/backups"},
 			Restoration: &clusterv1.Restoration{ClusterId: test.from, State: test.state},
 		}
-		if due := new(schedule).due(cluster, time.Now()); due != test.due {
+		if due := new(Schedule).due(cluster, time.Now()); due != test.due {
 			t.Errorf("%s: due is %t", name, due)
 		}
 	}
@@ -41,7 +41,7 @@ func TestHungFolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var checks atomic.Int32
 		answers := make(chan struct{})
-		s := &schedule{places: func(place string) (objects.Options, error) {
+		s := &Schedule{places: func(place string) (objects.Options, error) {
 			if place == "/hung" {
 				checks.Add(1)
 				<-answers
@@ -53,8 +53,8 @@ func TestHungFolder(t *testing.T) {
 		}
 		for range 2 {
 			s.watchFolder(t.Context(), to("/hung"))
-			if !strings.Contains(s.lastFolderError(), "has not answered") || checks.Load() != 1 {
-				t.Errorf("after %d checks the node reports %q", checks.Load(), s.lastFolderError())
+			if !strings.Contains(s.FolderError(), "has not answered") || checks.Load() != 1 {
+				t.Errorf("after %d checks the node reports %q", checks.Load(), s.FolderError())
 			}
 			time.Sleep(folderInterval)
 		}
@@ -63,7 +63,7 @@ func TestHungFolder(t *testing.T) {
 		}
 		stopping, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
-		if err := (&schedule{places: s.places}).checkFolder(stopping, to("/hung")); !errors.Is(err, stopping.Err()) {
+		if err := (&Schedule{places: s.places}).checkFolder(stopping, to("/hung")); !errors.Is(err, stopping.Err()) {
 			t.Errorf("at a stop: %v", err)
 		}
 		close(answers)

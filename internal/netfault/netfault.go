@@ -53,3 +53,16 @@ func Plain(text string) string {
 	text = closed.ReplaceAllString(text, Closed)
 	return http1.ReplaceAllString(text, NotGRPC)
 }
+
+// OneLine is Plain for a text that must fit on one line and have no control characters.
+func OneLine(text string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t':
+			return ' '
+		case r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0:
+			return '?'
+		}
+		return r
+	}, strings.TrimSpace(Plain(text)))
+}

@@ -3,12 +3,9 @@ package backup
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/output"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -46,17 +43,4 @@ func (p Places) Backup(ctx context.Context, name string) (Backup, error) {
 		return Backup{}, err
 	}
 	return store.Open(ctx, entry)
-}
-
-// Shown has a command's user see the progress of some work.
-func Shown(std cli.Streams, work func(Progress) error) error {
-	line := cli.ProgressLine{Std: std, Lines: output.ImportLineInterval, Told: time.Now()}
-	defer line.Clear()
-	return work(func(what string, blocks, of uint64) {
-		if of > 0 {
-			of = max(of, blocks) // the total was counted before the work started
-			what += fmt.Sprintf(": %s of %s blocks, %d %%", output.Thousands(blocks), output.Thousands(of), 100*blocks/of)
-		}
-		line.Write(what)
-	})
 }

@@ -5,14 +5,12 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Whole refuses a backup of which no cluster can be made.
@@ -54,28 +52,6 @@ func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	return b.Whole()
 }
 
-// Loaded is the line that tells a command's user what there is after Load.
-func (b Backup) Loaded() string {
-	blocks, _ := Sum(b.Tables())
-	return fmt.Sprintf("restored %s from backup %s\n", output.Plural(blocks, "block"), b.GetId())
-}
-
-// Restored is Loaded, and what is left to do.
-func (b Backup) Restored() string {
-	r := b.Restoration(nil, "")
-	since := ""
-	if r.GetSince() > 0 {
-		since = " -since " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
-	}
-	return fmt.Sprintf(`%s
-Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
-that, and makes this cluster the bucket's owner: do not run it for a copy beside a live cluster. Add -addr, and the
-nodes' -storage settings:
-
-  skerry rebuild%s
-`, b.Loaded(), since)
-}
-
 // Advance asks for the next state of the restoration from a backup.
 func Advance(id string, to clusterv1.Restoration_State) *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_AdvanceRestoration{
@@ -83,13 +59,12 @@ func Advance(id string, to clusterv1.Restoration_State) *nodev1.OperateRequest {
 	}}
 }
 
-// TakingOver asks the cluster to make itself the owner of its bucket.
-func TakingOver(reason string) *nodev1.OperateRequest {
-	return &nodev1.OperateRequest{RequestId: requestID(), Reason: reason, Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
+// Recording asks the directory to keep a record of the backup.
+func (b Backup) Recording() *nodev1.OperateRequest {
+	return recording(&clusterv1.BackupRecord{Id: b.GetId(), Place: b.Store.Place, TakenAt: b.GetTakenAt()})
 }
 
-// Recording asks the directory to keep a record.
-func Recording(record *clusterv1.BackupRecord) *nodev1.OperateRequest {
+func recording(record *clusterv1.BackupRecord) *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_RecordBackup{RecordBackup: record}}
 }
 
@@ -100,7 +75,7 @@ func (b Backup) Fill(ctx context.Context, founders map[string]nodev1.NodeService
 	if err := b.Load(ctx, func(id string) (Node, error) { return founders[id], nil }, first, progress); err != nil {
 		return err
 	}
-	return Insist(ctx, stepPatience, func() (err error) {
+	return retry.Transient(ctx, stepPatience, func() (err error) {
 		for _, node := range founders { // one of them leads the directory
 			ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 			_, err = node.Operate(ctx, Advance(b.GetId(), clusterv1.Restoration_STATE_LOADED))

@@ -56,18 +56,3 @@ func call[Q interface{ GetNodeId() string }, A any](ctx context.Context, reach R
 	}
 	return answer, nil
 }
-
-// Insist repeats an attempt while it fails as calls do when leaders change or nodes start, for some time.
-func Insist(ctx context.Context, patience time.Duration, attempt func() error) error {
-	began := time.Now()
-	for wait := 20 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		switch err := attempt(); status.Code(err) {
-		case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.ResourceExhausted:
-			if time.Since(began) > patience || pause(ctx, wait) != nil {
-				return err
-			}
-		default:
-			return err
-		}
-	}
-}

@@ -1,5 +1,5 @@
 //go:build !unix
 
-package server
+package backup
 
 func sameFileSystem(a, b string) bool { return false }

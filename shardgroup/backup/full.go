@@ -39,9 +39,9 @@ func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error)
 	return failure
 }
 
-// Trim prunes when no new backup could be made, so that a lower number of backups to keep makes room in a full place.
+// trim prunes when no new backup could be made, so that a lower number of backups to keep makes room in a full place.
 // It removes nothing unless the newest scheduled backup is whole. Like Remove, it deletes manifests before it takes the lock.
-func (s Store) Trim(ctx context.Context, cluster string, keep int, progress Progress) error {
+func (s Store) trim(ctx context.Context, cluster string, keep int, progress Progress) error {
 	all, err := s.entries(ctx, cluster)
 	if err != nil || len(all) <= keep {
 		return err

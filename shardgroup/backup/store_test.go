@@ -116,7 +116,7 @@ func TestLaggingListings(t *testing.T) {
 	wantNewest(fourth)
 	check(t, s.Remove(t.Context(), Entry{clusterA, second.GetId()}, quietly))
 	wantOnly(t, s, first, third, fourth)
-	check(t, fourth.Prune(t.Context(), 3, quietly)) // the removed one is still listed, and must not count
+	check(t, fourth.prune(t.Context(), 3, quietly)) // the removed one is still listed, and must not count
 	wantOnly(t, s, first, third, fourth)
 	for _, b := range []Backup{third, fourth} {
 		check(t, s.Remove(t.Context(), Entry{clusterA, b.GetId()}, quietly))
@@ -214,14 +214,14 @@ func TestFullErrors(t *testing.T) {
 func TestTrimKeepsAWholeBackup(t *testing.T) {
 	s, cluster := newStore(t), &clusterv1.Cluster{ClusterId: clusterA}
 	first, second, third := publishAt(t, s, cluster, 1), publishAt(t, s, cluster, 2), publishAt(t, s, cluster, 3)
-	check(t, s.Trim(t.Context(), clusterA, 3, quietly))
+	check(t, s.trim(t.Context(), clusterA, 3, quietly))
 	check(t, s.Bucket.Put(t.Context(), tablesOf(clusterA)+third.Tables()[0].GetName(), []byte("damaged")))
-	if err := s.Trim(t.Context(), clusterA, 1, quietly); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("the newest backup is damaged, and Trim returns %v", err)
+	if err := s.trim(t.Context(), clusterA, 1, quietly); !errors.Is(err, errDamaged) {
+		t.Fatalf("the newest backup is damaged, and trim returns %v", err)
 	}
 	publishAt(t, s, cluster, 3)
 	wantOnly(t, s, first, second, third)
-	check(t, s.Trim(t.Context(), clusterA, 2, quietly))
+	check(t, s.trim(t.Context(), clusterA, 2, quietly))
 	wantOnly(t, s, second, third)
 }
 
@@ -249,7 +249,7 @@ func TestTrimWithoutRoomForTheLock(t *testing.T) {
 	s, cluster := newStore(t), &clusterv1.Cluster{ClusterId: clusterA}
 	publishAt(t, s, cluster, 1)
 	newest := publishAt(t, s, cluster, 2)
-	check(t, Store{&fullUntilDelete{Bucket: s.Bucket}, s.Place}.Trim(t.Context(), clusterA, 1, quietly))
+	check(t, Store{&fullUntilDelete{Bucket: s.Bucket}, s.Place}.trim(t.Context(), clusterA, 1, quietly))
 	wantOnly(t, s, newest)
 }
 
@@ -277,7 +277,7 @@ func TestCheckFolder(t *testing.T) {
 	cluster := &clusterv1.Cluster{ClusterId: clusterA, Settings: &clusterv1.Settings{BackupTo: filepath.Join(s.Place, "missing")}}
 	want := func(situation, text string) {
 		t.Helper()
-		if err := places.CheckFolder(t.Context(), cluster); !strings.Contains(fmt.Sprint(err), text) {
+		if err := places.checkFolder(t.Context(), cluster); !strings.Contains(fmt.Sprint(err), text) {
 			t.Errorf("%s: got %v, want %q", situation, err, text)
 		}
 	}
