@@ -120,7 +120,7 @@ func span(t time.Duration) string {
 	return fmt.Sprintf("%ds", int(t.Seconds()))
 }
 
-func count(n int, what string) string {
+func count[N int | uint64](n N, what string) string {
 	if n == 1 {
 		return "1 " + what
 	}

@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/skerrydb/skerry/planner/placement"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -24,17 +25,16 @@ func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 			failures = append(failures, failure)
 		}
 	}
-	finding := GroupStopped(g.ID, g.Voters, failures, d.recovery())
+	finding := stoppedFinding(g.ID, g.Voters, failures, d.recovery())
 	if finding != nil {
 		d.findings = append(d.findings, finding)
 	}
 	return finding != nil
 }
 
-// GroupStopped returns the finding about a group whose stopped voters leave it no majority, and nil if they do leave one.
-// The recovery is the command for all groups without a majority, if that is known. The function is exported because
-// skerry doctor must judge the directory itself when that has stopped.
-func GroupStopped(groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
+// stoppedFinding returns the finding about a group whose stopped voters leave it no majority, and nil if they do leave one.
+// The recovery is the command for all groups without a majority, if that is known.
+func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
 	if len(failures) == 0 || 2*(voters-len(failures)) > voters {
 		return nil
 	}
@@ -77,4 +77,29 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 		return
 	}
 	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads that meet the damage go to other replicas, or fail", remedy)
+}
+
+// findStoppedGroups reports the groups that have stopped, as far as the nodes tell the router. It is for when the directory
+// does not answer. Such a finding takes the place of those that only say that the group has no leader.
+func (d *review) findStoppedGroups() {
+	byReplica := map[uint64]*nodev1.ReplicaFailure{}
+	for _, node := range d.Status.GetNodes() {
+		for _, replica := range node.GetReplicas() {
+			if replica.GetFailure() != nil && replica.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED {
+				byReplica[replica.GetReplicaId()] = replica.GetFailure()
+			}
+		}
+	}
+	for _, group := range d.Status.GetMap().GetGroups() {
+		var failures []*nodev1.ReplicaFailure
+		for _, voter := range group.Voters() {
+			if failure := byReplica[voter.GetReplicaId()]; failure != nil {
+				failures = append(failures, failure)
+			}
+		}
+		if finding := stoppedFinding(group.GetGroupId(), len(group.Voters()), failures, ""); finding != nil {
+			d.findings = slices.DeleteFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetSubject() == finding.GetSubject() })
+			d.find(finding)
+		}
+	}
 }

@@ -3,7 +3,15 @@ package doctor
 import (
 	"slices"
 	"strings"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
+
+const portsRemedy = "turn on TLS and set -auth.file without anonymous roles, or make sure that the network keeps strangers out"
+
+func portsCause(settings []string) string {
+	return "other machines need no credentials for -" + strings.Join(settings, ", -")
+}
 
 // openPorts reports the ports that other machines can use without authentication. It is only advice,
 // because the network may protect them.
@@ -11,7 +19,7 @@ func (d *diagnosis) openPorts() {
 	open, onlyHTTP := alike{}, alike{}
 	for _, n := range d.Nodes {
 		ports := n.Report.GetOpenPorts()
-		cause := "other machines need no credentials for -" + strings.Join(ports, ", -")
+		cause := portsCause(ports)
 		switch {
 		case !n.Alive || len(ports) == 0:
 		case slices.Equal(ports, []string{"http.address"}):
@@ -20,13 +28,23 @@ func (d *diagnosis) openPorts() {
 			open.add(n.ID, cause)
 		}
 	}
-	const remedy = "turn on TLS and set -auth.file without anonymous roles, or make sure that the network keeps strangers out"
 	for _, same := range open.all {
 		d.find(info, "ports-open", same.subject(), same.text,
-			"anybody who reaches these ports can read, change and delete data, or has the anonymous roles of -auth.file", remedy)
+			"anybody who reaches these ports can read, change and delete data, or has the anonymous roles of -auth.file", portsRemedy)
 	}
 	for _, same := range onlyHTTP.all {
 		d.find(info, "ports-open", same.subject(), same.text,
-			"anybody who reaches this port can read metrics, with names of tenants, and profile the process", remedy)
+			"anybody who reaches this port can read metrics, with names of tenants, and profile the process", portsRemedy)
 	}
+}
+
+// examineRouterPorts reports the open ports of the router that the client has asked. The directory reports those of nodes.
+func (d *review) examineRouterPorts() {
+	if len(d.OpenPorts) == 0 {
+		return
+	}
+	d.find(&nodev1.Finding{
+		Severity: info, Code: "ports-open", Subject: "router " + d.Router, Cause: portsCause(d.OpenPorts),
+		Consequence: "anybody who reaches these ports can use all that they serve", Command: portsRemedy,
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,15 +23,20 @@ var (
 )
 
 // findingsExplained demands that the page explains each finding, and nothing that is
-// never found.
+// never found. It also requires that only one package makes each finding.
 func findingsExplained(tree fs.FS) ([]string, error) {
+	var offences []string
 	made := map[string]string{}
 	err := files(tree, ".go", func(name string, content []byte) error {
-		if isTest(name) {
+		if isTest(name) || strings.HasSuffix(path.Dir(name), "test") { // packages for tests make findings up
 			return nil
 		}
 		for _, match := range foundCode.FindAllSubmatch(content, -1) {
-			made[string(match[1])+string(match[2])] = name
+			code := string(match[1]) + string(match[2])
+			if other := made[code]; other != "" && path.Dir(other) != path.Dir(name) {
+				offences = append(offences, fmt.Sprintf("%s: %s: %s makes it, too: decide a finding in one package", name, code, other))
+			}
+			made[code] = name
 		}
 		return nil
 	})
@@ -41,7 +47,6 @@ func findingsExplained(tree fs.FS) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var offences []string
 	_, findings, _ := strings.Cut(string(page), "\n## Findings of skerry doctor\n")
 	for _, row := range explained.FindAllStringSubmatch(findings, -1) {
 		for _, code := range explainedCode.FindAllStringSubmatch(row[1], -1) {
@@ -61,7 +66,9 @@ func TestFindingsExplained(t *testing.T) {
 	keeps(t, findingsExplained)
 	breaks(t, findingsExplained, []string{
 		"a/a.go", "package a\n\nvar x = F{Code: \"disk-full\"}\n\nfunc f() { find(warning, \"disk-low\", \"\"); find(info, \"disk-old\", \"\") }\n",
+		"b/b.go", "package b\n\nvar x = F{Code: \"disk-full\"}\n",
+		"btest/b.go", "package btest\n\nvar x = F{Code: \"disk-full\"}\n",
 		"a/a_test.go", "package a\n\nvar y = F{Code: \"test-only\"}\n",
 		findingsPage, "| `disk-old` | above the findings |\n\n## Findings of skerry doctor\n\n| `disk-full`, `disk-gone` | see `disk-low` |\n| `disk-full` | again |\n",
-	}, "a/a.go: disk-low", "a/a.go: disk-old", findingsPage+": disk-full", findingsPage+": disk-gone")
+	}, "a/a.go: disk-low", "a/a.go: disk-old", "b/b.go: disk-full: a/a.go makes it, too", findingsPage+": disk-full", findingsPage+": disk-gone")
 }

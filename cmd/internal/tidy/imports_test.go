@@ -91,7 +91,7 @@ var borders = []border{
 		reason: "it works through the node API only, so that a command and a node's schedule do the same",
 	},
 	{
-		folder: "router", ours: []string{"router", "planner/offers", "proto", "internal"},
+		folder: "router", ours: []string{"router", "planner/offers", "planner/doctor", "proto", "internal"},
 		reason: "it runs without state, also in a process without groups: groups are reached by their API only",
 	},
 	{

@@ -85,7 +85,7 @@ func newTransfersView(answer *adminv1.TransferStatusResponse) transfersView {
 		}
 		for i, o := range status.GetOutboxes() {
 			g.Outboxes = append(g.Outboxes, outboxView{
-				o.GetStream(), o.GetTenant(), o.GetTransfers(), o.GetBlocks(), output.Moment(o.GetOldest()), Destination(group, i), o.GetError(),
+				o.GetStream(), o.GetTenant(), o.GetTransfers(), o.GetBlocks(), output.Moment(o.GetOldest()), destination(group, i), o.GetError(),
 			})
 		}
 		view.Groups = append(view.Groups, g)
@@ -93,8 +93,8 @@ func newTransfersView(answer *adminv1.TransferStatusResponse) transfersView {
 	return view
 }
 
-// Destination is the group that an outbox is for; 0 if it is not known.
-func Destination(group *adminv1.GroupTransfers, outbox int) uint64 {
+// destination is the group that an outbox is for; 0 if it is not known.
+func destination(group *adminv1.GroupTransfers, outbox int) uint64 {
 	if to := group.GetDestinations(); outbox < len(to) {
 		return to[outbox]
 	}
@@ -128,7 +128,7 @@ func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferSta
 			oldest = at
 		}
 		for i, o := range status.GetOutboxes() {
-			rows = append(rows, row{o, group.GetGroupId(), Destination(group, i)})
+			rows = append(rows, row{o, group.GetGroupId(), destination(group, i)})
 		}
 	}
 	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(a.GetOldest(), b.GetOldest()) })

@@ -81,21 +81,22 @@ type findingView struct {
 }
 
 func (d *doctor) view() doctorView {
+	state := cluster.State{ClusterStateResponse: d.survey.State}
 	view := doctorView{
-		ClusterID: cmp.Or(d.state.GetMap().GetCluster().GetClusterId(), d.status.GetMap().GetCluster().GetClusterId()),
-		Findings:  []findingView{}, Plan: append([]string{}, d.state.GetPlan()...), Whole: d.state.Whole(),
+		ClusterID: cmp.Or(state.GetMap().GetCluster().GetClusterId(), d.survey.Status.GetMap().GetCluster().GetClusterId()),
+		Findings:  []findingView{}, Plan: append([]string{}, state.GetPlan()...), Whole: state.Whole(),
 	}
 	if view.Whole {
-		for _, node := range cluster.Present(d.state) {
+		for _, node := range cluster.Present(state) {
 			view.Nodes++
-			if d.state.Live(node.GetNodeId()).GetAlive() {
+			if state.Live(node.GetNodeId()).GetAlive() {
 				view.NodesAlive++
-			} else if d.state.Live(node.GetNodeId()).GetUnheard() {
+			} else if state.Live(node.GetNodeId()).GetUnheard() {
 				view.Unheard++
 			}
 		}
 	}
-	findings := slices.Clone(d.findings)
+	findings := d.survey.Findings()
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
 		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), strings.Compare(a.GetCode(), b.GetCode()), strings.Compare(a.GetSubject(), b.GetSubject()))
 	})

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -12,9 +13,15 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/client"
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 	"github.com/skerrydb/skerry/cmd/internal/routertest"
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
+
+// compactionLate is how long blocks must have been due for the finding compaction-late.
+const compactionLate = 15 * time.Minute
 
 // examine returns what a doctor finds: severity, code and subject.
 func examine(t *testing.T, prepare func(*routertest.Cluster)) ([]string, error) {
@@ -147,14 +154,17 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-// As long as another metastore takes them, there is nothing to mend.
-func TestLettersLeftAlone(t *testing.T) {
-	for waiting, want := range map[time.Duration]nodev1.Finding_Severity{
-		lettersLate - time.Second: nodev1.Finding_SEVERITY_INFO, lettersLate: nodev1.Finding_SEVERITY_WARNING,
+// The planner cannot import the causes, so it has their words, which must stay the same.
+func TestEachCauseOfABucketIsFound(t *testing.T) {
+	for _, cause := range []objects.Cause{
+		objects.CauseDenied, objects.CauseCredentials, objects.CauseClock, objects.CauseRegion,
+		objects.CauseMissing, objects.CauseThrottled, objects.CauseSlow, objects.CauseFailing,
 	} {
-		found := lettersLeftAlone(&nodev1.GetDLQStatusResponse{Now: routertest.Now, OldestLeft: routertest.Now - int64(waiting)})
-		if found.GetSeverity() != want || !strings.Contains(found.GetCommand(), "skerry dlq take-over") {
-			t.Errorf("after %s: %v, want %s", waiting, found, want)
+		report := objects.Report(cause.Mark(errors.New("no")))
+		nodes := []*adminv1.NodeDLQ{{NodeId: "a", Status: &nodev1.GetDLQStatusResponse{Interval: 1, ListError: report}}}
+		found := diagnosis.Survey{DeadLetters: &adminv1.GetDLQStatusResponse{Nodes: nodes}, BucketFaults: bucketFaults(nodes)}.Findings()
+		if len(found) != 1 || found[0].GetCode() != "bucket-"+string(cause) || !strings.HasPrefix(found[0].GetCommand(), cause.Remedy()) {
+			t.Errorf("%s: found %v", cause, found)
 		}
 	}
 }

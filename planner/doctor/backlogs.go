@@ -1,16 +1,12 @@
 package doctor
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/client"
-	"github.com/skerrydb/skerry/cmd/internal/commands/compaction"
-	"github.com/skerrydb/skerry/cmd/internal/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -19,12 +15,9 @@ import (
 const compactionLate = 15 * time.Minute
 
 // examineCompaction looks for groups whose blocks no worker takes, and for those whose
-// compaction is paused, as an import that was interrupted leaves them. It fails only if it is interrupted itself.
-func (d *doctor) examineCompaction() error {
-	answer, err := client.Call(d.Context, d.Client, adminv1.NewAdminServiceClient(d.Conn).CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
-	}
+// compaction is paused, as an import that was interrupted leaves them.
+func (d *review) examineCompaction() {
+	answer := d.Compaction
 	var paused, late []uint64
 	var worst backlogged
 	for _, group := range answer.GetGroups() {
@@ -41,21 +34,20 @@ func (d *doctor) examineCompaction() error {
 	}
 	if len(late) > 0 {
 		d.find(&nodev1.Finding{
-			Severity: nodev1.Finding_SEVERITY_WARNING, Code: "compaction-late", Subject: nodev1.GroupNames(late), Cause: worst.String(),
+			Severity: warning, Code: "compaction-late", Subject: nodev1.GroupNames(late), Cause: worst.String(),
 			Consequence: "blocks pile up, and queries become slower",
 			Command:     "see whether compaction-workers run, reach the metastore and are enough: skerry compaction status; skerry compaction jobs",
 		})
 	}
-	if len(paused) == 0 || d.state.GetMap().GetCluster().GetRestoration().Open() { // that has a finding of its own
-		return nil
+	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() { // that has a finding of its own
+		return
 	}
 	d.find(&nodev1.Finding{
-		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "compaction-paused", Subject: nodev1.GroupNames(paused),
+		Severity: warning, Code: "compaction-paused", Subject: nodev1.GroupNames(paused),
 		Cause:       "an operator, or an import that is not complete, paused compaction",
 		Consequence: "blocks pile up, and queries become slower",
 		Command:     "complete the import: skerry import; or, without one: skerry compaction resume",
 	})
-	return nil
 }
 
 // backlogged is the level of a group whose blocks are due for the longest time.
@@ -78,7 +70,7 @@ func longestDue(status *nodev1.CompactionStatusResponse) (worst backlogged) {
 
 func (b backlogged) String() string {
 	return fmt.Sprintf("blocks of level %d are due for compaction for %s, and no worker takes them: %s queued, %s without a worker",
-		b.level.GetLevel(), output.Span(b.waits), output.Plural(b.level.GetBlocksQueued(), "block"), output.Plural(b.level.GetJobsWaiting(), "job"))
+		b.level.GetLevel(), waited(b.waits), count(b.level.GetBlocksQueued(), "block"), count(b.level.GetJobsWaiting(), "job"))
 }
 
 const (
@@ -88,14 +80,9 @@ const (
 	lettersStuck = 5 * time.Minute
 )
 
-// examineLetters looks for dead letters that are not recovered. It fails only if it
-// is interrupted: nodes that do not answer are found elsewhere, and older routers do
-// not know.
-func (d *doctor) examineLetters() error {
-	answer, err := client.Call(d.Context, d.Client, adminv1.NewAdminServiceClient(d.Conn).GetDLQStatus, &adminv1.GetDLQStatusRequest{})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
-	}
+// examineLetters looks for dead letters that are not recovered. Nodes that do not answer are found elsewhere.
+func (d *review) examineLetters() {
+	answer := d.DeadLetters
 	d.examineObjects(answer.GetNodes())
 	d.examineBucket(answer.GetNodes())
 	rejected, where, left := false, "", false
@@ -115,17 +102,16 @@ func (d *doctor) examineLetters() error {
 	}
 	if rejected {
 		d.find(&nodev1.Finding{
-			Severity: nodev1.Finding_SEVERITY_WARNING, Code: "dead-letters-rejected", Subject: "objects",
+			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
 			Cause:       "metadata below dlq-rejected/ in " + where + " can never be indexed as it is",
 			Consequence: "data that it describes is not found by queries, unless its object is gone anyway",
 			Command:     "see what it is: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge",
 		})
 	}
-	return nil
 }
 
 // examineObjects looks for nodes that look for dead letters where nobody leaves any.
-func (d *doctor) examineObjects(nodes []*adminv1.NodeDLQ) {
+func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	var unset []*adminv1.NodeDLQ
 	for _, node := range nodes {
 		if node.GetStatus().GetObjectsUnset() && node.GetStatus().GetInterval() != 0 {
@@ -137,15 +123,15 @@ func (d *doctor) examineObjects(nodes []*adminv1.NodeDLQ) {
 	}
 	first := unset[0]
 	finding := &nodev1.Finding{
-		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "objects-unset", Subject: "objects",
+		Severity: warning, Code: "objects-unset", Subject: "objects",
 		Cause: fmt.Sprintf("no object store is set on %s: dead letters are looked for in a folder that writers do not know, %s on node %s",
-			output.Plural(uint64(len(unset)), "node"), first.GetStatus().GetObjects(), first.GetNodeId()),
+			count(len(unset), "node"), first.GetStatus().GetObjects(), first.GetNodeId()),
 		Consequence: "blocks that writers could not add are never found by queries",
 		Command: "set Pyroscope's bucket on each node: -storage.backend and the bucket's name, or -storage.filesystem.dir; " +
 			"without Pyroscope: -metastore.index.dlq-recovery-check-interval 0",
 	}
 	if first.GetStatus().GetLeftAlone() { // no writer has come yet
-		finding.Severity = nodev1.Finding_SEVERITY_INFO
+		finding.Severity = info
 	}
 	d.find(finding)
 }
@@ -154,22 +140,22 @@ func (d *doctor) examineObjects(nodes []*adminv1.NodeDLQ) {
 // there gets old, no other metastore takes it either.
 func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
-		Severity: nodev1.Finding_SEVERITY_INFO, Code: "dead-letters-left", Subject: "objects",
+		Severity: info, Code: "dead-letters-left", Subject: "objects",
 		Cause:       "this cluster has not taken over its bucket: dead letters in " + status.GetObjects() + " are left to another metastore",
 		Consequence: "queries here do not find their blocks until it has",
 		Command:     "nothing while the other metastore runs; once it is stopped for good: skerry dlq take-over",
 	}
 	if waiting := time.Duration(status.GetNow() - status.GetOldestLeft()); waiting >= lettersLate {
-		finding.Severity = nodev1.Finding_SEVERITY_WARNING
-		finding.Cause += ", which does not take them: the oldest waits for " + output.Age(status.GetNow(), status.GetOldestLeft())
+		finding.Severity = warning
+		finding.Cause += ", which does not take them: the oldest waits for " + age(status.GetNow(), status.GetOldestLeft())
 	}
 	return finding
 }
 
-func (d *doctor) examineRecovery(node string, status *nodev1.GetDLQStatusResponse) {
-	if why := status.GetListError(); why != "" && status.GetInterval() != 0 && !aboutBucket(why) {
+func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusResponse) {
+	if why := status.GetListError(); why != "" && status.GetInterval() != 0 && d.BucketFaults[node] == (BucketFault{}) {
 		d.find(&nodev1.Finding{
-			Severity: nodev1.Finding_SEVERITY_WARNING, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "it cannot list dead letters: " + why,
+			Severity: warning, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "it cannot list dead letters: " + why,
 			Consequence: "blocks that writers could not add to the groups that it leads stay unknown to queries",
 			Command:     "see whether the node reaches its object store, and may list it; see: skerry dlq list",
 		})
@@ -180,46 +166,36 @@ func (d *doctor) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 		if g.GetPending() == 0 || !late && !stuck {
 			continue
 		}
-		cause := output.Plural(g.GetPending(), "dead letter")
+		cause := count(g.GetPending(), "dead letter")
 		if late {
-			cause += " waiting, the oldest for " + output.Age(status.GetNow(), g.GetOldest())
+			cause += " waiting, the oldest for " + age(status.GetNow(), g.GetOldest())
 		}
 		if stuck {
-			cause += ", getting no fewer for " + output.Age(status.GetNow(), g.GetStuckSince())
+			cause += ", getting no fewer for " + age(status.GetNow(), g.GetStuckSince())
 		}
 		if why := g.GetError(); why != "" {
 			cause += ": " + why
 		}
 		d.find(&nodev1.Finding{
-			Severity: nodev1.Finding_SEVERITY_WARNING, Code: "dead-letters-late", Subject: fmt.Sprintf("group %d", g.GetGroupId()), Cause: strings.TrimSpace(cause),
+			Severity: warning, Code: "dead-letters-late", Subject: fmt.Sprintf("group %d", g.GetGroupId()), Cause: strings.TrimSpace(cause),
 			Consequence: "blocks that writers could not add are not found by queries yet",
 			Command:     "see why: skerry dlq list; once that is mended: skerry dlq retry",
 		})
 	}
 }
 
-const (
-	// Transfers that wait for so long are held up by more than a restart.
-	transfersLate = 5 * time.Minute
-	// Outboxes of each group that are looked at, the oldest ones.
-	lateOutboxes = 10
-)
+// Transfers that wait for so long are held up by more than a restart.
+const transfersLate = 5 * time.Minute
 
-// examineTransfers looks for streams that cannot hand over what they compacted. It
-// fails only if it is interrupted: groups that do not answer are found elsewhere,
-// and older routers do not know.
-func (d *doctor) examineTransfers() error {
-	answer, err := client.Call(d.Context, d.Client, adminv1.NewAdminServiceClient(d.Conn).TransferStatus, &adminv1.TransferStatusRequest{Limit: lateOutboxes})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
-	}
+// examineTransfers looks for streams that cannot hand over what they compacted. Groups that do not answer are found elsewhere.
+func (d *review) examineTransfers() {
+	answer := d.Transfers
 	for _, group := range answer.GetGroups() {
 		d.examineOutboxes(group, answer.GetNow())
 	}
-	return nil
 }
 
-func (d *doctor) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
+func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	var streams []string
 	for _, o := range group.GetStatus().GetOutboxes() {
 		name := strconv.FormatUint(uint64(o.GetStream()), 10)
@@ -231,21 +207,43 @@ func (d *doctor) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 		return
 	}
 	first, to := group.GetStatus().GetOutboxes()[0], "its group"
-	if id := compaction.Destination(group, 0); id != 0 {
-		to = fmt.Sprintf("group %d", id)
+	if ids := group.GetDestinations(); len(ids) > 0 && ids[0] != 0 {
+		to = fmt.Sprintf("group %d", ids[0])
 	}
 	noun := "stream"
 	if len(streams) > 1 {
 		noun = "streams"
 	}
 	cause := fmt.Sprintf("what was compacted of %s %s is not handed over; waiting longest, for %s: stream %d, tenant %.128q, to %s",
-		noun, strings.Join(streams, ", "), output.Age(now, first.GetOldest()), first.GetStream(), first.GetTenant(), to)
+		noun, strings.Join(streams, ", "), age(now, first.GetOldest()), first.GetStream(), first.GetTenant(), to)
 	if why := first.GetError(); why != "" {
 		cause += ": " + why
 	}
 	d.find(&nodev1.Finding{
-		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
+		Severity: warning, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
 		Consequence: "what waits is found by queries, but compacted no further; once their outboxes are full, the streams are not compacted, either",
 		Command:     fmt.Sprintf("see whether %s has a leader, and its nodes room on their disks: skerry groups; skerry nodes; skerry transfers -group %d", to, group.GetGroupId()),
 	})
+}
+
+// age returns how long ago a moment was, both in Unix nanoseconds. It is empty for the moment 0.
+func age(now, at int64) string {
+	if at == 0 {
+		return ""
+	}
+	return waited(time.Duration(max(0, now-at)))
+}
+
+// waited writes a duration as the commands that show these backlogs do: unlike span, with days and without leading zeros.
+func waited(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d >= day:
+		return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
+	case d >= time.Hour:
+		return fmt.Sprintf("%dh%dm", d/time.Hour, d%time.Hour/time.Minute)
+	case d >= time.Minute:
+		return fmt.Sprintf("%dm%ds", d/time.Minute, d%time.Minute/time.Second)
+	}
+	return span(d)
 }

@@ -1,0 +1,167 @@
+package doctor
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/skerrydb/skerry/cmd/internal/access"
+	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// lateOutboxes is how many outboxes of each group are looked at, the oldest ones.
+const lateOutboxes = 10
+
+// doctor asks a router about its cluster. Package planner/doctor makes findings of the responses.
+type doctor struct {
+	cluster.Asker
+	// What a cluster at work shows for moments is looked at again after this time.
+	again time.Duration
+
+	survey diagnosis.Survey
+}
+
+func (d *doctor) admin() adminv1.AdminServiceClient { return adminv1.NewAdminServiceClient(d.Conn) }
+
+// examine fills the survey. It fails only if it is interrupted, or if the caller is not authorized.
+func (d *doctor) examine() error {
+	d.survey.Router = d.Client.Addr
+	status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
+	if err != nil {
+		failure := failureOf(err)
+		if failure == nil || failure.Unimplemented {
+			return err // this says nothing about what the router does for clients
+		}
+		d.survey.StatusFailure = failure
+		return nil
+	}
+	d.survey.Status = status
+	state, err := d.askSettled()
+	if err == nil {
+		d.survey.State = state.ClusterStateResponse
+	} else {
+		d.survey.StateFailure = failureOf(err)
+		if d.survey.StateFailure == nil {
+			return err
+		}
+	}
+	d.askOpenPorts()
+	if err := d.askBacklogs(); err != nil {
+		return err
+	}
+	return d.askMapsAgain()
+}
+
+// failureOf describes a failed call. It returns nil if the error is about the caller, and not about the cluster.
+func failureOf(err error) *diagnosis.Failure {
+	var failed *client.Error
+	if !errors.As(err, &failed) || failed.Status.Code() == codes.Unauthenticated || failed.Status.Code() == codes.PermissionDenied {
+		return nil
+	}
+	failure := &diagnosis.Failure{Cause: failed.Short(), Unimplemented: failed.Status.Code() == codes.Unimplemented}
+	if failed.Unfounded() {
+		failure.NoCluster = failed.Status.Message()
+	}
+	if failed.Unreachable() {
+		failure.ClientRemedy = client.OtherProtocol(failed.Status.Message())
+	}
+	return failure
+}
+
+// looks are how often something is seen before it is told that passes by itself.
+const looks = 3
+
+// fleeting findings come with every change of a leader or of members.
+var fleeting = []string{"members-unknown", "no-leader"}
+
+// askSettled asks the directory again while it finds what may pass.
+func (d *doctor) askSettled() (cluster.State, error) {
+	for look := 1; ; look++ {
+		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
+		passing := func(f *nodev1.Finding) bool { return slices.Contains(fleeting, f.GetCode()) }
+		if err != nil || look == looks || !slices.ContainsFunc(state.GetFindings(), passing) {
+			return state, err
+		}
+		if err := d.pause(); err != nil {
+			return cluster.State{}, err
+		}
+	}
+}
+
+func (d *doctor) pause() error {
+	select {
+	case <-d.Context.Done():
+		return client.ErrInterrupted
+	case <-time.After(d.again):
+		return nil
+	}
+}
+
+func (d *doctor) askOpenPorts() {
+	var header metadata.MD
+	// A router that cannot be reached has a finding of its own.
+	_, _ = client.Call(d.Context, d.Client, healthv1.NewHealthClient(d.Conn).Check, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
+	d.survey.OpenPorts = header.Get(access.OpenPortsHeader)
+}
+
+// askBacklogs asks about dead letters, transfers and compaction. It fails only if it is interrupted, because older routers
+// do not have these calls, and nodes that do not answer are found elsewhere.
+func (d *doctor) askBacklogs() (err error) {
+	s := &d.survey
+	s.DeadLetters, err = client.Call(d.Context, d.Client, d.admin().GetDLQStatus, &adminv1.GetDLQStatusRequest{})
+	if errors.Is(err, client.ErrInterrupted) {
+		return err
+	}
+	s.BucketFaults = bucketFaults(s.DeadLetters.GetNodes())
+	s.Transfers, err = client.Call(d.Context, d.Client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: lateOutboxes})
+	if errors.Is(err, client.ErrInterrupted) {
+		return err
+	}
+	s.Compaction, err = client.Call(d.Context, d.Client, d.admin().CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	if errors.Is(err, client.ErrInterrupted) {
+		return err
+	}
+	return nil
+}
+
+// bucketFaults parses the errors that nodes report about their bucket.
+func bucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
+	faults := map[string]diagnosis.BucketFault{}
+	for _, node := range nodes {
+		if cause, text, ok := objects.ParseReport(node.GetStatus().GetListError()); ok {
+			faults[node.GetNodeId()] = diagnosis.BucketFault{Cause: string(cause), Text: text, Remedy: cause.Remedy()}
+		}
+	}
+	return faults
+}
+
+// askMapsAgain gives copies of the map that are behind some time to follow. It fails only if it is interrupted.
+func (d *doctor) askMapsAgain() error {
+	for look := 1; look < looks && d.survey.MapsBehind(); look++ {
+		if err := d.pause(); err != nil {
+			return err
+		}
+		later := &diagnosis.LaterLook{After: time.Duration(look) * d.again}
+		d.survey.Later = later
+		status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
+		if err != nil {
+			return nil // the router was well a moment ago
+		}
+		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
+		if err != nil {
+			return nil
+		}
+		later.Status, later.State = status, state.ClusterStateResponse
+	}
+	return nil
+}

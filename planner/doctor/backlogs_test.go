@@ -1,0 +1,22 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// As long as another metastore takes them, there is nothing to mend.
+func TestLettersLeftAlone(t *testing.T) {
+	const now = int64(24 * time.Hour)
+	for waiting, want := range map[time.Duration]nodev1.Finding_Severity{
+		lettersLate - time.Second: nodev1.Finding_SEVERITY_INFO, lettersLate: nodev1.Finding_SEVERITY_WARNING,
+	} {
+		found := lettersLeftAlone(&nodev1.GetDLQStatusResponse{Now: now, OldestLeft: now - int64(waiting)})
+		if found.GetSeverity() != want || !strings.Contains(found.GetCommand(), "skerry dlq take-over") {
+			t.Errorf("after %s: %v, want %s", waiting, found, want)
+		}
+	}
+}

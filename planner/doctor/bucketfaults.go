@@ -1,0 +1,49 @@
+package doctor
+
+import (
+	"fmt"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// BucketFault is a node's error from its bucket. Cause and Remedy are those of an objects.Cause, which a planner may not import.
+type BucketFault struct{ Cause, Text, Remedy string }
+
+var bucketFindings = []struct {
+	cause string
+	Code  string
+}{
+	{cause: "denied", Code: "bucket-denied"},
+	{cause: "credentials", Code: "bucket-credentials"},
+	{cause: "clock", Code: "bucket-clock"},
+	{cause: "region", Code: "bucket-region"},
+	{cause: "missing", Code: "bucket-missing"},
+	{cause: "throttled", Code: "bucket-throttled"},
+	{cause: "slow", Code: "bucket-slow"},
+	{cause: "failing", Code: "bucket-failing"},
+}
+
+// examineBucket makes one finding of all nodes whose bucket fails for the same cause.
+func (d *review) examineBucket(nodes []*adminv1.NodeDLQ) {
+	for _, kind := range bucketFindings {
+		var ids []string
+		for _, node := range nodes {
+			if d.BucketFaults[node.GetNodeId()].Cause == kind.cause {
+				ids = append(ids, node.GetNodeId())
+			}
+		}
+		if len(ids) == 0 {
+			continue
+		}
+		subject, fault := "node "+ids[0], d.BucketFaults[ids[0]]
+		if len(ids) > 1 {
+			subject = fmt.Sprintf("%s and %s", subject, count(len(ids)-1, "other"))
+		}
+		d.find(&nodev1.Finding{
+			Severity: warning, Code: kind.Code, Subject: subject, Cause: fault.Text,
+			Consequence: "adds and queries go on; dead letters, placement rules and all else that needs the bucket are held up",
+			Command:     fault.Remedy + "; to try each operation: skerry check bucket",
+		})
+	}
+}

@@ -1,0 +1,262 @@
+package doctor
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Survey is what a client has learned about a cluster from one router. A response is nil if its call failed.
+type Survey struct {
+	// Router is the address that the client called.
+	Router string
+	// StatusFailure is set if the first call failed. The rest of the survey is empty then.
+	Status        *adminv1.StatusResponse
+	StatusFailure *Failure
+	State         *nodev1.ClusterStateResponse
+	StateFailure  *Failure
+	// OpenPorts names the settings of the router's ports that need no credentials.
+	OpenPorts   []string
+	DeadLetters *adminv1.GetDLQStatusResponse
+	// BucketFaults has the nodes' errors in DeadLetters that the bucket has caused, by node.
+	BucketFaults map[string]BucketFault
+	Transfers    *adminv1.TransferStatusResponse
+	Compaction   *adminv1.CompactionStatusResponse
+	// Later is another look, for copies of the map that were behind at first.
+	Later *LaterLook
+}
+
+// Failure describes a call to the router that failed.
+type Failure struct {
+	Cause string
+	// NoCluster is the router's message if no node that it reaches belongs to a cluster.
+	NoCluster string
+	// Unimplemented means that the router's release does not have the call.
+	Unimplemented bool
+	// ClientRemedy is set if the client speaks another protocol than the router.
+	ClientRemedy string
+}
+
+// LaterLook repeats the first two calls of a survey. The responses are nil if one of the calls failed.
+type LaterLook struct {
+	After  time.Duration
+	Status *adminv1.StatusResponse
+	State  *nodev1.ClusterStateResponse
+}
+
+// Findings returns the findings in the cluster's state, and those that only a client can see. They are not sorted.
+func (s Survey) Findings() []*nodev1.Finding {
+	d := &review{Survey: s, findings: slices.Clone(s.State.GetFindings())}
+	if s.StatusFailure != nil {
+		d.routerFailed(s.StatusFailure)
+		return d.findings
+	}
+	if s.StateFailure != nil {
+		d.directoryFailed(s.StateFailure)
+	}
+	if s.State.GetLeaderNodeId() == "" {
+		d.findStoppedGroups()
+	}
+	d.examineNodes()
+	d.examineVersions()
+	d.examineRouterPorts()
+	d.examineLetters()
+	d.examineTransfers()
+	d.examineCompaction()
+	d.examineMaps()
+	return d.findings
+}
+
+// review collects the findings of a survey.
+type review struct {
+	Survey
+	findings []*nodev1.Finding
+}
+
+// find adds a finding, unless the directory has reported it already.
+func (d *review) find(f *nodev1.Finding) {
+	for _, known := range d.findings {
+		if known.GetCode() == f.GetCode() && known.GetSubject() == f.GetSubject() {
+			return
+		}
+	}
+	d.findings = append(d.findings, f)
+}
+
+func (d *review) routerFailed(failed *Failure) {
+	if failed.NoCluster != "" {
+		d.find(&nodev1.Finding{
+			Severity: critical, Code: "no-cluster", Subject: "router " + d.Router, Cause: failed.NoCluster,
+			Consequence: "nothing can be written or queried",
+			Command:     "if there is a cluster, start its nodes; if not, create one, once, with the -node.address of its first nodes: skerry init -nodes HOST:PORT,...",
+		})
+		return
+	}
+	finding := &nodev1.Finding{
+		Severity: critical, Code: "router-unreachable", Subject: "router " + d.Router, Cause: failed.Cause,
+		Consequence: "who uses this router can neither write nor query; other routers may work",
+		Command:     "see whether it runs and what it logs; ask another one with -addr, or a node",
+	}
+	if failed.ClientRemedy != "" {
+		finding.Consequence, finding.Command = "nothing can be told about the cluster: this is about how doctor asks", failed.ClientRemedy
+	}
+	d.find(finding)
+}
+
+func (d *review) directoryFailed(failed *Failure) {
+	if failed.Unimplemented {
+		d.find(&nodev1.Finding{
+			Severity: warning, Code: "router-old", Subject: "router " + d.Router, Cause: failed.Cause,
+			Consequence: "what the directory knows is not shown", Command: "upgrade the router, or ask another one with -addr",
+		})
+		return
+	}
+	d.find(&nodev1.Finding{
+		Severity: critical, Code: "directory-unavailable", Subject: "group 1", Cause: failed.Cause,
+		Consequence: "reads and writes go on, but nothing is repaired, split or changed, and no node can join",
+		Command:     "start the nodes that have replicas of group 1; see: skerry status",
+	})
+	d.examineLeaders()
+}
+
+// examineLeaders looks for groups that nobody leads, as far as the router's own
+// questions tell: the directory does it better.
+func (d *review) examineLeaders() {
+	leads := map[uint64]bool{}
+	for _, node := range d.Status.GetNodes() {
+		for _, replica := range node.GetReplicas() {
+			if replica.GetLeaderReplicaId() != 0 && replica.GetLeaderReplicaId() == replica.GetReplicaId() {
+				leads[replica.GetGroupId()] = true
+			}
+		}
+	}
+	for _, group := range d.Status.GetMap().GetGroups() {
+		// The directory has a finding of its own.
+		if id := group.GetGroupId(); id > 1 && !leads[id] {
+			d.find(&nodev1.Finding{
+				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
+				Cause: "no node that answers leads it", Consequence: "its part of the data can be neither written nor queried",
+				Command: "start the nodes that have replicas of it; see: skerry status",
+			})
+		}
+	}
+}
+
+func (d *review) examineNodes() {
+	for _, node := range d.Status.GetNodes() {
+		if node.GetError() == "" || d.gone(node.GetNodeId()) {
+			continue
+		}
+		known := slices.IndexFunc(d.findings, func(f *nodev1.Finding) bool { return strings.Contains(f.GetSubject(), node.GetNodeId()) })
+		live := d.liveness(node.GetNodeId())
+		if known >= 0 && !live.GetAlive() {
+			// Why it is silent, if it runs.
+			if f := d.findings[known]; strings.Contains(node.GetError(), "certificate") && f.GetCode() == "node-silent" {
+				d.findings[known] = &nodev1.Finding{ // a copy, because the survey must stay as it is
+					Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause + "; the router cannot call it: " + node.GetError(),
+					Consequence: f.Consequence, Command: f.Command,
+				}
+			}
+			continue
+		}
+		finding := &nodev1.Finding{
+			Severity: warning, Code: "node-unreachable", Subject: "node " + node.GetNodeId(), Cause: node.GetError(),
+			Consequence: "groups have a replica less, or, if it is the last of a majority, do not work",
+			Command:     "see whether it runs, and whether the router can reach its address; see: skerry nodes",
+		}
+		if live.GetAlive() {
+			// It may have ended since: the directory takes seconds to notice.
+			finding.Consequence = fmt.Sprintf("it was alive %s ago: if it still is, this router does not reach it, and calls that need it fail here",
+				time.Duration(live.GetSilentFor()).Round(100*time.Millisecond))
+		}
+		d.find(finding)
+	}
+}
+
+// liveness returns what the cluster's state has about a node, or nil.
+func (s Survey) liveness(id string) *nodev1.NodeLiveness {
+	for _, live := range s.State.GetNodes() {
+		if live.GetNodeId() == id {
+			return live
+		}
+	}
+	return nil
+}
+
+// gone tells a node that was removed, or is given up: it may well be switched off.
+func (s Survey) gone(id string) bool {
+	known := slices.Concat(s.Status.GetMap().GetNodes(), s.State.GetMap().GetNodes())
+	return slices.ContainsFunc(known, func(n *clusterv1.Node) bool { return n.GetNodeId() == id && n.Gone() })
+}
+
+// examineVersions compares the router with the nodes; these the directory
+// compares with each other.
+func (d *review) examineVersions() {
+	router, versions := d.Status.GetVersion(), map[string]bool{}
+	for _, node := range d.Status.GetMap().GetNodes() {
+		if version := node.GetVersion(); version != "" && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			versions[version] = true
+		}
+	}
+	if router == "" || len(versions) == 0 || versions[router] {
+		return
+	}
+	d.find(&nodev1.Finding{
+		Severity: info, Code: "mixed-versions", Subject: "router " + d.Router,
+		Cause:       fmt.Sprintf("it runs %s, the nodes %s", router, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")),
+		Consequence: "what is new is not used until all run one release", Command: "finish the upgrade; see: skerry upgrade status",
+	})
+}
+
+// examineMaps reports copies of the map that are still behind at a later look. Nodes report theirs each second.
+func (d *review) examineMaps() {
+	if d.Later == nil {
+		return
+	}
+	want := d.State.GetMap().GetCluster().GetMapVersion()
+	for _, who := range d.behind() {
+		d.find(&nodev1.Finding{
+			Severity: warning, Code: "map-behind", Subject: who.subject,
+			Cause:       fmt.Sprintf("its copy of the map has version %d, %d was current %s ago", who.version, want, d.Later.After),
+			Consequence: "calls take longer: groups correct who comes with an old map",
+			Command:     "see whether it reaches the nodes that hold the directory, and what it logs",
+		})
+	}
+}
+
+// MapsBehind reports whether a copy of the map was behind at the latest look. That is normal for a moment, so it is a
+// finding only after a later look.
+func (s Survey) MapsBehind() bool { return len(s.behind()) > 0 }
+
+type copyOfMap struct {
+	subject string
+	version uint64
+}
+
+// behind returns the copies that were older, at the latest look, than the directory's map at the first one.
+func (s Survey) behind() []copyOfMap {
+	status, state, want := s.Status, s.State, s.State.GetMap().GetCluster().GetMapVersion()
+	if s.Later != nil {
+		status, state = s.Later.Status, s.Later.State
+	}
+	if status == nil {
+		return nil
+	}
+	var found []copyOfMap
+	if version := status.GetMap().GetCluster().GetMapVersion(); version < want {
+		found = append(found, copyOfMap{"router " + s.Router, version})
+	}
+	for _, live := range state.GetNodes() {
+		version := live.GetReport().GetMapVersion()
+		if live.GetAlive() && live.GetReport() != nil && version < want && !s.gone(live.GetNodeId()) {
+			found = append(found, copyOfMap{"node " + live.GetNodeId(), version})
+		}
+	}
+	return found
+}
