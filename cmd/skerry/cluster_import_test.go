@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/pyroscopedb/pyroscopedbtest"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
 )
 
 // An import goes on while a node, and the leaders on it, are gone; the operators' API

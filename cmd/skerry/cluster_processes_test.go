@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
-	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 )
 
 // process is a server command as a process of its own, with addresses that are

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/skerrydb/skerry/cmd/internal/pyroscopedb/pyroscopedbtest"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
 )
 
 // metastoredb writes a database as Pyroscope's metastore has it, with three blocks,

@@ -18,6 +18,8 @@ import (
 	"syscall"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/commands/backups"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bench"
 	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"
@@ -30,9 +32,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/commands/inspect"
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/output"
-	"github.com/skerrydb/skerry/cmd/internal/redact"
+	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 	"github.com/skerrydb/skerry/cmd/internal/server"
 )
 

@@ -17,8 +17,8 @@ import (
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
 )
 
 var (

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skerrydb/skerry/cmd/internal/pyroscopedb/pyroscopedbtest"
-	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/cmd/internal/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
 )
 
 func TestMain(m *testing.M) {

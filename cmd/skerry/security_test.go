@@ -10,11 +10,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/skerrydb/skerry/cmd/internal/access"
-	"github.com/skerrydb/skerry/cmd/internal/certs"
-	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"
-	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 

@@ -5,9 +5,9 @@ import (
 	"flag"
 	"fmt"
 
-	"github.com/skerrydb/skerry/cmd/internal/build"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/build"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 func versionCommand() cli.Command {

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
-	"github.com/skerrydb/skerry/cmd/internal/output"
-	"github.com/skerrydb/skerry/cmd/internal/routertest"
+	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // Action does a command's work. args are what flags left over.

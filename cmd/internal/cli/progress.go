@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 // ProgressLine is a line of the terminal that is written again and again.

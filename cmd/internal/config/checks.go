@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 func filled(v *string) func() error {

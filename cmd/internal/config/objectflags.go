@@ -6,7 +6,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/skerrydb/skerry/cmd/internal/redact"
+	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 	"github.com/skerrydb/skerry/storage/objects"
 	"github.com/skerrydb/skerry/storage/objects/azure"
 	"github.com/skerrydb/skerry/storage/objects/cos"

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // ErrPrinted tells that the command line asked only for output (-help or

@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/skerrydb/skerry/cmd/internal/redact"
+	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 	"github.com/skerrydb/skerry/internal/textfile"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skerrydb/skerry/cmd/internal/redact"
+	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 )
 
 // Package redact goes by names, so it must recognise the name of each secret setting.

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/cmd/internal/connections"
+	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 )
 
 // filesEnough is a limit of open files that leaves each part what it can use.

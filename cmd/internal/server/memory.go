@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
-	"github.com/skerrydb/skerry/cmd/internal/memory"
+	"github.com/skerrydb/skerry/cmd/internal/server/memory"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 

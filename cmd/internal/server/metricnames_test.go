@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
-	"github.com/skerrydb/skerry/cmd/internal/certs/certstest"
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/memory"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
+	"github.com/skerrydb/skerry/cmd/internal/server/memory"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/skerrydb/skerry/cmd/internal/build"
+	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 )
 
 // gauge registers one that has one series.

@@ -28,10 +28,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/health"
 
-	"github.com/skerrydb/skerry/cmd/internal/build"
+	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/connections"
-	"github.com/skerrydb/skerry/cmd/internal/tracing"
+	"github.com/skerrydb/skerry/cmd/internal/server/connections"
+	"github.com/skerrydb/skerry/cmd/internal/server/tracing"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"

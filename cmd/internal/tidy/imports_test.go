@@ -107,11 +107,11 @@ var borders = []border{
 		reason: "the binary wires the parts, the client that measures it among them; they know nothing of it",
 	},
 	{
-		folder: "cmd/internal/importer", ours: []string{"cmd/internal/pyroscopedb", "proto"},
+		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "proto"},
 		reason: "it moves an index through the API, so that any cluster can take it",
 	},
 	{
-		folder: "cmd/internal/rebuild", ours: []string{"cmd/internal/rebuild", "storage/objects", "proto"},
+		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "storage/objects", "proto"},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},
 }

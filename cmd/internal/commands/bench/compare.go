@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/bench/page"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 func benchCompareCommand() cli.Command {

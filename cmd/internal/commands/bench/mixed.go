@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // benchMixed measures what questions do to others: those call alone first, and then beside the questions.

@@ -7,7 +7,7 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/suite"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // benchMove is the command's flags.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/usage"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // benchPids is the value of -pid: processes on this machine, by the name of their target, which may be missing if there is only one.

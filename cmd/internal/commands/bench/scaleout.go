@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/bench/scaleout"
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, it measures what more nodes gain:

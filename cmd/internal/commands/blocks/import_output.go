@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/client"
-	"github.com/skerrydb/skerry/cmd/internal/importer"
-	"github.com/skerrydb/skerry/cmd/internal/output"
-	"github.com/skerrydb/skerry/cmd/internal/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/importer"
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
 // importProgress shows how far an import is: on a terminal all the time, elsewhere now

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/cmd/internal/blockfile"
+	"github.com/skerrydb/skerry/cmd/internal/cli/blockfile"
 )
 
 // All blocks move by as much, with all that tells a time.

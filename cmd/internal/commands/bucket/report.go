@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/output"
-	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 )
 
 // ScanReport is what a command that compares objects with the index found.

@@ -10,9 +10,9 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc/codes"
 
-	"github.com/skerrydb/skerry/cmd/internal/client"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"

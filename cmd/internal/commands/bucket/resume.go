@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 )
 
 // ResumeNotes are kept in a file while a rebuild runs: which shards are done.

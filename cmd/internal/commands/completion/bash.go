@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 // bashWord is a word as far as it is written on a line.

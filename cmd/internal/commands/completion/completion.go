@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/flags"
-	"github.com/skerrydb/skerry/cmd/internal/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 // Scripts for shells. All they know is how to ask this program, and how to show its answer.

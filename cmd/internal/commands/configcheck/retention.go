@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/output"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/skerrydb/skerry/cmd/internal/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 

@@ -1,0 +1,75 @@
+package blockfile
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/blockview"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// Readable is a block for people and scripts, with all that it takes to add it.
+type Readable struct {
+	blockview.Block
+	// Metadata is the block in protobuf.
+	Metadata []byte `json:"metadata"`
+}
+
+// ReadableList is a document that the JSON format takes, too.
+type ReadableList struct {
+	Blocks []Readable `json:"blocks"`
+}
+
+// NewReadableList makes a document of blocks.
+func NewReadableList(blocks []*metastorev1.BlockMeta) (ReadableList, error) {
+	list := ReadableList{Blocks: make([]Readable, 0, len(blocks))}
+	for _, block := range blocks {
+		metadata, err := block.MarshalVT()
+		if err != nil {
+			return ReadableList{}, err
+		}
+		list.Blocks = append(list.Blocks, Readable{blockview.New(block), metadata})
+	}
+	return list, nil
+}
+
+// block returns what the metadata says. Who changed the fields beside it should learn
+// that they do not count.
+func (r Readable) block() (*metastorev1.BlockMeta, error) {
+	if len(r.Metadata) == 0 {
+		return nil, errors.New("has no field metadata, so it is for reading only: take what skerry block get writes")
+	}
+	block, err := decode(r.Metadata)
+	if err != nil {
+		return nil, err
+	}
+	if !reflect.DeepEqual(blockview.New(block), r.Block) {
+		return nil, errors.New("was changed, but not in its field metadata, which alone counts: take it as skerry block get wrote it")
+	}
+	return block, nil
+}
+
+// decodeJSON returns the blocks of an object: itself, or those of a ReadableList.
+func decodeJSON(object json.RawMessage) ([]*metastorev1.BlockMeta, error) {
+	block := new(metastorev1.BlockMeta)
+	fault := protojson.Unmarshal(object, block)
+	if fault == nil {
+		return []*metastorev1.BlockMeta{block}, nil
+	}
+	var list ReadableList
+	if err := json.Unmarshal(object, &list); err != nil || list.Blocks == nil {
+		return nil, fault
+	}
+	blocks := make([]*metastorev1.BlockMeta, len(list.Blocks))
+	for i, readable := range list.Blocks {
+		var err error
+		if blocks[i], err = readable.block(); err != nil {
+			return nil, fmt.Errorf("block %.64q %w", readable.ID, err)
+		}
+	}
+	return blocks, nil
+}

@@ -1,0 +1,243 @@
+// Package client has the flags by which commands reach a router, makes their calls, and words what failed.
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/proto/selector"
+	"github.com/skerrydb/skerry/proto/wirecodec"
+)
+
+// Servers send and accept messages up to this size.
+const messageBytesMax = 100 << 20
+
+const (
+	FormatTable = "table"
+	FormatJSON  = "json"
+	FormatProto = "proto"
+)
+
+// Client holds the flags of every command that asks a router.
+type Client struct {
+	Addr     string
+	Timeout  time.Duration
+	Format   *flags.Choice
+	Security Security
+
+	incomplete *atomic.Bool
+}
+
+// Flags declares them; more formats may follow table and json.
+func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
+	c := &Client{Format: flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...), incomplete: new(atomic.Bool)}
+	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
+	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` how long one call may take")
+	set.Var(c.Format, "o", "`FORMAT` output: "+strings.Join(append([]string{FormatTable, FormatJSON}, moreFormats...), ", "))
+	c.Security.Declare(set)
+	return c
+}
+
+// Dial connects to the router or node that the flags name. Calls find services that are at other addresses: see package signpost.
+func (c *Client) Dial() (*grpc.ClientConn, error) {
+	if c.Timeout <= 0 {
+		return nil, flags.Usagef("-timeout is %s: want more than 0", c.Timeout)
+	}
+	address := WithPort(c.Addr, signpost.RouterPort)
+	if _, port, err := net.SplitHostPort(address); err != nil || port == "" {
+		return nil, flags.Usagef("-addr is %q: want HOST:PORT", c.Addr)
+	}
+	options, err := c.Security.DialOptions()
+	if err != nil {
+		return nil, err
+	}
+	options = append(options,
+		// Explanations of queries are trailers.
+		grpc.WithMaxHeaderListSize(1<<20),
+		grpc.WithChainUnaryInterceptor(c.noteIncomplete),
+		grpc.WithDefaultCallOptions(
+			grpc.ForceCodecV2(wirecodec.Codec{}),
+			grpc.MaxCallRecvMsgSize(messageBytesMax),
+			grpc.MaxCallSendMsgSize(messageBytesMax),
+		))
+	conn, err := signpost.Dial(address, options...)
+	if err != nil {
+		return nil, flags.Usagef("-addr is %q: want HOST:PORT (%w)", c.Addr, err)
+	}
+	return conn, nil
+}
+
+// Call makes one call within the timeout; its error tells what to do.
+func Call[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request, options ...grpc.CallOption) (*Response, error) {
+	limited, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	response, err := method(limited, request, options...)
+	if err == nil {
+		return response, nil
+	}
+	if ctx.Err() != nil {
+		return nil, ErrInterrupted
+	}
+	return nil, &Error{Addr: c.Addr, Timeout: c.Timeout, Status: status.Convert(err)}
+}
+
+// ErrInterrupted is the error of a call that a signal ended.
+var ErrInterrupted = errors.New("interrupted")
+
+// Error is a failed call, worded for people.
+type Error struct {
+	Addr    string
+	Timeout time.Duration
+	Status  *status.Status
+}
+
+func (e *Error) Error() string {
+	if e.Status.Code() == codes.DeadlineExceeded {
+		return codeName(codes.DeadlineExceeded) + ": " + e.Hint() // gRPC only says that time is over
+	}
+	if hint := e.Hint(); hint != "" {
+		return e.Short() + "; " + hint
+	}
+	return e.Short()
+}
+
+// Short leaves out what to do.
+func (e *Error) Short() string {
+	return codeName(e.Status.Code()) + ": " + netfault.Plain(e.Status.Message())
+}
+
+// Hint tells what to do; it may be empty.
+func (e *Error) Hint() string {
+	switch e.Status.Code() {
+	case codes.Unavailable:
+		if e.Unreachable() {
+			return cmp.Or(OtherProtocol(e.Status.Message()), fmt.Sprintf("is a router listening on %s? start one with: skerry serve", e.Addr))
+		}
+		if e.Unfounded() {
+			return "" // it says what to do
+		}
+		return "this may pass: try again, and see: skerry doctor"
+	case codes.DeadlineExceeded:
+		return fmt.Sprintf("no answer in %s: see: skerry doctor, or raise -timeout", e.Timeout)
+	case codes.Unauthenticated:
+		return "say who you are with -token-file, or with -tls-cert and -tls-key"
+	case codes.Unimplemented:
+		if strings.HasPrefix(e.Status.Message(), "unknown method") {
+			return fmt.Sprintf("%s is of an older release: upgrade it", e.Addr)
+		}
+		if _, referred := signpost.In(e.Status); referred {
+			return "run the command on a machine that reaches that address; with TLS its certificate must be valid for that host, or for -tls-server-name"
+		}
+		if servesNoOperators(e.Status) {
+			return fmt.Sprintf("%s does not serve operators: if it is a Skerry router, ask at its -admin.address, or else at a node's -node.address, with -addr", e.Addr)
+		}
+		if strings.HasPrefix(e.Status.Message(), "unknown service metastore.") {
+			return fmt.Sprintf("if %s is a node of an older release, give the -grpc.address of a router with -addr", e.Addr)
+		}
+		return fmt.Sprintf("%s serves another API: is it a Skerry router?", e.Addr)
+	case codes.ResourceExhausted:
+		return "ask for less, or try again later"
+	case codes.InvalidArgument:
+		if strings.Contains(e.Status.Message(), selector.ErrInvalid.Error()) {
+			return `write a selector in quotes, such as '{service_name="cart"}'`
+		}
+	}
+	return ""
+}
+
+// Unfounded tells a router whose nodes all wait for a cluster.
+func (e *Error) Unfounded() bool {
+	return e.Status.Code() == codes.Unavailable && strings.HasPrefix(e.Status.Message(), "no node that answers belongs to a cluster")
+}
+
+// Unreachable tells a connection that was not made from a server that says it
+// is unavailable, perhaps since it reaches nobody itself. Only the beginning of the
+// text has the difference.
+func (e *Error) Unreachable() bool {
+	for _, made := range []string{"connection error", "connection refused", "name resolver error", "error reading server preface"} {
+		if strings.HasPrefix(e.Status.Message(), made) {
+			return true
+		}
+	}
+	return false
+}
+
+// OtherProtocol tells what to do about a server that runs, but does not speak as the
+// command does; empty for other faults of a connection.
+func OtherProtocol(fault string) string {
+	switch plain := netfault.Plain(fault); {
+	case strings.Contains(plain, netfault.Closed):
+		return "if it speaks TLS, say with -tls-ca who signed its certificate"
+	case strings.Contains(plain, netfault.NoTLS):
+		return "leave out the flags -tls-..., and unset SKERRY_TLS_..."
+	case strings.Contains(plain, netfault.NotGRPC):
+		return "take the port of its gRPC API, not that of -http.address"
+	case strings.Contains(plain, "certificate is refused"):
+		return "-tls-ca must name who signed it, and -tls-server-name a name that is in it, if the host is not"
+	case strings.Contains(plain, "tls: certificate required"):
+		return "show your certificate with -tls-cert and -tls-key"
+	}
+	return ""
+}
+
+// codeName writes a code as gRPC's documents do: INVALID_ARGUMENT.
+func codeName(code codes.Code) string {
+	if code == codes.Canceled {
+		return "CANCELLED"
+	}
+	var name strings.Builder
+	for i, r := range code.String() {
+		if i > 0 && unicode.IsUpper(r) {
+			name.WriteByte('_')
+		}
+		name.WriteRune(unicode.ToUpper(r))
+	}
+	return name.String()
+}
+
+// Show writes a document as JSON or as text; either way the error of groups that
+// did not answer follows.
+func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, incomplete error) error {
+	var err error
+	if c.Format.Value == FormatJSON {
+		err = output.WriteJSON(std.Out, document)
+	} else {
+		err = text(std.Out)
+	}
+	return errors.Join(err, incomplete)
+}
+
+// WithPort adds a port to an address that is only a host. It returns anything else as it is.
+func WithPort(address, port string) string {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		return net.JoinHostPort(ip.String(), port)
+	}
+	if strings.ContainsAny(address, ":/ ") || !strings.ContainsFunc(address, unicode.IsLetter) {
+		return address
+	}
+	return net.JoinHostPort(address, port)
+}
+
+// servesNoOperators tells whether a server answered that it has no API for operators.
+func servesNoOperators(s *status.Status) bool {
+	return s.Code() == codes.Unimplemented && strings.HasPrefix(s.Message(), "unknown service skerry.admin.")
+}

@@ -1,0 +1,146 @@
+package client
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+)
+
+// GroupsHelp follows in the help of commands that ask groups.
+const GroupsHelp = `The answering router asks all groups, or those of -group. One that does not answer
+is listed with the reason, and the exit code is 1: the rest is still shown.
+`
+
+// GroupFlags are those of commands that ask groups.
+type GroupFlags struct {
+	names flags.List
+	Limit uint
+}
+
+// GroupIDFlag declares the flag that names groups.
+func GroupIDFlag(set *flag.FlagSet) *GroupFlags {
+	g := &GroupFlags{}
+	set.Var(&g.names, "group", "`GROUP` ask only this group; may be repeated or comma separated")
+	return g
+}
+
+// GroupListFlags also declares how much each may list.
+func GroupListFlags(set *flag.FlagSet) *GroupFlags {
+	g := GroupIDFlag(set)
+	set.UintVar(&g.Limit, "limit", 100, "`N` how much each group may list, 1 to 10000")
+	return g
+}
+
+func (g *GroupFlags) ids() ([]uint64, error) {
+	var ids []uint64
+	for _, name := range g.names {
+		id, err := strconv.ParseUint(name, 10, 64)
+		if err != nil || id == 0 {
+			return nil, flags.Usagef("-group is %q: want the number of a group; see: skerry status", name)
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
+
+func (g *GroupFlags) check() error {
+	if g.Limit < 1 || g.Limit > 10_000 {
+		return flags.Usagef("-limit is %d: want 1 to 10000", g.Limit)
+	}
+	return nil
+}
+
+// Silence is what groups that did not answer leave: a table, and an error that
+// tells that the answer is not whole.
+type Silence struct {
+	Asked int
+	Table *output.Grid
+}
+
+// NewSilence begins with no group asked.
+func NewSilence() *Silence { return &Silence{Table: output.NewGrid("GROUP", "ERROR")} }
+
+// Heard counts a group, and tells whether it answered.
+func (s *Silence) Heard(group uint64, fault string) bool {
+	s.Asked++
+	if fault != "" {
+		s.Table.Row(group, output.OneLine(fault))
+	}
+	return fault == ""
+}
+
+// Write tells which groups did not answer, if any.
+func (s *Silence) Write(w io.Writer) error {
+	if len(s.Table.Rows) == 0 {
+		return nil
+	}
+	if _, err := fmt.Fprint(w, "\ndid not answer:\n\n"); err != nil {
+		return err
+	}
+	return s.Table.Write(w)
+}
+
+// Err is nil if all groups answered.
+func (s *Silence) Err() error {
+	if len(s.Table.Rows) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%d of %s did not answer: what is shown is not all; see: skerry status", len(s.Table.Rows), output.Plural(uint64(s.Asked), "group"))
+}
+
+// Cut lists the groups that have more than they listed.
+type Cut []string
+
+// Note keeps a group that has more.
+func (c *Cut) Note(group uint64, truncated bool) {
+	if truncated {
+		*c = append(*c, strconv.FormatUint(group, 10))
+	}
+}
+
+// Write tells how to see the rest, if there is any.
+func (c Cut) Write(w io.Writer, limit uint) error {
+	if len(c) == 0 {
+		return nil
+	}
+	remedy := "the rest cannot be listed"
+	if limit < 10_000 {
+		remedy = fmt.Sprintf("see more with: -limit %d -group %s", min(10*limit, 10_000), strings.Join(c, ","))
+	}
+	_, err := fmt.Fprintf(w, "\nNot all is listed of %s; %s\n", output.Plural(uint64(len(c)), "group"), remedy)
+	return err
+}
+
+// AskOperator makes a call of the operator's API about groups.
+func AskOperator[Request, Response any](ctx context.Context, c *Client, g *GroupFlags, args []string,
+	method func(adminv1.AdminServiceClient, context.Context, *Request, ...grpc.CallOption) (*Response, error), request func([]uint64) *Request,
+) (*Response, error) {
+	if len(args) > 0 {
+		return nil, flags.Usagef("unexpected argument %q", args[0])
+	}
+	ids, err := g.ids()
+	if err != nil {
+		return nil, err
+	}
+	if err := g.check(); err != nil {
+		return nil, err
+	}
+	conn, err := c.Dial()
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	client := adminv1.NewAdminServiceClient(conn)
+	return Call(ctx, c, func(ctx context.Context, request *Request, options ...grpc.CallOption) (*Response, error) {
+		return method(client, ctx, request, options...)
+	}, request(ids))
+}

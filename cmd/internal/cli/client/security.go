@@ -1,0 +1,65 @@
+package client
+
+import (
+	"flag"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/security/audit"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs"
+)
+
+// Security is how a command makes sure of the router, and says who calls.
+type Security struct {
+	Certs         certs.Options
+	tokenFile     string
+	insecureToken bool
+}
+
+// Declare declares the flags.
+func (s *Security) Declare(set *flag.FlagSet) {
+	set.StringVar(&s.Certs.CAFile, "tls-ca", "", "`FILE` speak TLS, and accept servers of this PEM file's authorities; or set SKERRY_TLS_CA")
+	set.StringVar(&s.Certs.CertFile, "tls-cert", "", "`FILE` speak TLS, and show this PEM certificate; or set SKERRY_TLS_CERT")
+	set.StringVar(&s.Certs.KeyFile, "tls-key", "", "`FILE` PEM key of the certificate; or set SKERRY_TLS_KEY")
+	set.StringVar(&s.Certs.ServerName, "tls-server-name", "", "`NAME` speak TLS, and demand a certificate for this name, not for the host in -addr; or set SKERRY_TLS_SERVER_NAME")
+	set.StringVar(&s.tokenFile, "token-file", "", "`FILE` with the token that tells who calls; or set SKERRY_TOKEN_FILE")
+	set.BoolVar(&s.insecureToken, "insecure-token", false, "send the token to other machines without TLS, too")
+}
+
+// Given repeats the flags, for a command line that is suggested.
+func (s *Security) Given() string {
+	var out strings.Builder
+	for _, f := range [][2]string{
+		{"tls-ca", s.Certs.CAFile}, {"tls-cert", s.Certs.CertFile}, {"tls-key", s.Certs.KeyFile},
+		{"tls-server-name", s.Certs.ServerName}, {"token-file", s.tokenFile},
+	} {
+		if f[1] != "" {
+			value, _ := output.QuoteForBash(f[1], 0)
+			out.WriteString(" -" + f[0] + " " + value)
+		}
+	}
+	return out.String()
+}
+
+// DialOptions are what the flags make of a connection.
+func (s *Security) DialOptions() ([]grpc.DialOption, error) {
+	client := access.Client{TokenFile: s.tokenFile, SendTokenInPlaintext: s.insecureToken}
+	if s.Certs.Enabled() || s.Certs.ServerName != "" {
+		options := s.Certs
+		options.ReloadInterval = -1 // a command ends before its files change
+		files, err := certs.Open(options, nil, nil)
+		if err != nil {
+			return nil, fmt.Errorf("-tls-ca, -tls-cert, -tls-key: %w", err)
+		}
+		client.TLS = files.ClientGRPC()
+	}
+	options, err := client.DialOptions()
+	if err != nil {
+		return nil, fmt.Errorf("-token-file: %w", err)
+	}
+	return append(options, grpc.WithChainUnaryInterceptor(audit.ActingFor(Actor()))), nil
+}

@@ -1,0 +1,141 @@
+package rebuild
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// Leftover is an object that can be deleted: the index does not list it, and has each of its profiles in other blocks.
+type Leftover struct {
+	Tenant       string // empty for segments
+	Shard, Level uint32
+	ID           string
+	Bytes        uint64
+}
+
+// findLeftovers gives the verdict Superfluous to the objects that are proved to be leftovers, and reports them. The
+// verdicts so far only choose the candidates: they are drawn from times, and count missing blocks as holders.
+func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
+	p := &proof{run: r, indexed: newCover(those(all, func(o *object) bool { return o.indexed })), doubts: map[*object]string{}}
+	var candidates []*judged
+	// Datasets of one name are compared in the order of time, so that each holder's ids are read once.
+	datasets := map[datasetKey][]span{}
+	for _, j := range found {
+		if j.indexed || j.verdict != Compacted && j.verdict != Unfinished && j.verdict != Repeated {
+			continue
+		}
+		candidates = append(candidates, j)
+		own := profileDatasets(j.block)
+		if r.young(j.object) {
+			p.doubt(j.object, "it is younger than -min-age")
+		} else if len(own) == 0 {
+			p.doubt(j.object, "it has no profiles to compare")
+		}
+		for _, dataset := range own {
+			key := datasetOf(j.block, dataset)
+			datasets[key] = append(datasets[key], span{of: j.object, dataset: dataset})
+		}
+	}
+	if err := each(ctx, min(r.options.Concurrency, comparedMax), slices.Collect(maps.Values(datasets)), p.examine); err != nil {
+		return err
+	}
+	for _, j := range candidates {
+		if doubt := p.doubts[j.object]; doubt != "" {
+			j.detail = "it stays: " + doubt
+			continue
+		}
+		j.verdict, j.detail = Superfluous, ""
+		r.options.Leftover(Leftover{
+			Tenant: blockobject.Tenant(j.block), Shard: j.block.Shard, Level: j.block.CompactionLevel, ID: j.block.Id, Bytes: uint64(j.entry.Size),
+		})
+	}
+	return nil
+}
+
+// proof collects the reasons for which objects of one shard must stay.
+type proof struct {
+	*run
+	indexed cover
+
+	doubtsMu sync.Mutex
+	doubts   map[*object]string
+}
+
+func (p *proof) doubt(o *object, reason string) {
+	p.doubtsMu.Lock()
+	defer p.doubtsMu.Unlock()
+	p.doubts[o] = reason
+}
+
+func (p *proof) doubted(o *object) bool {
+	p.doubtsMu.Lock()
+	defer p.doubtsMu.Unlock()
+	return p.doubts[o] != ""
+}
+
+// examine takes datasets of one tenant and name, the oldest first.
+func (p *proof) examine(ctx context.Context, datasets []span) error {
+	known := map[*metastorev1.Dataset][]profileids.ID{}
+	for _, candidate := range datasets {
+		if p.doubted(candidate.of) {
+			continue
+		}
+		holders := (&comparison{cover: p.indexed}).beside(candidate.of, candidate.dataset)
+		maps.DeleteFunc(known, func(dataset *metastorev1.Dataset, _ []profileids.ID) bool {
+			return !slices.ContainsFunc(holders, func(s span) bool { return s.dataset == dataset })
+		})
+		doubt, err := p.compare(ctx, candidate, holders, known)
+		if unreadable(err) {
+			doubt = "its profiles, or those of a block of the same time, cannot be read"
+		} else if err != nil {
+			return err
+		}
+		if doubt != "" {
+			p.doubt(candidate.of, doubt)
+		}
+	}
+	return nil
+}
+
+// compare returns why a dataset's object must stay; nothing if the holders have all its profiles. known caches their ids.
+func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset][]profileids.ID) (string, error) {
+	own, err := p.profiles(ctx, candidate.of, candidate.dataset)
+	if err != nil {
+		return "", err
+	}
+	if len(own) == 0 || own[0] == (profileids.ID{}) {
+		return "its profiles have no ids", nil
+	}
+	lacking := slices.Clone(own)
+	for _, holder := range holders {
+		theirs, cached := known[holder.dataset]
+		if !cached {
+			if theirs, err = p.profiles(ctx, holder.of, holder.dataset); err != nil {
+				return "", err
+			}
+			known[holder.dataset] = theirs
+		}
+		held := func(id profileids.ID) bool {
+			_, found := slices.BinarySearchFunc(theirs, id, compareIDs)
+			return found
+		}
+		// A job may be running, or may be repeated, whose result has this very name.
+		if holder.level < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, held) {
+			return fmt.Sprintf("a job may yet make it of %s; repeat this once that is compacted", holder.of.block.Id), nil
+		}
+		if size := holder.of.block.Size; size == 0 || size == uint64(holder.of.entry.Size) {
+			lacking = slices.DeleteFunc(lacking, held)
+		}
+	}
+	if len(lacking) > 0 {
+		return fmt.Sprintf("%d profiles of %s are in no indexed block", len(lacking), text(candidate.of.block, candidate.dataset.Name)), nil
+	}
+	return "", nil
+}

@@ -1,0 +1,269 @@
+package rebuild
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// compare finds blocks whose profiles are in others, too. Times do not tell them from
+// neighbours: two jobs that took some of the same segments make blocks of one level that
+// overlap like those of jobs that follow each other. The profiles' own ids do.
+//
+// They are read where times allow that there is anything to find (see suspect). Which of
+// the blocks that repeat each other go, choose says.
+func (r *run) compare(ctx context.Context, all []*object, found []*judged) error {
+	c := &comparison{run: r, gone: map[*object]bool{}}
+	var indexed, lacking []*judged
+	missing := map[*object]bool{}
+	for _, j := range found {
+		switch {
+		case j.verdict == Missing:
+			lacking = append(lacking, j)
+		case j.indexed && r.seen != nil && !r.young(j.object):
+			indexed = append(indexed, j)
+		}
+		missing[j.object] = j.verdict == Missing
+	}
+	// First what the index has, among itself; then what it lacks, beside all that stays.
+	c.cover = newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !o.indexed }))
+	if err := c.judge(ctx, indexed); err != nil {
+		return err
+	}
+	c.cover = newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !o.indexed && !missing[o] }))
+	return c.judge(ctx, lacking)
+}
+
+// comparedMax bounds datasets that are compared at a time: the ids of a large one take some
+// 100 MB.
+const comparedMax = 8
+
+// comparison is one of the blocks of a shard.
+type comparison struct {
+	*run
+	cover cover
+	// What is left out, or doubled: it does not count as holding anything.
+	gone map[*object]bool
+}
+
+func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
+	var mu sync.Mutex
+	var suspects []*suspect
+	err := each(ctx, min(c.options.Concurrency, comparedMax), candidates, func(ctx context.Context, j *judged) error {
+		suspected, err := c.suspected(ctx, j.object)
+		if err != nil || !suspected {
+			return err
+		}
+		parts, err := c.parts(ctx, j.object, profileDatasets(j.block))
+		if errors.Is(err, profileids.ErrUnreadable) {
+			parts, err = nil, nil
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		suspects = append(suspects, &suspect{judged: j, parts: parts})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(suspects, func(a, b *suspect) int {
+		return cmp.Or(cmp.Compare(b.block.CompactionLevel, a.block.CompactionLevel), cmp.Compare(b.entry.Size, a.entry.Size), b.location.ID.Compare(a.location.ID))
+	})
+	for _, s := range suspects {
+		if s.indexed && s.madeOfOthers() {
+			c.gone[s.object] = true
+		}
+	}
+	choose(suspects, c.gone)
+	for _, s := range suspects {
+		if err := c.conclude(ctx, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// conclude says what follows from the profiles that a block shares with those that stay.
+func (c *comparison) conclude(ctx context.Context, s *suspect) error {
+	if s.parts == nil {
+		if !s.indexed && c.within(s.object) {
+			s.verdict, s.detail = Repeated, "a block of its level has data of the same times; its profiles cannot be compared"
+			c.gone[s.object] = true
+		}
+		return nil
+	}
+	made := s.indexed && s.madeOfOthers()
+	profiles, elsewhere, in := s.share(c.gone)
+	if !made && 2*elsewhere <= profiles {
+		return nil
+	}
+	repeat := repeatOf(s.object, in)
+	if s.indexed {
+		// Compaction went on while the shard was looked at: a block may have been seen
+		// beside what it was made of.
+		if holds, err := repeat.holds(ctx, c.index); err != nil || !holds {
+			delete(c.gone, s.object)
+			return err
+		}
+	}
+	switch {
+	case elsewhere < profiles:
+		s.verdict, s.detail = Overlapping, fmt.Sprintf("%d of its %d profiles are in %s, the others are in no block", elsewhere, profiles, names(in))
+		if !s.indexed {
+			s.detail += "; -doubtful adds it"
+			c.gone[s.object] = true
+		}
+	case !s.indexed:
+		s.verdict, s.detail = Repeated, fmt.Sprintf("its %d profiles are in %s", profiles, names(in))
+	case made:
+		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s; it can be removed once these are compacted", profiles, names(in))
+	default:
+		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s", profiles, names(in))
+		c.doubled(repeat)
+	}
+	return nil
+}
+
+func names(of []*object) string {
+	const few = 3
+	var ids []string
+	for _, o := range of[:min(few, len(of))] {
+		ids = append(ids, o.block.Id)
+	}
+	if len(of) > few {
+		ids = append(ids, fmt.Sprintf("%d more", len(of)-few))
+	}
+	return strings.Join(ids, ", ")
+}
+
+// suspected tells whether a block may be in others. If all of it is, then of each dataset
+// there is one that has half of its time, or lies within it, or that ends where
+// it begins. Where one does, the profiles of the largest dataset decide whether it is worth a
+// look at all. After a restore few blocks are missing, and any time in common will do.
+func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
+	datasets := profileDatasets(o.block)
+	if len(datasets) == 0 {
+		return false, nil
+	}
+	if !slices.ContainsFunc(c.beside(o, datasets[0]), func(s span) bool { return c.options.Restored != nil || closely(s, datasets[0]) }) {
+		return false, nil
+	}
+	parts, err := c.parts(ctx, o, datasets[:1])
+	if errors.Is(err, profileids.ErrUnreadable) {
+		return true, nil
+	}
+	return slices.ContainsFunc(parts, func(p part) bool { return len(p.in) > 0 }), err
+}
+
+func closely(s span, d *metastorev1.Dataset) bool {
+	common := min(s.to, d.MaxTime) - max(s.from, d.MinTime)
+	return s.to == d.MinTime || s.from == d.MaxTime || 2*common >= min(s.to-s.from, d.MaxTime-d.MinTime)
+}
+
+// profileDatasets returns the datasets that have profiles, the largest first.
+func profileDatasets(block *metastorev1.BlockMeta) []*metastorev1.Dataset {
+	all := slices.DeleteFunc(slices.Clone(block.Datasets), func(d *metastorev1.Dataset) bool { return text(block, d.Name) == "" })
+	slices.SortStableFunc(all, func(a, b *metastorev1.Dataset) int { return cmp.Compare(b.Size, a.Size) })
+	return all
+}
+
+// beside returns where else there is data of a dataset of a block, of the same time.
+// Segments have nothing in common with each other.
+func (c *comparison) beside(o *object, dataset *metastorev1.Dataset) []span {
+	spans := c.cover.spans[datasetOf(o.block, dataset)]
+	made, margin := o.location.ID.Time(), uint64(coverMargin/time.Millisecond)
+	first := sort.Search(len(spans), func(i int) bool { return spans[i].made+margin >= made })
+	var found []span
+	for _, s := range spans[first:] {
+		if s.made > made+margin {
+			break
+		}
+		if s.of != o && !c.gone[s.of] && s.level+o.block.CompactionLevel > 0 && s.from <= dataset.MaxTime && s.to >= dataset.MinTime {
+			found = append(found, s)
+		}
+	}
+	return found
+}
+
+// parts divides the profiles of some datasets of a block by the others that hold them.
+func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastorev1.Dataset) ([]part, error) {
+	var mu sync.Mutex
+	var all []part
+	err := each(ctx, min(c.options.Concurrency, comparedMax), datasets, func(ctx context.Context, dataset *metastorev1.Dataset) error {
+		own, err := c.profiles(ctx, o, dataset)
+		if err != nil {
+			return err
+		}
+		// Which set of holders each profile has, by number. They are few: profiles come in
+		// whole segments.
+		sets, of := []part{{}}, make([]int, len(own))
+		for _, s := range c.beside(o, dataset) {
+			theirs, err := c.profiles(ctx, s.of, s.dataset)
+			if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound) {
+				continue // what cannot be read holds nothing
+			}
+			if err != nil {
+				return err
+			}
+			larger := map[int]int{}
+			for _, id := range theirs {
+				at, found := slices.BinarySearchFunc(own, id, compareIDs)
+				if !found {
+					continue
+				}
+				next, known := larger[of[at]]
+				if !known {
+					next = len(sets)
+					larger[of[at]] = next
+					sets = append(sets, part{in: append(slices.Clone(sets[of[at]].in), s.of)})
+				}
+				of[at] = next
+			}
+		}
+		for _, set := range of {
+			sets[set].profiles++
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, slices.DeleteFunc(sets, func(p part) bool { return p.profiles == 0 })...)
+		return nil
+	})
+	return all, err
+}
+
+func compareIDs(a, b profileids.ID) int { return bytes.Compare(a[:], b[:]) }
+
+// profiles returns the ids of a dataset's profiles, ascending, each once.
+func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Dataset) ([]profileids.ID, error) {
+	if err := r.pace.wait(ctx); err != nil {
+		return nil, err
+	}
+	ids, err := profileids.Read(ctx, r.bucket, o.entry.Name, dataset)
+	r.update(func(counts *Counts) { counts.Compared++ })
+	slices.SortFunc(ids, compareIDs)
+	return slices.Compact(ids), err
+}
+
+// within tells of a block whose profiles cannot be read whether one of its level has data
+// from before and after of each of its datasets, and is not younger.
+func (c *comparison) within(o *object) bool {
+	for _, dataset := range o.block.Datasets {
+		if !slices.ContainsFunc(c.beside(o, dataset), func(s span) bool {
+			return s.level == o.block.CompactionLevel && s.made <= o.location.ID.Time() && s.from <= dataset.MinTime && s.to >= dataset.MaxTime
+		}) {
+			return false
+		}
+	}
+	return true
+}

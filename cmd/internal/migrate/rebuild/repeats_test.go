@@ -1,0 +1,345 @@
+package rebuild_test
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// A segment is written each second. Two services push to it; what they push was measured
+// over the ten seconds before, so that neighbours overlap in time.
+var pushers = map[string]int{"a/x": 5, "a/y": 2}
+
+const measured = 10
+
+func profile(second int, dataset string, n int) (id profileids.ID) {
+	copy(id[:8], dataset)
+	binary.BigEndian.PutUint32(id[8:], uint32(second))
+	binary.BigEndian.PutUint32(id[12:], uint32(n))
+	return id
+}
+
+// made is a block of the segments of some seconds, as a worker makes it.
+type made struct {
+	level uint32
+	// Tells apart what jobs made of the same segments. One that was killed has written the
+	// first service only, as if the other were another tenant's.
+	job     byte
+	seconds []int
+	indexed bool
+	want    rebuild.Verdict
+}
+
+const killed = 50
+
+func (m made) services() []string {
+	all := slices.Sorted(maps.Keys(pushers))
+	if m.job >= killed {
+		return all[:1]
+	}
+	return all
+}
+
+// seconds returns the seconds from one to another.
+func seconds(from, to int) (all []int) {
+	for second := from; second <= to; second++ {
+		all = append(all, second)
+	}
+	return all
+}
+
+func (m made) meta() *metastorev1.BlockMeta {
+	tenant := "a"
+	if m.level == 0 {
+		tenant = ""
+	}
+	b := block(tenant, 1, m.level, 1000+m.seconds[0], 1000+m.seconds[len(m.seconds)-1]+1, m.services()...)
+	b.Id = b.Id[:len(b.Id)-4] + fmt.Sprintf("%02d%02d", m.level, m.job)
+	b.MinTime -= measured * 1000
+	for _, dataset := range b.Datasets {
+		dataset.MinTime = b.MinTime
+	}
+	return b
+}
+
+// storeProfiles writes the object of a block with the profiles of its segments.
+func storeProfiles(t *testing.T, bucket objects.Bucket, m made) *metastorev1.BlockMeta {
+	t.Helper()
+	b := m.meta()
+	var content []byte
+	for _, dataset := range b.Datasets {
+		name := b.StringTable[dataset.Tenant] + "/" + b.StringTable[dataset.Name]
+		var ids []profileids.ID
+		for _, second := range m.seconds {
+			for n := range pushers[name] {
+				ids = append(ids, profile(second, name, n), profile(second, name, n)) // a row for each of two types
+			}
+		}
+		start := uint64(len(content))
+		content = append(content, profileidstest.Section(ids...)...)
+		end := uint64(len(content))
+		dataset.TableOfContents, dataset.Size = []uint64{start, end, end}, end-start
+	}
+	b.MetadataOffset = uint64(len(content))
+	footer, err := blockobject.Encode(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	content = append(content, footer...)
+	b.Size = uint64(len(content))
+	if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// counted returns how often the index counts the segments of each second.
+func (f *fakeIndex) counted(all []made) map[int]int {
+	times := map[int]int{}
+	for _, m := range all {
+		if f.blocks[nameOf(m.meta())] != nil {
+			for _, second := range m.seconds {
+				times[second]++
+			}
+		}
+	}
+	return times
+}
+
+const (
+	indexed     = rebuild.Indexed
+	added       = rebuild.Added
+	repeated    = rebuild.Repeated
+	overlapping = rebuild.Overlapping
+	doubled     = rebuild.Doubled
+)
+
+// What two metastores made of the same segments, each in jobs of its own, comes back once:
+// as the one made it or as the other.
+func TestJobsThatOverlap(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		all  []made
+		// Seconds that count twice or not at all afterwards, as nothing better can be had.
+		twice, never []int
+	}{
+		{name: "the same segments", all: []made{
+			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(1, 20), false, repeated}}},
+		{name: "in another order", all: []made{ // the first that came was not the oldest
+			{1, 1, seconds(1, 20), true, indexed}, {1, 2, append(seconds(2, 20), 1), false, repeated}}},
+		{name: "a part", all: []made{
+			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(1, 7), false, repeated}, {1, 3, seconds(8, 15), false, repeated}}},
+		{name: "more", all: []made{
+			{1, 1, seconds(1, 10), true, indexed}, {1, 2, seconds(11, 20), true, indexed}, {1, 3, seconds(1, 20), false, repeated}}},
+		{name: "parts of several", all: []made{
+			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(41, 60), true, indexed},
+			{1, 4, seconds(14, 33), false, repeated}, {1, 5, seconds(34, 53), false, repeated}}},
+		{name: "the segments of a part wait", all: []made{
+			{1, 1, seconds(1, 10), true, indexed}, {0, 2, []int{11}, true, indexed}, {0, 3, []int{12}, true, indexed}, {1, 4, seconds(2, 12), false, repeated}}},
+		{name: "a part was compacted further", all: []made{
+			{2, 1, seconds(1, 100), true, indexed}, {1, 2, seconds(101, 120), true, indexed}, {1, 3, seconds(91, 110), false, repeated}}},
+		{name: "all was lost, and a segment is older than the first that its job took", all: []made{
+			{1, 1, append(seconds(2, 20), 1), false, added}, {0, 2, []int{1}, false, repeated}}},
+		{name: "all was lost, a job had been divided", all: []made{
+			{1, 1, seconds(1, 10), false, added}, {1, 2, seconds(11, 20), false, added}, {1, 3, seconds(1, 20), false, repeated}}},
+		{name: "all was lost, two metastores", all: []made{
+			{1, 1, seconds(1, 20), false, added}, {1, 2, seconds(1, 20), false, repeated}}},
+		{name: "all was lost, a job had been killed", all: []made{
+			{0, 1, []int{1}, false, added}, {0, 2, []int{2}, false, added}, {0, 3, []int{3}, false, added}, {1, killed, seconds(1, 3), false, repeated}}},
+		{name: "neighbours", all: []made{
+			{1, 1, seconds(1, 20), false, added}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(41, 60), false, added}}},
+		{name: "segments that came late", all: []made{
+			{1, 1, append(seconds(1, 10), seconds(15, 25)...), true, indexed}, {1, 2, seconds(11, 14), false, added}}},
+		{name: "most is there", all: []made{
+			{1, 1, seconds(1, 16), true, indexed}, {1, 2, seconds(1, 20), false, overlapping}}, never: seconds(17, 20)},
+		{name: "little is there", all: []made{
+			{1, 1, seconds(1, 4), true, indexed}, {1, 2, seconds(1, 20), false, added}}, twice: seconds(1, 4)},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bucket, index, want := folder(t), newFakeIndex(), findings{}
+			for _, m := range c.all {
+				b := storeProfiles(t, bucket, m)
+				if m.indexed {
+					index.blocks[nameOf(b)] = b
+				}
+				want[nameOf(b)] = m.want
+			}
+			dry, _ := run(t, bucket, index, func(o *rebuild.Options) { o.DryRun = true })
+			found, _ := run(t, bucket, index, nil)
+			if diff := cmp.Diff(want, found); diff != "" {
+				t.Error(diff)
+			}
+			for name, verdict := range dry {
+				if verdict == rebuild.Missing {
+					dry[name] = added
+				}
+			}
+			if diff := cmp.Diff(dry, found); diff != "" {
+				t.Errorf("the dry run said otherwise: %s", diff)
+			}
+			times := index.counted(c.all)
+			for _, m := range c.all {
+				for _, second := range m.seconds {
+					want := 1
+					if slices.Contains(c.twice, second) {
+						want = 2
+					} else if slices.Contains(c.never, second) {
+						want = 0
+					}
+					if times[second] != want {
+						t.Errorf("second %d counts %d times, want %d", second, times[second], want)
+					}
+				}
+			}
+		})
+	}
+}
+
+// Remove is a cluster's: what was removed is not added again.
+func (f *fakeIndex) Remove(_ context.Context, shard uint32, ref rebuild.Ref) (bool, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name, block := range f.blocks {
+		if blockobject.Tenant(block) == ref.Tenant && block.Shard == shard && block.Id == ref.ID {
+			delete(f.blocks, name)
+			f.tombstoned[name] = true
+			return true, nil
+		}
+	}
+	return false, f.fail
+}
+
+// check returns what counts twice, and can be removed.
+func check(t *testing.T, bucket objects.Bucket, index rebuild.Catalog) (findings, []rebuild.Repeat) {
+	t.Helper()
+	found := findings{}
+	o := options(found)
+	var repeats []rebuild.Repeat
+	o.Doubled = func(r rebuild.Repeat) { repeats = append(repeats, r) }
+	if _, err := rebuild.Check(t.Context(), bucket, index, o); err != nil {
+		t.Fatal(err)
+	}
+	return found, repeats
+}
+
+// What counts twice is found and removed, and then all counts once; what cannot be removed
+// without loss stays.
+func TestDoubledBlocksAreRemoved(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		all   []made
+		twice []int
+	}{
+		{"the same", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(1, 20), true, doubled}}, nil},
+		{"a part", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(3, 9), true, doubled}}, nil},
+		{"parts of several", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(5, 28), true, doubled}}, nil},
+		{"two chains", []made{
+			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(41, 60), true, indexed}, {1, 4, seconds(61, 80), true, indexed},
+			{1, 5, seconds(4, 23), true, doubled}, {1, 6, seconds(24, 43), true, doubled}, {1, 7, seconds(44, 63), true, doubled}}, nil},
+		{"two chains, the other way round", []made{
+			{1, 1, seconds(4, 23), true, indexed}, {1, 2, seconds(24, 43), true, indexed}, {1, 3, seconds(44, 63), true, indexed},
+			{1, 4, seconds(4, 13), true, doubled}, {1, 5, seconds(14, 33), true, doubled}, {1, 6, seconds(34, 53), true, doubled}}, nil},
+		{"compacted further", []made{{2, 1, seconds(1, 100), true, indexed}, {1, 2, seconds(1, 20), true, doubled}}, nil},
+		{"neighbours", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}}, nil},
+		{"most of it", []made{{1, 1, seconds(1, 20), true, overlapping}, {1, 2, seconds(3, 24), true, overlapping}}, seconds(3, 20)},
+		{"a segment that was compacted", []made{{1, 1, seconds(1, 20), true, indexed}, {0, 2, []int{4}, true, doubled}}, nil},
+		// The job that is to come makes the same block once more, under the same name.
+		{"what it was made of", []made{{0, 1, []int{1}, true, indexed}, {0, 2, []int{2}, true, indexed}, {1, 3, seconds(1, 2), true, doubled}}, seconds(1, 2)},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bucket, index, want := folder(t), newFakeIndex(), findings{}
+			for _, m := range c.all {
+				b := storeProfiles(t, bucket, m)
+				index.blocks[nameOf(b)], want[nameOf(b)] = b, m.want
+			}
+			found, repeats := check(t, bucket, index)
+			if diff := cmp.Diff(want, found); diff != "" {
+				t.Error(diff)
+			}
+			for _, repeat := range repeats {
+				if removed, err := rebuild.Remove(t.Context(), index, repeat); err != nil || !removed {
+					t.Errorf("%s: %v, %v", repeat.Object, removed, err)
+				}
+			}
+			for second, times := range index.counted(c.all) {
+				want := 1
+				if slices.Contains(c.twice, second) {
+					want = 2
+				}
+				if times != want {
+					t.Errorf("second %d counts %d times, want %d", second, times, want)
+				}
+			}
+		})
+	}
+}
+
+// replacing is an index that compacts while it is looked at: once segments were looked up,
+// what was made of them has taken their place.
+type replacing struct {
+	*fakeIndex
+	after func(*fakeIndex)
+}
+
+func (r *replacing) Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error) {
+	found, err := r.fakeIndex.Lookup(ctx, tenant, shard, ids)
+	if tenant == "" && r.after != nil {
+		r.after(r.fakeIndex)
+		r.after = nil
+	}
+	return found, err
+}
+
+// A block that takes the place of its sources is not doubled, though both were seen.
+func TestCompactionDuringCheck(t *testing.T) {
+	bucket := folder(t)
+	var sources []*metastorev1.BlockMeta
+	for second := range 4 {
+		sources = append(sources, storeProfiles(t, bucket, made{0, 0, []int{second}, true, indexed}))
+	}
+	result := storeProfiles(t, bucket, made{1, 1, seconds(0, 3), true, indexed})
+	index := &replacing{newFakeIndex(sources...), func(f *fakeIndex) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.blocks = map[string]*metastorev1.BlockMeta{nameOf(result): result}
+	}}
+	// Directories are listed beside each other: this is the order that matters.
+	found := findings{}
+	o := options(found)
+	o.Concurrency = 1
+	o.Doubled = func(r rebuild.Repeat) { t.Errorf("%+v counts twice", r) }
+	if _, err := rebuild.Check(t.Context(), bucket, index, o); err != nil {
+		t.Fatal(err)
+	}
+	if found[nameOf(result)] != indexed || index.after != nil {
+		t.Errorf("%v", found)
+	}
+}
+
+// Between the check and the removal the other side may have gone.
+func TestNothingIsRemovedAlone(t *testing.T) {
+	bucket := folder(t)
+	one, two := storeProfiles(t, bucket, made{1, 1, seconds(1, 20), true, indexed}), storeProfiles(t, bucket, made{1, 2, seconds(1, 20), true, doubled})
+	index := newFakeIndex(one, two)
+	_, repeats := check(t, bucket, index)
+	if len(repeats) != 1 {
+		t.Fatalf("%+v", repeats)
+	}
+	delete(index.blocks, nameOf(one))
+	if removed, err := rebuild.Remove(t.Context(), index, repeats[0]); removed || err != nil || !proto.Equal(index.blocks[nameOf(two)], two) {
+		t.Errorf("removed: %v, %v", removed, err)
+	}
+}

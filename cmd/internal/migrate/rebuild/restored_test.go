@@ -1,0 +1,265 @@
+package rebuild_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+var restoredSeeds = flag.Uint64("restored.seeds", 30, "histories of TestRestoredIndexCatchesUp")
+
+func (f *fakeIndex) Forget(_ context.Context, tenant string, _ uint32, ids []string, replaced bool) ([]string, error) {
+	if replaced {
+		f.remembered = append(f.remembered, ids...)
+	}
+	maps.DeleteFunc(f.blocks, func(_ string, b *metastorev1.BlockMeta) bool {
+		return blockobject.Tenant(b) == tenant && slices.Contains(ids, b.Id)
+	})
+	return ids, nil
+}
+
+// life is a shard's: writers, jobs and deletions.
+type life struct {
+	*rand.Rand
+	// The index, in order of arrival; all objects; those whose tombstones wait.
+	index, objects, buried []*lived
+	seconds, made          int
+	pushed                 map[push]int
+}
+
+// push is a profile of "tenant/service" that came in a second, and was measured in another.
+type push struct {
+	dataset          string
+	second, measured int
+}
+
+type lived struct {
+	tenant         string
+	level          uint32
+	second, number int
+	pushes         []push
+}
+
+func (l *life) write(tenant string, level uint32, second int, pushes []push) *lived {
+	l.made++
+	l.objects = append(l.objects, &lived{tenant, level, second, l.made, pushes})
+	return l.objects[len(l.objects)-1]
+}
+
+func (l *life) step() {
+	switch l.IntN(6) {
+	case 0, 1, 2:
+		l.seconds++
+		measured := l.seconds - l.IntN(12)*l.IntN(2) // some come late
+		var pushes []push
+		for _, dataset := range [][]string{{"a/x"}, {"b/x"}, {"a/x", "a/y", "b/x"}, {"a/y", "b/x"}}[l.IntN(4)] {
+			pushes = append(pushes, push{dataset, l.seconds, measured})
+			l.pushed[pushes[len(pushes)-1]] = 1
+		}
+		l.index = append(l.index, l.write("", 0, l.seconds, pushes))
+	case 3, 4:
+		l.compact(l.IntN(5) > 0)
+	default: // the oldest go first, but not strictly
+		for n := l.IntN(5); n > 0 && len(l.buried) > 0; n-- {
+			i := l.IntN(min(3, len(l.buried)))
+			l.objects = slices.DeleteFunc(l.objects, func(o *lived) bool { return o == l.buried[i] })
+			l.buried = slices.Delete(l.buried, i, i+1)
+		}
+	}
+}
+
+// compact does a job. One that is not completed has written some of its results.
+func (l *life) compact(completed bool) {
+	if len(l.index) == 0 {
+		return
+	}
+	like := l.index[l.IntN(len(l.index))]
+	sources := slices.DeleteFunc(slices.Clone(l.index), func(o *lived) bool { return o.tenant != like.tenant || o.level != like.level })
+	n := 2 + l.IntN(3)
+	if len(sources) < n || like.level == 3 {
+		return
+	}
+	sources = sources[:n]
+	for _, tenant := range []string{"a", "b"} {
+		var pushes []push
+		for _, source := range sources {
+			pushes = append(pushes, source.pushes...)
+		}
+		if pushes = slices.DeleteFunc(pushes, func(p push) bool { return !strings.HasPrefix(p.dataset, tenant) }); len(pushes) == 0 || !completed && l.IntN(3) == 0 {
+			continue
+		}
+		if result := l.write(tenant, like.level+1, sources[0].second, pushes); completed {
+			l.index = append(l.index, result)
+		}
+	}
+	if completed {
+		l.index, l.buried = slices.DeleteFunc(l.index, func(o *lived) bool { return slices.Contains(sources, o) }), append(l.buried, sources...)
+	}
+}
+
+func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
+	byDataset := map[string][]push{}
+	for _, p := range o.pushes {
+		byDataset[p.dataset] = append(byDataset[p.dataset], p)
+	}
+	names := slices.Sorted(maps.Keys(byDataset))
+	b = block(o.tenant, 1, o.level, o.second, o.second+1, names...)
+	b.Id = b.Id[:22] + fmt.Sprintf("%04d", o.number)
+	for i, dataset := range b.Datasets {
+		var ids []profileids.ID
+		dataset.MinTime, dataset.MaxTime = 1<<60, 0
+		for _, p := range byDataset[names[i]] {
+			at := epoch.UnixMilli() + int64(p.measured)*1000
+			ids, dataset.MinTime, dataset.MaxTime = append(ids, profile(p.second, p.dataset, 0)), min(dataset.MinTime, at), max(dataset.MaxTime, at)
+		}
+		start := uint64(len(content))
+		content = append(content, profileidstest.Section(ids...)...)
+		dataset.TableOfContents, dataset.Size = []uint64{start, uint64(len(content)), uint64(len(content))}, uint64(len(content))-start
+	}
+	b.MetadataOffset = uint64(len(content))
+	footer, _ := blockobject.Encode(b)
+	b.Size = uint64(len(content) + len(footer))
+	return b, append(content, footer...)
+}
+
+// The stream and each tenant are set back to a moment of their own, as after the loss of a majority.
+func TestRestoredIndexCatchesUp(t *testing.T) {
+	seeds := []uint64{1023, 1391, 1712, 3287} // failed jobs whose sources are gone, or went on in part
+	for seed := range *restoredSeeds {
+		seeds = append(seeds, seed)
+	}
+	for _, seed := range seeds {
+		l := &life{Rand: rand.New(rand.NewPCG(seed, 0)), pushed: map[push]int{}}
+		var states [][]*lived
+		for range 30 + l.IntN(120) {
+			l.step()
+			states = append(states, slices.Clone(l.index))
+		}
+		l.compact(false)
+		index, bucket, stored := newFakeIndex(), folder(t), map[string]*lived{}
+		at := l.IntN(len(states))
+		for _, tenant := range []string{"", "a", "b"} {
+			if seed%2 == 1 {
+				at = l.IntN(len(states))
+			}
+			for _, o := range states[at] {
+				if b, _ := o.object(); o.tenant == tenant {
+					index.blocks[nameOf(b)] = b
+				}
+			}
+		}
+		for _, o := range l.objects {
+			b, content := o.object()
+			if stored[nameOf(b)] = o; bucket.Put(t.Context(), nameOf(b), content) != nil {
+				t.Fatal("cannot write")
+			}
+			if err := os.Chtimes(filepath.Join(bucket.Path(), nameOf(b)), time.Time{}, epoch.Add(time.Duration(o.number)*time.Second)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for run := range 2 {
+			found, counted := catchUp(t, bucket, index, false), map[push]int{}
+			for name := range index.blocks {
+				if stored[name] == nil {
+					t.Errorf("seed %d, run %d: %s is %s, and has no object", seed, run, name, found[name])
+					continue
+				}
+				for _, p := range stored[name].pushes {
+					counted[p]++
+				}
+			}
+			for p := range l.pushed {
+				if counted[p] == 1 {
+					continue
+				}
+				for name, o := range stored {
+					if slices.Contains(o.pushes, p) {
+						t.Log(name, found[name], o)
+					}
+				}
+				t.Errorf("seed %d, run %d: %v counts %d times", seed, run, p, counted[p])
+				break
+			}
+		}
+	}
+}
+
+func catchUp(t *testing.T, bucket objects.Bucket, index *fakeIndex, dropAbsent bool) findings {
+	found := findings{}
+	o := options(found)
+	o.Restored = &rebuild.Restored{Index: index, At: epoch, DropAbsent: dropAbsent}
+	if _, err := rebuild.Run(t.Context(), bucket, index, o); err != nil {
+		t.Fatal(err)
+	}
+	return found
+}
+
+func TestEntriesStayWithoutASuccessor(t *testing.T) {
+	source, result := block("", 1, 0, 5, 6, "a/x"), block("a", 1, 1, 5, 9, "a/x")
+	index, bucket := newFakeIndex(source), folder(t)
+	if found := catchUp(t, bucket, index, false); found[nameOf(source)] != rebuild.Absent || len(index.blocks) != 1 {
+		t.Errorf("in the wrong bucket: %v", found)
+	}
+	store(t, bucket, result)
+	index.refused[nameOf(result)] = true
+	if found := catchUp(t, bucket, index, false); found[nameOf(source)] != rebuild.Absent || len(index.blocks) != 1 {
+		t.Errorf("with a result that is refused: %v", found)
+	}
+	if found := catchUp(t, bucket, index, true); found[nameOf(source)] != rebuild.Dropped || len(index.blocks)+len(index.remembered) != 0 {
+		t.Errorf("when asked for: %v", found)
+	}
+}
+
+// One segment is in the backup, the other is younger. Writers may repeat the add of either.
+func TestReplacedSegmentsAreRemembered(t *testing.T) {
+	first, second := push{"a/x", 1, 1}, push{"a/x", 2, 2}
+	index, bucket := newFakeIndex(), folder(t)
+	var blocks []*metastorev1.BlockMeta
+	for _, o := range []*lived{{"", 0, 1, 1, []push{first}}, {"", 0, 2, 2, []push{second}}, {"a", 1, 1, 3, []push{first, second}}} {
+		b, content := o.object()
+		blocks = append(blocks, b)
+		if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+	index.blocks[nameOf(blocks[0])] = blocks[0]
+	found := catchUp(t, bucket, index, false)
+	slices.Sort(index.remembered)
+	if !slices.Equal(index.remembered, []string{blocks[0].Id, blocks[1].Id}) || found[nameOf(blocks[1])] != rebuild.Compacted {
+		t.Errorf("remembered %v after %v", index.remembered, found)
+	}
+}
+
+// Its job made nothing of a tenant that was deleted.
+func TestSegmentOfADeletedTenantGivesWay(t *testing.T) {
+	kept := push{"a/x", 1, 1}
+	index, bucket := newFakeIndex(), folder(t)
+	var names []string
+	for _, o := range []*lived{{"", 0, 1, 1, []push{kept, {"b/x", 1, 1}}}, {"a", 2, 1, 2, []push{kept, {"a/x", 2, 2}, {"a/x", 3, 3}}}} {
+		b, content := o.object()
+		if names = append(names, nameOf(b)); o.level == 0 {
+			index.blocks[nameOf(b)] = b
+		}
+		if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if found := catchUp(t, bucket, index, false); found[names[0]] != rebuild.Replaced || found[names[1]] != rebuild.Added {
+		t.Error(found)
+	}
+}

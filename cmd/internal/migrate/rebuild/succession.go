@@ -1,0 +1,221 @@
+package rebuild
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// succession finds out which blocks of a shard went into others while the index did not look. Times say which may
+// have, and the ids of profiles whether they did: late data lies within the time of other blocks, too.
+type succession struct {
+	*run
+	// The blocks that count, the oldest first.
+	live []*object
+	// By pair of datasets: whether they have a profile in common.
+	shared sync.Map
+	// The ids of the last datasets that were looked into: many sources share a result.
+	idsMu sync.Mutex
+	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
+}
+
+// settle traces some blocks. Those that went into no other must have nothing in common. A result that has, and is wholly
+// elsewhere, is of a job that failed or was cut off. It is taken out, and its sources are traced again.
+func (s *succession) settle(ctx context.Context, open []*object) error {
+	for {
+		c := newCover(s.live)
+		if err := each(ctx, min(s.options.Concurrency, comparedMax), open, func(ctx context.Context, o *object) error { return s.trace(ctx, c, o) }); err != nil {
+			return err
+		}
+		failed, err := s.failed(ctx, c)
+		if failed == nil || err != nil {
+			return err
+		}
+		failed.unfinished = true
+		open = s.without(func(o *object) bool { return o == failed })
+	}
+}
+
+// without takes blocks out, and returns those that they held profiles of.
+func (s *succession) without(out func(*object) bool) []*object {
+	s.live = slices.DeleteFunc(s.live, out)
+	return those(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
+}
+
+func those(all []*object, are func(*object) bool) []*object {
+	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
+}
+
+// failed returns such a result, the one that was written first; nil if there is none.
+func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
+	var holders []*object
+	for _, o := range s.live {
+		for _, holder := range o.holders {
+			if leftBehind(o, holder) {
+				return holder, nil
+			}
+			holders = append(holders, holder)
+		}
+	}
+	results, err := s.rivals(ctx, holders)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(results, func(a, b *object) int {
+		return cmp.Or(a.entry.Modified.Compare(b.entry.Modified), cmp.Compare(b.entry.Size, a.entry.Size), cmp.Compare(a.entry.Name, b.entry.Name))
+	})
+	for _, o := range results {
+		parts, err := (&comparison{run: s.run, cover: c}).parts(ctx, o, profileDatasets(o.block))
+		if errors.Is(err, profileids.ErrUnreadable) {
+			continue
+		}
+		// A segment cannot stay for one tenant, if what its job made of another one does.
+		mayStay := func(in *object) bool {
+			return in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed)
+		}
+		if err != nil || !slices.ContainsFunc(parts, func(p part) bool { return !slices.ContainsFunc(p.in, mayStay) }) {
+			return o, err
+		}
+	}
+	return nil, nil
+}
+
+// leftBehind tells whether most of a result went into others, but not one of its sources. Then its job had failed.
+func leftBehind(source, result *object) bool {
+	return result.succeeded && !result.indexed && !slices.ContainsFunc(result.holders, func(next *object) bool {
+		return slices.Contains(source.holders, next) || source.location.ID.Timestamp().Sub(next.location.ID.Timestamp()) > coverMargin
+	})
+}
+
+// rivals returns results that would be added, and share profiles with a block that would stay. It begins with some, and
+// goes on with those that they share with.
+func (s *succession) rivals(ctx context.Context, open []*object) (found []*object, err error) {
+	last, seen := newCover(those(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
+	for ; len(open) > 0; open = open[1:] {
+		o := open[0]
+		if seen[o] || o.indexed || o.succeeded || o.block.CompactionLevel == 0 {
+			continue
+		}
+		others, err := s.sharers(ctx, last, o)
+		if err != nil {
+			return nil, err
+		}
+		if seen[o] = true; len(others) > 0 {
+			found, open = append(found, o), append(open, others...)
+		}
+	}
+	return found, nil
+}
+
+// sharers returns the other blocks of a cover that have a profile of one. Each pair of datasets is read once.
+func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
+	var mu sync.Mutex
+	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
+		own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+		for _, other := range (&comparison{cover: c}).beside(o, dataset) {
+			pair := [2]*metastorev1.Dataset{dataset, other.dataset}
+			shares, known := s.shared.Load(pair)
+			if !known {
+				common, _, err := s.common(ctx, own, other)
+				if err != nil && !unreadable(err) {
+					return err
+				}
+				shares = common > 0
+				s.shared.Store(pair, shares)
+			}
+			if shares == true {
+				mu.Lock()
+				found = append(found, other.of)
+				mu.Unlock()
+			}
+		}
+		return nil
+	})
+	return found, err
+}
+
+// completed tells whether the job that took a block's segments is known to have written all its results.
+func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
+
+// trace finds the blocks that have profiles of one, and whether they have all. A job takes a block as a whole, so
+// one dataset of each tenant tells. If the job was completed, one of any tenant does: those without a result were deleted.
+func (s *succession) trace(ctx context.Context, c cover, o *object) error {
+	o.holders, o.succeeded = nil, false
+	whole, seen := c.covers(o), map[string]bool{}
+	for _, dataset := range profileDatasets(o.block) {
+		tenant := text(o.block, dataset.Tenant)
+		if seen[tenant] {
+			continue
+		}
+		holders, proven, err := s.holders(ctx, c, o, dataset)
+		if err != nil {
+			return err
+		}
+		seen[tenant], o.holders, whole = true, append(o.holders, holders...), whole && len(holders) > 0
+		if proven && o.block.CompactionLevel == 0 && slices.ContainsFunc(holders, completed) {
+			whole = true
+			break
+		}
+	}
+	o.succeeded = whole && len(o.holders) > 0
+	return nil
+}
+
+// holders returns the blocks of higher levels that have most profiles of a dataset: compaction drops those that are
+// equal. Where ids cannot be read times decide, unless the index had both blocks beside each other; that proves nothing.
+func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
+	own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
+	proven = true
+	for over := range c.over(o, dataset) {
+		common, of, err := s.common(ctx, own, over)
+		holds := 2*common > of
+		if unreadable(err) {
+			holds, proven = !o.indexed || !over.of.indexed || over.of.entry.Modified.After(s.options.Restored.At), false
+		} else if err != nil {
+			return nil, false, err
+		}
+		if holds {
+			found = append(found, over.of)
+		}
+	}
+	return found, proven, nil
+}
+
+func unreadable(err error) bool {
+	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
+}
+
+// common tells how many of some profiles another dataset has.
+func (s *succession) common(ctx context.Context, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
+	mine, err := own()
+	if err != nil {
+		return 0, 0, err
+	}
+	theirs, err := s.remembered(ctx, other)
+	for _, id := range mine {
+		if _, is := slices.BinarySearchFunc(theirs, id, compareIDs); is {
+			common++
+		}
+	}
+	return common, len(mine), err
+}
+
+func (s *succession) remembered(ctx context.Context, of span) ([]profileids.ID, error) {
+	s.idsMu.Lock()
+	read := s.ids[of.dataset]
+	if read == nil {
+		if s.ids == nil || len(s.ids) >= comparedMax {
+			s.ids = map[*metastorev1.Dataset]func() ([]profileids.ID, error){}
+		}
+		read = sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, of.of, of.dataset) })
+		s.ids[of.dataset] = read
+	}
+	s.idsMu.Unlock()
+	return read()
+}

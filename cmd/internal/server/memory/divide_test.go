@@ -1,0 +1,51 @@
+package memory_test
+
+import (
+	"testing"
+
+	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+)
+
+const mib = 1 << 20
+
+// Whatever the limit, parts add up to no more than it, or the plan says what is lacking; what was
+// set stays; more memory never makes a part smaller.
+func TestDivide(t *testing.T) {
+	for name, set := range map[string]memory.Sizes{
+		"automatic": {}, "a small cache": {StoreCache: 16 * mib}, "a large cache": {StoreCache: 1024 * mib},
+		"tables": {Memtable: 64 * mib}, "all": {StoreCache: 100 * mib, Memtable: 32 * mib, IndexCache: 16 * mib, Answers: 128 * mib},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var before memory.Plan
+			for limit := int64(64 * mib); limit < 8192*mib; limit += 37 * mib / 2 {
+				p := memory.Divide(limit, set, true)
+				outside := max(p.StoreCache+2*p.Memtable, 4*p.Memtable)
+				if p.Go < limit/4 || p.Go+outside-p.Excess > limit*9/10 {
+					t.Fatalf("limit %d: %+v", limit, p)
+				}
+				if set.Or(p.Sizes) != p.Sizes {
+					t.Fatalf("limit %d: set %+v, got %+v", limit, set, p.Sizes)
+				}
+				if p.StoreCache < before.StoreCache || p.Memtable < before.Memtable || p.IndexCache < before.IndexCache || p.Answers < before.Answers {
+					t.Fatalf("limit %d: %+v, with less memory %+v", limit, p, before)
+				}
+				before = p
+			}
+			if before.Sizes != set.Or(memory.Ample) || before.Excess != 0 {
+				t.Errorf("8 GiB are not ample: %+v", before)
+			}
+		})
+	}
+	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib || p.Requests != 128*mib {
+		t.Errorf("400 MiB: %+v", p)
+	}
+	if p := memory.Divide(400*mib, memory.Sizes{StoreCache: 300 * mib}, true); p.Excess == 0 {
+		t.Errorf("a cache of 300 MiB fits into 400 MiB: %+v", p)
+	}
+	if p := memory.Divide(1024*mib, memory.Sizes{}, true); p.IndexCache+p.Answers+p.Requests > p.Go {
+		t.Errorf("1 GiB: the parts of Go's heap do not fit into it: %+v", p)
+	}
+	if p := memory.Divide(400*mib, memory.Sizes{}, false); p.Go != 360*mib {
+		t.Errorf("a router: %+v", p)
+	}
+}

@@ -1,0 +1,284 @@
+package signpost
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/internal/netfault"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// The default ports of -grpc.address and -node.address.
+const (
+	RouterPort = "9095"
+	NodePort   = "9097"
+)
+
+const (
+	// The longest way is from a router to a node, and on to that node's -admin.address.
+	maxHops = 2
+	// probeTimeout bounds the search among the addresses of one referral.
+	probeTimeout = 10 * time.Second
+	// A connection that has broken is closed this much later, so that its calls end with their own errors.
+	closeDelay = time.Minute
+)
+
+var (
+	adminService = adminv1.AdminService_ServiceDesc.ServiceName
+	nodeService  = nodev1.NodeService_ServiceDesc.ServiceName
+)
+
+// Dial returns a connection whose calls follow referrals. Further connections are made with the same options, so TLS
+// verifies each server before it gets credentials. They are closed with the returned one.
+func Dial(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	return (&follower{address: address, options: options, routerPort: RouterPort, nodePort: NodePort}).dial()
+}
+
+// Reached is a call option. It sets the address to that of the port that got the call.
+func Reached(address *string) grpc.CallOption { return reached{address: address} }
+
+type reached struct {
+	grpc.EmptyCallOption
+	address *string
+}
+
+// follower sends the calls of one connection to where their services are.
+type follower struct {
+	address string
+	options []grpc.DialOption
+	// Servers of older releases give no referral. If they are called at routerPort, the node is looked for at nodePort.
+	routerPort, nodePort string
+
+	mu sync.Mutex
+	// Where services were found, by their names.
+	found  map[string]*place
+	closed bool
+	watch  sync.Once
+}
+
+type place struct {
+	address string
+	conn    *grpc.ClientConn
+}
+
+func (f *follower) dial() (*grpc.ClientConn, error) {
+	f.found = map[string]*place{}
+	own := []grpc.DialOption{grpc.WithChainUnaryInterceptor(f.unary), grpc.WithChainStreamInterceptor(f.stream)}
+	return grpc.NewClient("passthrough:///"+f.address, slices.Concat(f.options, own)...)
+}
+
+// serviceOf counts health checks as part of the node API: a command that talks to a node wants to know of that node's health.
+func serviceOf(method string) string {
+	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
+	if service == healthv1.Health_ServiceDesc.ServiceName {
+		return nodeService
+	}
+	return service
+}
+
+func (f *follower) unary(ctx context.Context, method string, request, response any, first *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
+) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, commandHeader, "1")
+	service := serviceOf(method)
+	at := f.placeOf(service, first)
+	for hops := 0; ; hops++ {
+		for _, option := range options {
+			if r, ok := option.(reached); ok {
+				*r.address = at.address
+			}
+		}
+		err := invoke(ctx, method, request, response, at.conn, options...)
+		if status.Code(err) == codes.Unavailable && at.conn != first && at.conn.GetState() != connectivity.Ready {
+			f.forget(service, at) // the next call asks for a new referral
+		}
+		if status.Code(err) != codes.Unimplemented || hops == maxHops {
+			return err
+		}
+		next, err := f.follow(ctx, service, at, status.Convert(err))
+		if err != nil {
+			return err
+		}
+		at = f.remember(service, at, next, first)
+	}
+}
+
+// stream follows no referral by itself. It uses the place that an earlier call has found.
+func (f *follower) stream(ctx context.Context, description *grpc.StreamDesc, first *grpc.ClientConn, method string, open grpc.Streamer,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	return open(ctx, description, f.placeOf(serviceOf(method), first).conn, method, options...)
+}
+
+// follow returns the place that a refusal leads to, or else the error for the caller.
+func (f *follower) follow(ctx context.Context, service string, at *place, refused *status.Status) (*place, error) {
+	host, port, _ := net.SplitHostPort(at.address)
+	referral, referred := In(refused)
+	if !referred {
+		if service != adminService || port != f.routerPort || refused.Message() != "unknown service "+adminService {
+			return nil, refused.Err()
+		}
+		// A process that identifies itself is of a newer release than the one that was called, so it is another one.
+		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(_ context.Context, _ *grpc.ClientConn, is Identity) bool {
+			return is == Identity{}
+		})
+		if err != nil {
+			return nil, refused.Err()
+		}
+		return next, nil
+	}
+	// A call to the node API means one certain node, and a router cannot know which.
+	if len(referral.Addresses) == 0 || service == nodeService && referral.ToNodes {
+		return nil, refused.Err()
+	}
+	var addresses []string
+	for _, address := range referral.Addresses {
+		if otherHost, otherPort, err := net.SplitHostPort(address); err == nil {
+			addresses = append(addresses, net.JoinHostPort(cmp.Or(otherHost, host), otherPort))
+		}
+	}
+	next, err := f.probeAll(ctx, slices.Compact(addresses), func(ctx context.Context, conn *grpc.ClientConn, is Identity) bool {
+		return referral.means(service, is) && (is != Identity{} || mayBeNodeOf(ctx, conn, referral.From.Cluster))
+	})
+	if err != nil {
+		explained := refused.Proto()
+		explained.Message = fmt.Sprintf("unknown service %s: it is at another address, which cannot be used from here (%v)", service, err)
+		return nil, status.ErrorProto(explained)
+	}
+	return next, nil
+}
+
+// means reports whether a process is one that the referral is about.
+func (r Referral) means(service string, is Identity) bool {
+	switch {
+	case is.Process == r.From.Process:
+		return true
+	case service == nodeService:
+		return false
+	case is == Identity{}:
+		return r.ToNodes // a node of an older release
+	default:
+		return is.Cluster != "" && is.Cluster == r.From.Cluster
+	}
+}
+
+// mayBeNodeOf asks a server without an identity for its cluster. A node that wants a token for that cannot be checked.
+func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) bool {
+	hello, err := nodev1.NamedClient(conn, nodev1.Names{}, false).Hello(ctx, &nodev1.HelloRequest{})
+	if err != nil {
+		return status.Code(err) == codes.Unauthenticated || status.Code(err) == codes.PermissionDenied
+	}
+	return cluster == "" || hello.GetClusterId() == cluster
+}
+
+// A serverCheck reports whether the server of a connection is the one that is looked for.
+type serverCheck func(context.Context, *grpc.ClientConn, Identity) bool
+
+// probeAll tries addresses at once, and returns the first at which a wanted process responds. No probe carries the token.
+func (f *follower) probeAll(ctx context.Context, addresses []string, wanted serverCheck) (*place, error) {
+	ctx, cancel := context.WithTimeout(access.WithoutToken(ctx), probeTimeout)
+	defer cancel()
+	places, failures := make([]*place, len(addresses)), make([]string, len(addresses))
+	var probes sync.WaitGroup
+	for i, address := range addresses {
+		probes.Go(func() {
+			conn, err := f.probe(ctx, address, wanted)
+			if err != nil {
+				failures[i] = address + ": " + strings.TrimPrefix(netfault.Plain(status.Convert(err).Message()), address+": ")
+				return
+			}
+			places[i] = &place{address, conn}
+			cancel()
+		})
+	}
+	probes.Wait()
+	places = slices.DeleteFunc(places, func(p *place) bool { return p == nil })
+	if len(places) == 0 {
+		return nil, errors.New(strings.Join(failures, "; "))
+	}
+	for _, spare := range places[1:] {
+		_ = spare.conn.Close()
+	}
+	return places[0], nil
+}
+
+// probe uses a health check, because that changes nothing and needs no role.
+func (f *follower) probe(ctx context.Context, address string, wanted serverCheck) (*grpc.ClientConn, error) {
+	conn, err := grpc.NewClient("passthrough:///"+address, f.options...)
+	if err != nil {
+		return nil, err
+	}
+	var header metadata.MD
+	_, err = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
+	if err == nil && !wanted(ctx, conn, parseIdentity(strings.Join(header.Get(identityHeader), ""))) {
+		err = errors.New("another server is there")
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (f *follower) placeOf(service string, first *grpc.ClientConn) *place {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return cmp.Or(f.found[service], &place{f.address, first})
+}
+
+// remember replaces the place that has referred a call. If a concurrent call was quicker, its place is returned.
+func (f *follower) remember(service string, referrer, next *place, first *grpc.ClientConn) *place {
+	f.watch.Do(func() { go f.closeWith(first) })
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	known := f.found[service]
+	if f.closed || known != nil && known != referrer {
+		_ = next.conn.Close()
+		return cmp.Or(known, next)
+	}
+	if known != nil {
+		known.closeLater()
+	}
+	f.found[service] = next
+	return next
+}
+
+func (f *follower) forget(service string, broken *place) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.found[service] == broken {
+		delete(f.found, service)
+		broken.closeLater()
+	}
+}
+
+func (p *place) closeLater() { time.AfterFunc(closeDelay, func() { _ = p.conn.Close() }) }
+
+// closeWith waits until the first connection is closed, and closes the others.
+func (f *follower) closeWith(first *grpc.ClientConn) {
+	for state := first.GetState(); state != connectivity.Shutdown; state = first.GetState() {
+		first.WaitForStateChange(context.Background(), state)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.closed = true
+	for _, p := range f.found {
+		_ = p.conn.Close()
+	}
+}
