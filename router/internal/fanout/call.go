@@ -53,11 +53,12 @@ var (
 	ImportCall  = Call{Name: "ImportTombstones", target: preferLeader}
 	// Nodes of older releases answer a WaitingCall although they do not lead.
 	WaitingCall = Call{Name: "TransferStatus", target: preferLeader}
+	// Retention goes by what the leader has seen of its clock. A follower that started after a jump does not know of it.
+	PlanRetentionCall    = Call{Name: "PlanRetention", target: preferLeader}
+	ApproveRetentionCall = Call{Name: "ApproveRetention", target: preferLeader}
 
 	CompactionStatusCall = Call{Name: "CompactionStatus"}
 	ListTombstonesCall   = Call{Name: "ListTombstones"}
-	PlanRetentionCall    = Call{Name: "PlanRetention"}
-	ApproveRetentionCall = Call{Name: "ApproveRetention"}
 	UndoRetentionCall    = Call{Name: "UndoRetention"}
 	RemoveBlocksCall     = Call{Name: "RemoveBlocks"}
 )
