@@ -9,7 +9,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -38,22 +38,10 @@ func (s service) approveRetention(ctx context.Context, request *nodev1.ApproveRe
 	if err != nil || len(approved) == 0 || request.GetDryRun() {
 		return approved, err
 	}
-	payload, err := approval.MarshalVT()
-	if err != nil {
+	if _, err := groups.Propose(ctx, group, groups.Command{Kind: raftlogv1.Kind_KIND_APPROVE_RETENTION, Payload: approval}); err != nil {
 		return nil, err
 	}
-	result, err := group.Propose(ctx, &raftlogv1.Command{
-		Kind: raftlogv1.Kind_KIND_APPROVE_RETENTION, RequestId: raft.NewRequestID(), Payload: payload,
-	})
-	if err != nil {
-		return nil, err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
-		return approved, nil
-	default:
-		return nil, fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
-	}
+	return approved, nil
 }
 
 // lets tells what stays without an approval and goes with it.

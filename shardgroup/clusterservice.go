@@ -239,3 +239,21 @@ func (s service) GroupStatus(context.Context, *nodev1.GroupStatusRequest) (*node
 	response.Replicas = append(response.Replicas, s.node.member.Absent()...)
 	return response, nil
 }
+
+// Retire has the node fail with ErrRetired, unless its cluster's directory answers.
+func (s service) Retire(ctx context.Context, request *nodev1.RetireRequest) (*nodev1.RetireResponse, error) {
+	refuse := func(format string, args ...any) (*nodev1.RetireResponse, error) {
+		return nil, fault.ToStatus(fmt.Errorf("%w: %s", fault.ErrUnwanted, fmt.Sprintf(format, args...)), clusterv1.DirectoryGroup)
+	}
+	if id := s.node.ClusterID(); id == "" || id != request.GetClusterId() {
+		return refuse("the node is not of cluster %.64q", request.GetClusterId())
+	}
+	if _, err := s.RangeMap(ctx, &nodev1.RangeMapRequest{}); err == nil {
+		return refuse("the directory has a majority: the cluster needs no recovery as a whole")
+	}
+	if ctx.Err() != nil {
+		return nil, fault.ToStatus(ctx.Err(), clusterv1.DirectoryGroup)
+	}
+	s.node.fail(fmt.Errorf("%w: %s", fault.ErrRetired, fault.Reportable(request.GetReason())))
+	return &nodev1.RetireResponse{}, nil
+}

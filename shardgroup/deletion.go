@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
-	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
 
 // clockSkew is how far routers' clocks may run ahead of nodes'.
@@ -43,15 +41,13 @@ func (s service) deleteTenant(ctx context.Context, request *nodev1.DeleteTenantR
 	if err != nil {
 		return nil, err
 	}
-	payload, err := (&raftlogv1.DeleteTenant{Tenant: tenant, Until: request.GetUntil()}).MarshalVT()
-	if err != nil {
-		return nil, err
-	}
+	deletion := &raftlogv1.DeleteTenant{Tenant: tenant, Until: request.GetUntil()}
 	total := &nodev1.DeleteTenantResponse{}
 	for _, ref := range request.GetRanges() {
 		for more := true; more; {
-			outcome, err := deletePart(ctx, group, ref, payload)
-			if err != nil {
+			outcome := &raftlogv1.DeletionOutcome{}
+			command := groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_TENANT, Range: ref, Payload: deletion, Outcome: outcome}
+			if _, err := groups.Propose(ctx, group, command); err != nil {
 				return nil, err
 			}
 			total.Blocks += outcome.GetBlocks()
@@ -60,22 +56,4 @@ func (s service) deleteTenant(ctx context.Context, request *nodev1.DeleteTenantR
 		}
 	}
 	return total, nil
-}
-
-func deletePart(ctx context.Context, g *raft.Replica, ref *clusterv1.RangeRef, payload []byte) (*raftlogv1.DeletionOutcome, error) {
-	result, err := g.Propose(ctx, &raftlogv1.Command{
-		Kind: raftlogv1.Kind_KIND_DELETE_TENANT, RequestId: raft.NewRequestID(), Range: ref, Payload: payload,
-	})
-	if err != nil {
-		return nil, err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK:
-		outcome := &raftlogv1.DeletionOutcome{}
-		return outcome, outcome.UnmarshalVT(result.GetPayload())
-	case raftlogv1.Result_STATUS_ROUTE:
-		return nil, &statemachine.RouteRefusal{Detail: result.GetRoute()}
-	default:
-		return nil, fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
-	}
 }

@@ -13,8 +13,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
-	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
 
 // maxImportedTombstones bounds one request.
@@ -56,31 +55,12 @@ func (s service) importTombstones(ctx context.Context, request *nodev1.ImportTom
 	if err != nil {
 		return nil, err
 	}
-	payload, err := command.MarshalVT()
-	if err != nil {
-		return nil, err
-	}
 	kind := raftlogv1.Kind_KIND_IMPORT_TOMBSTONES
 	if m := s.node.cluster.Map(); m != nil && m.Proto().GetCluster().Supports(clusterv1.FeatureYieldingTombstones) {
 		kind = raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES
 	}
-	result, err := group.Propose(ctx, &raftlogv1.Command{
-		Kind: kind, RequestId: raft.NewRequestID(), Range: request.GetRange(), Payload: payload,
-	})
-	if err != nil {
-		return nil, err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK:
-	case raftlogv1.Result_STATUS_INVALID:
-		return nil, fmt.Errorf("%w: %s", fault.ErrBadRequest, result.GetMessage())
-	case raftlogv1.Result_STATUS_ROUTE:
-		return nil, &statemachine.RouteRefusal{Detail: result.GetRoute()}
-	default:
-		return nil, fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
-	}
 	answer := &raftlogv1.ImportOutcomes{}
-	if err := answer.UnmarshalVT(result.GetPayload()); err != nil {
+	if _, err := groups.Propose(ctx, group, groups.Command{Kind: kind, Range: request.GetRange(), Payload: command, Outcome: answer}); err != nil {
 		return nil, err
 	}
 	if len(answer.GetOutcomes()) != len(command.GetTombstones()) {

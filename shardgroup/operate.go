@@ -12,6 +12,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -137,24 +138,10 @@ func (s service) controlCompaction(ctx context.Context, request *nodev1.ControlC
 	if err != nil {
 		return false, err
 	}
-	payload, err := (&raftlogv1.ControlCompaction{Action: action, Job: request.GetJob()}).MarshalVT()
-	if err != nil {
-		return false, err
-	}
-	result, err := g.Propose(ctx, &raftlogv1.Command{
-		Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, RequestId: raft.NewRequestID(), Payload: payload,
-	})
-	if err != nil {
-		return false, err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK:
-		return true, nil
-	case raftlogv1.Result_STATUS_ALREADY:
-		return false, nil
-	case raftlogv1.Result_STATUS_CONFLICT:
+	control := &raftlogv1.ControlCompaction{Action: action, Job: request.GetJob()}
+	result, err := groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: control})
+	if result.GetStatus() == raftlogv1.Result_STATUS_CONFLICT {
 		return false, fmt.Errorf("%w: %s: it has ended, or was never of this group; look at the group's compaction status", fault.ErrBadRequest, result.GetMessage())
-	default:
-		return false, fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
 	}
+	return result.GetStatus() == raftlogv1.Result_STATUS_OK, err
 }

@@ -8,7 +8,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -52,25 +52,10 @@ func (s service) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReques
 	if err != nil {
 		return nil, err
 	}
-	payload, err := request.GetBlocks().MarshalVT()
-	if err != nil {
+	outcome := &raftlogv1.RemovalOutcome{}
+	command := groups.Command{Kind: kind, Range: request.GetRange(), Payload: request.GetBlocks(), Outcome: outcome}
+	if _, err := groups.Propose(ctx, group, command); err != nil {
 		return nil, err
 	}
-	result, err := group.Propose(ctx, &raftlogv1.Command{
-		Kind: kind, RequestId: raft.NewRequestID(), Range: request.GetRange(), Payload: payload,
-	})
-	if err != nil {
-		return nil, err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK:
-		outcome := &raftlogv1.RemovalOutcome{}
-		return outcome, outcome.UnmarshalVT(result.GetPayload())
-	case raftlogv1.Result_STATUS_INVALID:
-		return nil, fmt.Errorf("%w: %s", fault.ErrBadRequest, result.GetMessage())
-	case raftlogv1.Result_STATUS_ROUTE:
-		return nil, &statemachine.RouteRefusal{Detail: result.GetRoute()}
-	default:
-		return nil, fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
-	}
+	return outcome, nil
 }

@@ -5,12 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
-	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
 
 // RestoreGroup fills only groups that the map says are restored from that backup.
@@ -31,37 +29,9 @@ func (s service) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupR
 	if r.GetBackupId() != request.GetStep().GetBackupId() || !slices.Contains(r.GetGroupIds(), g.GroupID) {
 		return fmt.Errorf("%w: group %d is not restored from backup %.64q", fault.ErrUnwanted, g.GroupID, request.GetStep().GetBackupId())
 	}
-	payload, err := request.GetStep().MarshalVT()
-	if err != nil {
+	result, err := groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_RESTORE, Payload: request.GetStep(), Outcome: progress})
+	if err == nil || result == nil || result.GetStatus() == raftlogv1.Result_STATUS_ROUTE { // ROUTE means that the group has no identity yet
 		return err
-	}
-	result, err := g.Propose(ctx, &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_RESTORE, RequestId: raft.NewRequestID(), Payload: payload})
-	if err != nil {
-		return err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
-		return progress.UnmarshalVT(result.GetPayload())
-	case raftlogv1.Result_STATUS_ROUTE: // the group has no identity yet
-		return &statemachine.RouteRefusal{Detail: result.GetRoute()}
 	}
 	return fmt.Errorf("%w: %s", fault.ErrUnwanted, result.GetMessage())
-}
-
-// Retire has the node fail with ErrRetired, unless its cluster's directory answers.
-func (s service) Retire(ctx context.Context, request *nodev1.RetireRequest) (*nodev1.RetireResponse, error) {
-	refuse := func(format string, args ...any) (*nodev1.RetireResponse, error) {
-		return nil, fault.ToStatus(fmt.Errorf("%w: %s", fault.ErrUnwanted, fmt.Sprintf(format, args...)), clusterv1.DirectoryGroup)
-	}
-	if id := s.node.ClusterID(); id == "" || id != request.GetClusterId() {
-		return refuse("the node is not of cluster %.64q", request.GetClusterId())
-	}
-	if _, err := s.RangeMap(ctx, &nodev1.RangeMapRequest{}); err == nil {
-		return refuse("the directory has a majority: the cluster needs no recovery as a whole")
-	}
-	if ctx.Err() != nil {
-		return nil, fault.ToStatus(ctx.Err(), clusterv1.DirectoryGroup)
-	}
-	s.node.fail(fmt.Errorf("%w: %s", fault.ErrRetired, fault.Reportable(request.GetReason())))
-	return &nodev1.RetireResponse{}, nil
 }

@@ -8,7 +8,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -38,23 +38,11 @@ func (s service) undoRetention(ctx context.Context, request *nodev1.UndoRetentio
 		})
 		return outcome, err
 	}
-	payload, err := (&raftlogv1.RetentionUndo{Since: since}).MarshalVT()
-	if err != nil {
-		return nil, err
-	}
 	all := &raftlogv1.RetentionUndone{}
 	for {
-		result, err := group.Propose(ctx, &raftlogv1.Command{
-			Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, RequestId: raft.NewRequestID(), Payload: payload,
-		})
-		if err != nil {
-			return nil, err
-		}
-		if result.GetStatus() != raftlogv1.Result_STATUS_OK {
-			return nil, fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
-		}
 		part := &raftlogv1.RetentionUndone{}
-		if err := part.UnmarshalVT(result.GetPayload()); err != nil {
+		command := groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}, Outcome: part}
+		if _, err := groups.Propose(ctx, group, command); err != nil {
 			return nil, err
 		}
 		if part.GetOldest() != 0 && (all.GetOldest() == 0 || part.GetOldest() < all.GetOldest()) {

@@ -7,28 +7,21 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
 // Change proposes a change of the cluster's records through the local
 // replica. It reports false if nothing had to change.
 func Change(ctx context.Context, directory *raft.Replica, requestID []byte, change *raftlogv1.DirectoryChange) (*raftlogv1.DirectoryOutcome, bool, error) {
-	payload, err := change.MarshalVT()
-	if err != nil {
+	outcome := &raftlogv1.DirectoryOutcome{}
+	result, err := groups.Propose(ctx, directory, groups.Command{Kind: kindOf(change), RequestID: requestID, Payload: change, Outcome: outcome})
+	switch {
+	case err == nil:
+		return outcome, result.GetStatus() == raftlogv1.Result_STATUS_OK, nil
+	case result == nil, result.GetStatus() == raftlogv1.Result_STATUS_INVALID:
 		return nil, false, err
-	}
-	result, err := directory.Propose(ctx, &raftlogv1.Command{Kind: kindOf(change), RequestId: requestID, Payload: payload})
-	if err != nil {
-		return nil, false, err
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
-		outcome := &raftlogv1.DirectoryOutcome{}
-		err := outcome.UnmarshalVT(result.GetPayload())
-		return outcome, result.GetStatus() == raftlogv1.Result_STATUS_OK, err
-	case raftlogv1.Result_STATUS_INVALID:
-		return nil, false, fmt.Errorf("%w: %s", fault.ErrBadRequest, result.GetMessage())
-	default:
+	default: // operators read this, so it leaves the status out
 		return nil, false, fmt.Errorf("%w: %s", fault.ErrRefused, result.GetMessage())
 	}
 }
