@@ -13,6 +13,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/adaptive"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -52,17 +53,8 @@ func (n *Node) SpreadDatasets(options adaptive.Options) error {
 	return err
 }
 
-// direct does the duties of the directory's leader, until its tenure ends.
-func (n *Node) direct(ctx context.Context, epoch uint64) {
-	var duties sync.WaitGroup
-	duties.Go(func() { n.control(ctx) })
-	duties.Go(func() { n.adaptive.run(ctx, epoch) })
-	duties.Go(func() { n.watchLetters(ctx) })
-	duties.Wait()
-}
-
-// counting returns what counts a block once it was added newly, nil if nothing does.
-func (a *adaptivePlacement) counting(block *metastorev1.BlockMeta) func(*raftlogv1.Result) {
+// Counting returns what counts a block once it was added newly, nil if nothing does.
+func (a *adaptivePlacement) Counting(block *metastorev1.BlockMeta) func(*raftlogv1.Result) {
 	counters := a.counters.Load()
 	sample := counters.Sample(block)
 	if sample == nil {
@@ -121,10 +113,7 @@ func (c placedCluster) Nodes() []string {
 }
 
 func (c placedCluster) Samples(ctx context.Context, node string, request *nodev1.PlacementSamplesRequest) (*nodev1.PlacementSamplesResponse, error) {
-	if node == c.node.ID() {
-		return service{node: c.node}.PlacementSamples(ctx, request)
-	}
-	client, err := c.node.cluster.Peer(node)
+	client, err := c.node.peers.Node(node)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +136,7 @@ func (c placedCluster) Leads(ctx context.Context) error {
 var _ adaptive.Sharer = placedCluster{}
 
 // TakenOver is adaptive.Sharer's.
-func (c placedCluster) TakenOver() bool { return c.node.takenOver() }
+func (c placedCluster) TakenOver() bool { return c.node.bucket.TakenOver() }
 
 func (c placedCluster) Overrides() (map[string]planner.Override, error) {
 	if c.node.overrides == nil {
@@ -173,6 +162,6 @@ func (s service) DescribePlacement(_ context.Context, request *nodev1.DescribePl
 	case s.node.adaptive.counters.Load() == nil && s.node.controller.Load() != nil:
 		return nil, fault.ToStatus(fault.ErrAdaptiveOff, clusterv1.DirectoryGroup)
 	default:
-		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
+		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 }

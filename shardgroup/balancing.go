@@ -7,6 +7,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 )
 
@@ -24,7 +25,7 @@ func (s service) MeasureLoad(ctx context.Context, request *nodev1.MeasureLoadReq
 func (s service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanceRequest) (*nodev1.PlanRebalanceResponse, error) {
 	c := s.node.controller.Load()
 	if c == nil {
-		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
+		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	answer, err := c.PlanRebalance(ctx, request.GetGoal())
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
@@ -36,13 +37,4 @@ func (n *Node) counted(group uint64) load.Replica {
 		return g
 	}
 	return nil
-}
-
-// countResults adds the result blocks of a poll that was served to the node's load.
-func (n *Node) countResults(request *nodev1.PollCompactionRequest) {
-	for _, update := range request.GetPoll().GetStatusUpdates() {
-		for _, block := range update.GetCompactedBlocks().GetNewBlocks() {
-			n.meter.Compacted(block.TenantName(), block.GetShard(), block.GetCompactionLevel())
-		}
-	}
 }

@@ -12,11 +12,10 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/membership"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -107,15 +106,10 @@ func (s service) WatchMap(request *nodev1.WatchMapRequest, stream grpc.ServerStr
 	}
 }
 
-// notLeader is the error of what only a group's leader answers.
-func (n *Node) notLeader(groupID uint64) error {
-	return fault.WithLeader(fmt.Errorf("%w: this node does not lead group %d", fault.ErrNotReady, groupID), n.member.LeaderNode(groupID))
-}
-
 func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) (*nodev1.HeartbeatResponse, error) {
 	c := s.node.controller.Load()
 	if c == nil {
-		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
+		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	if err := c.Hear(request.GetReport()); err != nil {
 		return nil, fault.ToStatus(err, clusterv1.DirectoryGroup)
@@ -126,7 +120,7 @@ func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) 
 func (s service) ClusterState(ctx context.Context, _ *nodev1.ClusterStateRequest) (*nodev1.ClusterStateResponse, error) {
 	c := s.node.controller.Load()
 	if c == nil {
-		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
+		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	answer, err := c.State(ctx)
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
@@ -135,17 +129,17 @@ func (s service) ClusterState(ctx context.Context, _ *nodev1.ClusterStateRequest
 func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	c := s.node.controller.Load()
 	if c == nil {
-		return nil, fault.ToStatus(s.node.notLeader(clusterv1.DirectoryGroup), clusterv1.DirectoryGroup)
+		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	answer, err := c.Operate(ctx, request)
 	if err == nil && request.GetTakeOver() != nil {
-		return s.node.ownBucket(ctx, request, answer)
+		return s.node.bucket.CompleteTakeOver(ctx, request, answer)
 	}
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
 }
 
 func (s service) ChangeMembership(ctx context.Context, request *nodev1.ChangeMembershipRequest) (*nodev1.ChangeMembershipResponse, error) {
-	g, err := s.group(request.GetGroupId())
+	g, err := s.node.groups.Replica(request.GetGroupId())
 	if err == nil {
 		err = g.ChangeMembership(ctx, request)
 	}
@@ -153,7 +147,7 @@ func (s service) ChangeMembership(ctx context.Context, request *nodev1.ChangeMem
 }
 
 func (s service) GroupMembership(ctx context.Context, request *nodev1.GroupMembershipRequest) (*nodev1.GroupMembershipResponse, error) {
-	g, err := s.group(request.GetGroupId())
+	g, err := s.node.groups.Replica(request.GetGroupId())
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
@@ -162,37 +156,11 @@ func (s service) GroupMembership(ctx context.Context, request *nodev1.GroupMembe
 }
 
 func (s service) TransferLeader(_ context.Context, request *nodev1.TransferLeaderRequest) (*nodev1.TransferLeaderResponse, error) {
-	g, err := s.group(request.GetGroupId())
+	g, err := s.node.groups.Replica(request.GetGroupId())
 	if err == nil {
 		err = g.TransferLeader(request.GetReplicaId())
 	}
 	return &nodev1.TransferLeaderResponse{}, fault.ToStatus(err, request.GetGroupId())
-}
-
-// ReplaceRanges is refused in the answer, not by an error, if the group does not
-// own the ranges: repeating it would not help.
-func (s service) ReplaceRanges(ctx context.Context, request *nodev1.ReplaceRangesRequest) (*nodev1.ReplaceRangesResponse, error) {
-	g, err := s.dataGroup(request.GetGroupId())
-	if err != nil {
-		return nil, fault.ToStatus(err, request.GetGroupId())
-	}
-	payload, err := request.GetRanges().MarshalVT()
-	if err != nil {
-		return nil, fault.ToStatus(err, request.GetGroupId())
-	}
-	result, err := g.Propose(ctx, &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_REPLACE_RANGES, RequestId: raft.NewRequestID(), Payload: payload})
-	if err != nil {
-		return nil, fault.ToStatus(err, request.GetGroupId())
-	}
-	switch result.GetStatus() {
-	case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
-		return &nodev1.ReplaceRangesResponse{}, nil
-	case raftlogv1.Result_STATUS_ROUTE:
-		// The group has no identity yet.
-		return nil, fault.ToStatus(&statemachine.RouteRefusal{Detail: result.GetRoute()}, request.GetGroupId())
-	default:
-		return &nodev1.ReplaceRangesResponse{Refusal: result.GetMessage(), Current: result.GetRoute().GetCurrent()}, nil
-	}
 }
 
 // mapTimeout bounds a read of the map: it is short.

@@ -107,8 +107,8 @@ func (g *diskGuard) shed() {
 	})
 }
 
-// roomForBlocks refuses new blocks when space is short.
-func (g *diskGuard) roomForBlocks() error {
+// RoomForBlocks refuses new blocks when space is short.
+func (g *diskGuard) RoomForBlocks() error {
 	if g.watchdog == nil {
 		return nil
 	}

@@ -15,6 +15,9 @@
 //	│                                        per group       │
 //	└────────────────────────────────────────────────────────┘
 //
+// Each feature, such as compaction or retention, is a package below internal.
+// This package wires them (features.go), and its service delegates their calls.
+//
 // Life of a node: identity → store → map as known → ask around → node host →
 // replicas → registered. A new data directory becomes a cluster of its own, helps to
 // found one, or joins one. From then on the node runs what the map gives to it, and

@@ -17,8 +17,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/delivery"
-	"github.com/skerrydb/skerry/shardgroup/internal/duties"
+	"github.com/skerrydb/skerry/shardgroup/internal/compactor"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/relay"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -112,24 +115,22 @@ func (n *Node) Read(ctx context.Context, groupID uint64, query statemachine.Quer
 
 // ReadsInProgress returns how many reads of data have been let in.
 func (n *Node) ReadsInProgress() int {
-	n.limits.mu.Lock()
-	defer n.limits.mu.Unlock()
-	return n.limits.entered
+	admitted, _ := n.features.Reads.InProgress()
+	return admitted
 }
 
 // ReadsWorking returns how many of them read the store.
-func (n *Node) ReadsWorking() int { return n.limits.turns.Working() }
-
-// OnDecision has a function called between each decision of a group about a poll
-// and what follows from it. There must be no polls in progress.
-func (n *Node) OnDecision(groupID uint64, fn func()) { n.duties.OnDecision(groupID, fn) }
+func (n *Node) ReadsWorking() int {
+	_, working := n.features.Reads.InProgress()
+	return working
+}
 
 // ReloadOverrides reads the overrides file now.
 func (n *Node) ReloadOverrides() { n.overrides.Reload() }
 
 // WaitingPolls returns how many polls of a group wait for their turn.
 func (n *Node) WaitingPolls(groupID uint64) int {
-	return n.duties.WaitingPolls(groupID)
+	return n.features.Compactor.WaitingPolls(groupID)
 }
 
 // Sweeps returns how many sweeps for expired data succeeded, FailedSweeps how many
@@ -185,8 +186,8 @@ func (n *Node) Recorded() map[uint64]uint64 {
 
 // Decide decides a poll on one state, as a leader does, and words it for the log.
 func Decide(v statemachine.View, config schedule.Config, now planner.Time, poll *metastorev1.PollCompactionJobsRequest) (*raftlogv1.CompactionDecision, *metastorev1.PollCompactionJobsResponse, error) {
-	view, asked := duties.PlanView{View: v}, schedule.FromPoll(poll)
-	if err := duties.OwnsJobs(v, asked.Updates); err != nil {
+	view, asked := planview.Of(v), schedule.FromPoll(poll)
+	if err := compactor.OwnsJobs(v, asked.Updates); err != nil {
 		return nil, nil, err
 	}
 	d, err := schedule.Poll(view, config, now, asked)
@@ -194,18 +195,18 @@ func Decide(v statemachine.View, config schedule.Config, now planner.Time, poll 
 		return nil, nil, err
 	}
 	answer, err := d.Answer(view.WorkerJob)
-	return duties.CompactionDecision(v.LeaderEpoch, d), answer, err
+	return compactor.CompactionDecision(v.LeaderEpoch, d), answer, err
 }
 
 // Outboxes shows the outboxes of a state to the delivery loop.
 func Outboxes(ctx context.Context, v statemachine.View) delivery.Outbox {
-	return duties.NewOutboxView(ctx, v)
+	return relay.NewOutboxView(ctx, v)
 }
 
 // AckCommands words acks for the log: one command for each range of a state.
 func AckCommands(ctx context.Context, v statemachine.View, acks []*raftlogv1.TransferAck) ([]*raftlogv1.Command, error) {
 	var commands []*raftlogv1.Command
-	for _, group := range duties.NewOutboxView(ctx, v).ByRange(acks) {
+	for _, group := range relay.NewOutboxView(ctx, v).ByRange(acks) {
 		payload, err := (&raftlogv1.AckTransfers{Acks: group.Acks}).MarshalVT()
 		if err != nil {
 			return nil, err
@@ -217,23 +218,16 @@ func AckCommands(ctx context.Context, v statemachine.View, acks []*raftlogv1.Tra
 
 // JudgeHandover tells what the failure of a batch means to the delivery loop.
 func JudgeHandover(err error) error {
-	_, err = duties.JudgeHandover(err)
+	_, err = relay.JudgeHandover(err)
 	return err
 }
 
 // ToStatus turns an error into what callers of a node see.
 func ToStatus(err error, group uint64) error { return fault.ToStatus(err, group) }
 
-// OnTransfer has a function called at each step of a transfer that the node takes.
-func (o *Options) OnTransfer(fn func(step string)) { o.transfer = fn }
-
-// OnMove has a function called before the node proposes a step of a range's move. An error is the
-// answer: the group does not hear of the step.
-func (o *Options) OnMove(fn func(group uint64, step *raftlogv1.MoveStep) error) { o.move = fn }
-
 // StepAnswer words what became of a step of a range's move, as a node does.
 func StepAnswer(group uint64, result *raftlogv1.Result) (*nodev1.StepMoveResponse, error) {
-	return stepAnswer(group, result)
+	return moves.StepAnswer(group, result)
 }
 
 // Hint returns the ranges that a refusal tells of.

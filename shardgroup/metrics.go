@@ -7,22 +7,17 @@ import (
 
 	"github.com/skerrydb/skerry/shardgroup/internal/adaptive"
 	"github.com/skerrydb/skerry/shardgroup/internal/controller"
-	"github.com/skerrydb/skerry/shardgroup/internal/duties"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
-	"github.com/skerrydb/skerry/shardgroup/internal/scan"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// metrics are a node's. Names with the prefix pyroscope_metastore_ are those
+// metrics are a node's, apart from those that its features have. Names with the prefix pyroscope_metastore_ are those
 // that Pyroscope's dashboards query; per-group detail has names of its own.
 type metrics struct {
 	registerer prometheus.Registerer
 	collectors []prometheus.Collector
 
 	raft *raft.Metrics
-	// Of the node, whatever the group.
-	readsInProgress prometheus.Gauge
-	readsRefused    *prometheus.CounterVec
 
 	mapVersion prometheus.Gauge
 	heartbeats *prometheus.CounterVec
@@ -31,27 +26,14 @@ type metrics struct {
 	misdirected *prometheus.CounterVec
 	actions     *prometheus.CounterVec
 	moves       *prometheus.CounterVec
-	moveRest    prometheus.Gauge
 
-	scans    *scan.Metrics
-	duties   *duties.Metrics
 	adaptive *adaptive.Metrics
 	balance  *controller.BalanceMetrics
 	health   controller.Health
-	letters  letterMetrics
 }
 
 func newMetrics(registerer prometheus.Registerer) *metrics {
-	m := &metrics{
-		registerer: registerer, raft: raft.NewMetrics(), letters: newLetterMetrics(),
-		readsInProgress: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_node_reads_in_progress", Help: "Reads of data in progress, those that wait included. Above -limits.max-reads, queries wait.",
-		}),
-		readsRefused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_node_refused_reads_total",
-			Help: "Reads of data refused: too many in progress (queue), their answers too large together (bytes), one too slow (time), too many of a tenant with a limit of its own (tenant).",
-		}, []string{"limit"}),
-	}
+	m := &metrics{registerer: registerer, raft: raft.NewMetrics()}
 	m.mapVersion = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "skerry_node_map_version", Help: "Version of the node's copy of the map. Lower than on other nodes for minutes: it does not reach the directory.",
 	})
@@ -71,16 +53,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m.moves = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_controller_moves_total", Help: "Moves of ranges to other groups that the directory's leader ended: moved or given_up.",
 	}, []string{"outcome"})
-	m.moveRest = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "skerry_moves_rest_ratio",
-		Help: "How many times as long as they work the node has moves of ranges rest. It rises up to 9 while they make its adds or queries slower; 0 without clients.",
-	})
-	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.moveRest, m.readsInProgress, m.readsRefused)
-	m.collectors = append(m.collectors, m.reporting, &m.health, m.letters.rejected, m.letters.left)
-	m.scans = scan.NewMetrics()
-	m.collectors = append(m.collectors, m.scans.Collectors()...)
-	m.duties = duties.NewMetrics()
-	m.collectors = append(m.collectors, m.duties.Collectors()...)
+	m.collectors = append(m.raft.Collectors(), m.mapVersion, m.misdirected, m.heartbeats, m.actions, m.moves, m.reporting, &m.health)
 	m.adaptive = adaptive.NewMetrics()
 	m.collectors = append(m.collectors, m.adaptive.Collectors()...)
 	m.balance = controller.NewBalanceMetrics()

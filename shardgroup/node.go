@@ -16,15 +16,17 @@ import (
 	"google.golang.org/grpc"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/backups"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/controller"
-	"github.com/skerrydb/skerry/shardgroup/internal/duties"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/membership"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
-	"github.com/skerrydb/skerry/shardgroup/internal/scan"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -34,21 +36,24 @@ import (
 // one Raft node host and one store. All methods may be called concurrently.
 type Node struct {
 	options Options
-	cluster *cluster.Cluster
-	log     *zap.Logger
-	metrics *metrics
-	clock   *clockWatch
+	// The identity that the data directory had at the start.
+	identity cluster.Identity
+	cluster  *cluster.Cluster
+	log      *zap.Logger
+	metrics  *metrics
+	clock    *clockWatch
 	// There is no way to other nodes: none whose clocks could be compared.
 	peerless bool
 	member   *membership.Member
-	limits   *limits
 	brake    load.Brake
 	meter    *load.Meter
 	census   *load.Census
-	scans    *scan.Scans
+	scans    *backups.Scans
 	engine   *kv.Engine
 	host     *raft.Host
-	duties   *duties.Duties
+	groups   groups.Groups
+	peers    peers.Peers
+	features features
 	// Tells apart processes on copies of one data directory.
 	processID string
 
@@ -65,14 +70,8 @@ type Node struct {
 	// The directory's leader runs it; nil elsewhere.
 	controller atomic.Pointer[controller.Controller]
 	disk       *diskGuard
-	// What writers left in the object store; nil until lettersKnown is closed.
-	letters      atomic.Pointer[deadLetters]
-	lettersKnown chan struct{}
-	// Nil while the node has no bucket.
-	bucketGuard atomic.Pointer[owner.Guard]
-	callers     *cluster.Callers
-	// Clients have added blocks through this process.
-	serving atomic.Bool
+	bucket     *owner.Bucket
+	callers    *cluster.Callers
 
 	mu     sync.Mutex
 	closed bool
@@ -85,6 +84,18 @@ type Node struct {
 //
 // Errors wrap ErrDataDir if the directory must not be used.
 func Open(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
+	n, err := assemble(options, log, registerer)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.start(); err != nil {
+		return nil, n.abandon(err)
+	}
+	return n, nil
+}
+
+// assemble opens the data directory and makes the parts that the features stand on. No replica runs yet.
+func assemble(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
 	}
@@ -98,25 +109,27 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 		return nil, err
 	}
 	n := &Node{
-		options: options, peerless: peerless, log: log, processID: uuid.NewString(),
+		options: options, identity: id, peerless: peerless, log: log, processID: uuid.NewString(),
 		metrics: newMetrics(registerer), failed: make(chan error, 1),
-		lettersKnown: make(chan struct{}),
 	}
 	n.life, n.cancelBackground = context.WithCancel(context.Background())
 	n.disk = &diskGuard{dir: options.DataDir, log: log, fail: n.fail, life: n.life, background: &n.background}
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
-	n.limits = newLimits(options, n.metrics, newReadUsage(log.Named("reads")))
 	n.meter, n.census = load.NewMeter(time.Now()), load.NewCensus(n.counted)
-	n.scans = scan.New(n.metrics.scans, n.brake.Rest)
-	n.metrics.add(owner.Collectors(n.bucketGuard.Load)...)
+	n.scans = backups.NewScans(n.brake.Rest)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
-	if err := n.start(id); err != nil {
-		return nil, errors.Join(raft.Unusable(err, options.DataDir, id.NodeID), n.Close())
+	if err := n.openParts(id); err != nil {
+		return nil, n.abandon(err)
 	}
 	return n, nil
 }
 
-func (n *Node) start(id cluster.Identity) error {
+// abandon closes a node whose start has failed, and returns the error of Open.
+func (n *Node) abandon(err error) error {
+	return errors.Join(raft.Unusable(err, n.options.DataDir, n.identity.NodeID), n.Close())
+}
+
+func (n *Node) openParts(id cluster.Identity) error {
 	var err error
 	n.engine, err = kv.OpenEngine(filepath.Join(n.options.DataDir, "store"), kv.EngineOptions{
 		// The Raft log is the write-ahead log.
@@ -146,20 +159,20 @@ func (n *Node) start(id cluster.Identity) error {
 		DataDir: n.options.DataDir, APIAddress: n.options.APIAddress, Join: n.options.Join, Resolve: n.options.Resolve,
 		Found: n.options.Found, Groups: n.options.Groups, ProcessID: n.processID, HeartbeatInterval: n.options.HeartbeatInterval,
 		Clock: n.clock.Clock, Compared: n.clock.tell, Report: n.report,
-		Heartbeat: service{node: n}.Heartbeat, RangeMap: service{node: n}.RangeMap, Fail: n.fail,
+		Heartbeat: n.service().Heartbeat, RangeMap: n.service().RangeMap, Fail: n.fail,
 		MapVersion: n.metrics.mapVersion, Reported: n.metrics.reported,
 	}, n.cluster, n.host, n.log)
 	n.callers = cluster.NewCallers(n.cluster, n.metrics.misdirected, n.log)
-	n.duties = duties.New(duties.Options{
-		Cluster: n.cluster, Clock: n.clock.Clock, Metrics: n.metrics.duties, Compaction: n.options.Compaction,
-		Retention: n.options.Retention, RetentionInterval: n.options.RetentionInterval, Periods: n.options.Periods,
-		Overrides:      n.overrides,
-		RecoverLetters: n.recoverLetters, AcceptTransfers: service{node: n}.acceptOwnTransfers, RemoveBlocks: service{node: n}.removeBlocks,
-		ImportTombstones: service{node: n}.ImportTombstones, StrayInterval: 5 * n.options.HeartbeatInterval,
-		Moving: service{node: n}, Held: n.scans.Held, Reached: n.reached,
-		MayDelete: func() bool { return n.bucketGuard.Load().Allows() }, Bucket: n.bucket,
-	}, n.log)
-	for _, collector := range []prometheus.Collector{n.engine.Metrics(), n.duties.State(), clockState{n.clock}, n.limits.usage} {
+	n.bucket = owner.NewBucket(n.cluster, n.log.Named("owner"))
+	n.groups = groups.New(n.host, n.member)
+	n.peers = peers.New(n.cluster, n.host, ownService{n.service()})
+	return nil
+}
+
+// start wires the features, and starts the replicas and the work in the background.
+func (n *Node) start() error {
+	n.wireFeatures()
+	for _, collector := range []prometheus.Collector{n.engine.Metrics(), clockState{n.clock}} {
 		if err := n.metrics.registerer.Register(collector); err != nil {
 			return err
 		}
@@ -173,7 +186,7 @@ func (n *Node) start(id cluster.Identity) error {
 	if err != nil {
 		return err
 	}
-	if err := n.cluster.Begin(own, n.founds(id)); err != nil {
+	if err := n.cluster.Begin(own, n.founds(n.identity)); err != nil {
 		return err
 	}
 	if err := n.member.Start(); err != nil {
@@ -193,7 +206,6 @@ func (n *Node) followOverrides() error {
 	if n.overrides, err = overrides.Open(n.options.OverridesPath, n.log, n.metrics.registerer); err != nil {
 		return err
 	}
-	n.limits.own = n.overrides.Reads
 	n.background.Go(func() {
 		ticker := time.NewTicker(n.options.OverridesInterval)
 		defer ticker.Stop()
@@ -220,7 +232,7 @@ func (n *Node) newHost(nodeID string) *raft.Host {
 		BeforeFormat: func(format uint32) error { return n.cluster.EnterFormat(format) },
 		Journaling:   func() bool { return n.cluster.Entered(clusterv1.FeatureJournal.Format()) },
 		Applied: func(groupID uint64) {
-			n.limits.turns.Wrote()
+			n.features.Reads.Wrote()
 			if groupID == clusterv1.DirectoryGroup {
 				n.member.Applied()
 			}
@@ -232,10 +244,13 @@ func (n *Node) newHost(nodeID string) *raft.Host {
 		},
 		Changed: func() { n.member.Changed() },
 		Ended: func(groupID uint64) {
-			n.duties.End(groupID)
+			n.features.Compactor.ReplicaEnded(groupID)
 			n.metrics.dropGroup(groupID)
 		},
-		Quarantine: n.quarantine, Fail: n.fail, AtRemoval: o.removal,
+		Quarantine: func(block *metastorev1.BlockMeta, reason error) {
+			n.features.DeadLetters.Quarantine(n.life, block, reason)
+		},
+		Fail: n.fail, AtRemoval: o.removal,
 	}, n.log)
 }
 
@@ -308,16 +323,10 @@ func (n *Node) Groups() []uint64 { return n.host.Groups() }
 // begins returns what a replica that starts does while it leads its group.
 func (n *Node) begins(g *raft.Replica) func(context.Context, uint64) {
 	if g.GroupID == clusterv1.DirectoryGroup {
-		return n.direct
+		return n.leadDirectory
 	}
-	return n.duties.Begin(g)
-}
-
-// served notes that a client's block was added.
-func (n *Node) served() {
-	if !n.serving.Load() {
-		n.serving.Store(true)
-	}
+	n.features.Compactor.ReplicaStarts(g)
+	return func(ctx context.Context, epoch uint64) { n.features.leadData(ctx, g, epoch) }
 }
 
 // ServerOptions returns what a gRPC server needs to serve the node's API to other
@@ -333,18 +342,11 @@ func (n *Node) control(ctx context.Context) {
 	c := controller.New(g, controller.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, HeartbeatInterval: n.options.HeartbeatInterval, RTT: n.options.RTT,
 		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Health: &n.metrics.health,
-		Node: n.localOrPeer, Findings: n.adaptive.findings,
+		Node: func(nodeID string) (controller.Node, error) { return n.peers.Node(nodeID) }, Findings: n.adaptive.findings,
 	}, n.log.Named("controller"))
 	n.controller.Store(c)
 	defer n.controller.CompareAndSwap(c, nil)
 	c.Run(ctx)
-}
-
-// reached tells tests how far a transfer is.
-func (n *Node) reached(step string) {
-	if n.options.transfer != nil {
-		n.options.transfer(step)
-	}
 }
 
 // Close stops the node in order: no new work, what is in flight, replicas, Raft,
@@ -395,20 +397,18 @@ func (n *Node) shutDown() error {
 	if n.host != nil {
 		n.host.Close()
 	}
+	n.metrics.unregister()
 	var err error
 	if n.engine != nil {
 		n.metrics.registerer.Unregister(n.engine.Metrics())
-		n.metrics.registerer.Unregister(n.duties.State())
 		n.metrics.registerer.Unregister(clockState{n.clock})
-		n.metrics.registerer.Unregister(n.limits.usage)
 		err = n.engine.Close()
 	}
 	if n.overrides != nil {
 		n.overrides.Close()
 	}
-	if d := n.letters.Load(); d != nil && d.recovery != nil {
-		d.recovery.Close()
+	if n.features.DeadLetters != nil {
+		n.features.DeadLetters.Close()
 	}
-	n.metrics.unregister()
 	return err
 }

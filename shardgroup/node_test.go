@@ -49,7 +49,7 @@ func tryOpen(t *testing.T, dir string, registry prometheus.Registerer) (*shardgr
 
 // openReady opens a node and waits until it serves; one that does not is closed.
 func openReady(ctx context.Context, options shardgroup.Options, log *zap.Logger, registry prometheus.Registerer) (*shardgroup.Node, error) {
-	node, err := shardgroup.Open(ctx, options, log, registry)
+	node, err := shardgroup.OpenObserved(ctx, options, log, registry)
 	if err != nil {
 		return nil, err
 	}

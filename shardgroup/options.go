@@ -15,11 +15,11 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/disk"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
@@ -129,10 +129,6 @@ type Options struct {
 	recordWork int64
 	// Called between the steps of a removal, by tests.
 	removal func(step string) error
-	// Called at each step of a transfer that the node takes, by tests.
-	transfer func(step string)
-	// Called before the node proposes a step of a range's move, by tests; an error is the answer.
-	move func(group uint64, step *raftlogv1.MoveStep) error
 }
 
 const (
@@ -243,8 +239,8 @@ func (o Options) Validate() error {
 	if o.MaxReads < 1 || o.MaxQueuedReads < 1 || o.QueryTimeout < 0 {
 		errs = append(errs, errors.New("the limits of reads and their time cannot be negative"))
 	}
-	if o.MaxAnswersBytes < maxAnswerBytes {
-		errs = append(errs, fmt.Errorf("the bound of all answers is %d bytes, must hold one of %d", o.MaxAnswersBytes, maxAnswerBytes))
+	if o.MaxAnswersBytes < reads.MaxAnswerBytes {
+		errs = append(errs, fmt.Errorf("the bound of all answers is %d bytes, must hold one of %d", o.MaxAnswersBytes, reads.MaxAnswerBytes))
 	}
 	if err := o.Disk.Validate(); err != nil {
 		errs = append(errs, err)

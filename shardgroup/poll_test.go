@@ -376,7 +376,9 @@ func TestPollsWaitForTheirTurn(t *testing.T) {
 	begun, gate := make(chan struct{}), make(chan struct{})
 	node.OnDecision(dataGroup, func() { begun <- struct{}{}; <-gate })
 	var first sync.WaitGroup
-	first.Go(func() { poll(t, node, 1) })
+	// The report makes the poll confirm its leader, and that is where it is held.
+	unknown := &metastorev1.CompactionJobStatusUpdate{Name: "unknown", Token: 7, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS}
+	first.Go(func() { poll(t, node, 1, unknown) })
 	<-begun
 	ctx, cancel := context.WithCancel(t.Context())
 	var waiting sync.WaitGroup

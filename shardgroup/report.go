@@ -15,13 +15,16 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 	}
 	report := &nodev1.NodeReport{
 		Node: n.cluster.Record, ProcessId: n.processID, Replicas: n.replicas(ctx), Disk: n.host.ShortDisk(n.disk.report()),
-		MapVersion: n.cluster.Maps.Version(), Stopping: n.member.Stopping(), Retention: n.duties.RetentionReport(),
+		MapVersion: n.cluster.Maps.Version(), Stopping: n.member.Stopping(), Retention: n.features.Sweeper.RetentionReport(),
 		NamelessCallers: n.callers.Nameless.Lately(time.Now()),
-		ServesClients:   n.serving.Load(),
+		ServesClients:   n.features.Writes.ServesClients(),
 		Clock:           n.clock.Report(),
-		Reads:           n.limits.usage.report(),
-		MoveRest:        n.moveRest(),
-		Bucket:          n.bucketGuard.Load().Report(),
+		Reads:           n.features.Reads.Usage(),
+		MoveRest:        n.features.Moves.Rest(),
+		Bucket:          n.bucket.Report(),
+	}
+	if report.Retention != nil {
+		report.Retention.Undeleted = n.features.Deletions.Undeleted()
 	}
 	if n.options.OpenPorts != nil {
 		report.OpenPorts = n.options.OpenPorts()

@@ -8,10 +8,10 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/backups"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
-	"github.com/skerrydb/skerry/shardgroup/internal/scan"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -21,7 +21,7 @@ type StoppedNode struct {
 	id     string
 	known  *clusterv1.RangeMap
 	engine *kv.Engine
-	scans  *scan.Scans
+	scans  *backups.Scans
 }
 
 // OpenStopped opens a data directory. The error wraps kv.ErrInUse if its node runs.
@@ -44,7 +44,7 @@ func OpenStopped(dataDir string) (*StoppedNode, error) {
 	if err != nil {
 		return nil, errors.Join(err, engine.Close())
 	}
-	return &StoppedNode{id: identity.NodeID, known: known, engine: engine, scans: scan.New(scan.NewMetrics(), func() float64 { return 0 })}, nil
+	return &StoppedNode{id: identity.NodeID, known: known, engine: engine, scans: backups.NewScans(func() float64 { return 0 })}, nil
 }
 
 // ID returns the node's identity.

@@ -13,7 +13,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
-	"github.com/skerrydb/skerry/shardgroup/internal/copying"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -43,14 +43,14 @@ type simDriver struct {
 	operation *clusterv1.Operation
 	group     *simGroup
 	replica   *simReplica
-	copier    *copying.Copier
+	copier    *moves.Copier
 	life, ctx context.Context
 	end       context.CancelFunc
 	// Of the call under way; nil for none.
 	next       func() (struct{}, bool)
 	stop, late func()
 	yield      func(struct{}) bool
-	outcome    copying.Outcome
+	outcome    moves.Outcome
 	err        error
 }
 
@@ -116,7 +116,7 @@ func (s *transferSim) moving(r *clusterv1.Range) bool {
 func (s *transferSim) newDriver(op *clusterv1.Operation, g *simGroup, leader *simReplica) *simDriver {
 	d := &simDriver{transferSim: s, operation: op, group: g, replica: leader}
 	d.life, d.end = context.WithCancel(s.ctx)
-	options := copying.Options{
+	options := moves.CopyOptions{
 		ChunkBytes: 200 + s.random.IntN(5000), CheckBytes: 200 + s.random.IntN(50_000), FenceRows: s.random.IntN(100), FenceTimeout: time.Hour, Attempts: 3,
 		WithTimeout: context.WithTimeout,
 		FollowEach:  time.Duration(s.random.IntN(3)) * time.Millisecond,
@@ -124,8 +124,8 @@ func (s *transferSim) newDriver(op *clusterv1.Operation, g *simGroup, leader *si
 		Pause:       func(context.Context, time.Duration) { d.wait() },
 	}
 	target := simSide{d, s.groups[op.GetAfter()[0].GetGroupId()]}
-	d.copier = copying.New(d.life, op, simSide{d, g}, target, options)
-	d.copier.SetPace(copying.Pace{Rest: float64(s.random.IntN(4) / 3)})
+	d.copier = moves.NewCopier(d.life, op, simSide{d, g}, target, options)
+	d.copier.SetPace(moves.Pace{Rest: float64(s.random.IntN(4) / 3)})
 	s.stats.copies++
 	return d
 }
@@ -299,7 +299,7 @@ type simSide struct {
 	group  *simGroup
 }
 
-// Step implements copying.Group.
+// Step implements moves.Group.
 func (g simSide) Step(ctx context.Context, step *raftlogv1.MoveStep) (*nodev1.StepMoveResponse, error) {
 	if !g.driver.wait() {
 		return nil, errLost
@@ -324,7 +324,7 @@ func (g simSide) Step(ctx context.Context, step *raftlogv1.MoveStep) (*nodev1.St
 	return answer, err
 }
 
-// Digest implements copying.Group.
+// Digest implements moves.Group.
 func (g simSide) Digest(ctx context.Context, operation uint64, span *raftlogv1.MovedSpan) (*nodev1.DigestMoveResponse, error) {
 	if !g.driver.wait() {
 		return nil, errLost
@@ -340,7 +340,7 @@ func (g simSide) Digest(ctx context.Context, operation uint64, span *raftlogv1.M
 	return answer.(*nodev1.DigestMoveResponse), nil
 }
 
-// Watch implements copying.Source.
+// Watch implements moves.Source.
 func (g simSide) Watch(of *clusterv1.Range, operation uint64) (*statemachine.Watch, error) {
 	return g.driver.replica.machine.Watch(of, operation), nil
 }

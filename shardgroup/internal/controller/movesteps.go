@@ -11,9 +11,9 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/internal/copying"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 )
 
 // A replica that does not answer for that long is passed over for another one.
@@ -85,7 +85,7 @@ func (m *mover) purge(ctx context.Context, group uint64, operation *clusterv1.Op
 		if err != nil {
 			return false, err
 		}
-		loops.Pause(ctx, copying.Pace{Rest: m.rest(picture, group)}.After(time.Since(sent), 0))
+		loops.Pause(ctx, moves.Pace{Rest: m.rest(picture, group)}.After(time.Since(sent), 0))
 	}
 	return true, nil
 }

@@ -1,4 +1,3 @@
-// Package groups has the one way to propose a command to a group.
 package groups
 
 import (

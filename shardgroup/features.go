@@ -1,0 +1,106 @@
+package shardgroup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/backups"
+	"github.com/skerrydb/skerry/shardgroup/internal/compactor"
+	"github.com/skerrydb/skerry/shardgroup/internal/deadletters"
+	"github.com/skerrydb/skerry/shardgroup/internal/deletions"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+	"github.com/skerrydb/skerry/shardgroup/internal/relay"
+	"github.com/skerrydb/skerry/shardgroup/internal/sweeper"
+	"github.com/skerrydb/skerry/shardgroup/internal/writes"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// features are what a node does with its groups. Each has its calls of the node API, its work as a leader, and its metrics.
+type features struct {
+	*writes.Writes
+	*reads.Reads
+	*compactor.Compactor
+	*relay.Relays
+	*sweeper.Sweeper
+	*deletions.Deletions
+	*moves.Moves
+	*deadletters.DeadLetters
+	*backups.Backups
+}
+
+// wireFeatures makes the features and registers their metrics. None of them runs before a replica starts.
+func (n *Node) wireFeatures() {
+	o, f, clock := n.options, &n.features, n.clock.Clock
+	f.Writes = writes.New(writes.Options{Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Placement: &n.adaptive, Meter: n.meter, Brake: &n.brake})
+	f.Reads = reads.New(reads.Options{
+		MaxReads: o.MaxReads, MaxQueuedReads: o.MaxQueuedReads, MaxAnswersBytes: o.MaxAnswersBytes, QueryTimeout: o.QueryTimeout, Overrides: n.overrides,
+		Groups: n.groups, Meter: n.meter, Brake: &n.brake,
+	}, n.log.Named("reads"))
+	f.Deletions = deletions.New(deletions.Options{
+		Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Interval: 5 * o.HeartbeatInterval,
+	}, n.log)
+	f.Relays = relay.New(relay.Options{
+		Groups: n.groups, Peers: n.peers, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Disk: n.disk, Backups: n.scans, Meter: n.meter,
+	}, n.log)
+	f.Compactor = compactor.New(compactor.Options{
+		Config: o.Compaction,
+		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Relays: f.Relays, Deletions: f.Deletions, Meter: n.meter,
+	}, n.log)
+	f.Sweeper = sweeper.New(sweeper.Options{
+		Retention: o.Retention, Interval: o.RetentionInterval, Periods: o.Periods, Overrides: n.overrides,
+		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock,
+	}, n.log)
+	f.Moves = moves.New(moves.Options{Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census, Brake: &n.brake})
+	f.DeadLetters = deadletters.New(deadletters.Options{
+		TombstoneDelay: o.Compaction.Compaction.TombstoneDelay, ObjectsUnset: o.ObjectsUnset,
+		Groups: n.groups, Peers: n.peers, Writes: f.Writes, Cluster: n.cluster, Clock: clock, Disk: n.disk, Bucket: n.bucket, Registerer: n.metrics.registerer,
+	}, n.log)
+	f.Backups = backups.New(backups.Options{Scans: n.scans, Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Host: n.host, Engine: n.engine})
+	n.metrics.add(slices.Concat(
+		f.Reads.Collectors(), f.Deletions.Collectors(), f.Relays.Collectors(), f.Compactor.Collectors(), f.Sweeper.Collectors(),
+		f.Moves.Collectors(), f.DeadLetters.Collectors(), n.scans.Collectors(), n.bucket.Collectors(),
+	)...)
+}
+
+// leadData does the work of a data group's leader, until its tenure ends.
+func (f *features) leadData(ctx context.Context, g *raft.Replica, epoch uint64) {
+	var leading sync.WaitGroup
+	leading.Go(func() { f.Relays.Lead(ctx, g) })
+	leading.Go(func() { f.Sweeper.Lead(ctx, g, epoch) })
+	leading.Go(func() { f.Deletions.Lead(ctx, g) })
+	leading.Go(func() { f.Moves.Lead(ctx, g) })
+	leading.Go(func() { f.DeadLetters.Lead(ctx, g) })
+	leading.Wait()
+}
+
+// leadDirectory does the work of the directory's leader, until its tenure ends.
+func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
+	var leading sync.WaitGroup
+	leading.Go(func() { n.control(ctx) })
+	leading.Go(func() { n.adaptive.run(ctx, epoch) })
+	leading.Go(func() { n.features.DeadLetters.Watch(ctx) })
+	leading.Wait()
+}
+
+// RecoverDeadLetters lets the node recover what writers left in an object store,
+// each interval, for the groups that it leads; with 0 it only shows operators what
+// is there. From then on the node obeys the owner record of that store. It may be called
+// once, at any time, and goes on until the node is closed.
+func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed {
+		return fmt.Errorf("%w: the node is shutting down", fault.ErrNotReady)
+	}
+	if err := n.features.DeadLetters.Attach(bucket, interval); err != nil {
+		return err
+	}
+	n.background.Go(func() { n.features.DeadLetters.Run(n.life) })
+	return nil
+}

@@ -1,0 +1,37 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+)
+
+// RestoreGroup fills only groups that the map says are restored from that backup.
+func (b *Backups) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest) (*nodev1.RestoreGroupResponse, error) {
+	response := &nodev1.RestoreGroupResponse{Progress: &raftlogv1.RestoreProgress{}}
+	return response, fault.ToStatus(b.restoreGroup(ctx, request, response.Progress), request.GetGroupId())
+}
+
+func (b *Backups) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest, progress *raftlogv1.RestoreProgress) error {
+	if b.options.Disk.RoomForBlocks() != nil { // a step through another replica would fill it, too
+		return fmt.Errorf("%w: the disk is almost full: make room, or take a larger one", fault.ErrUnwanted)
+	}
+	g, err := b.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return err
+	}
+	r := b.options.Cluster.Map().Proto().GetCluster().GetRestoration()
+	if r.GetBackupId() != request.GetStep().GetBackupId() || !slices.Contains(r.GetGroupIds(), g.GroupID) {
+		return fmt.Errorf("%w: group %d is not restored from backup %.64q", fault.ErrUnwanted, g.GroupID, request.GetStep().GetBackupId())
+	}
+	result, err := b.options.Groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_RESTORE, Payload: request.GetStep(), Outcome: progress})
+	if err == nil || result == nil || result.GetStatus() == raftlogv1.Result_STATUS_ROUTE { // ROUTE means that the group has no identity yet
+		return err
+	}
+	return fmt.Errorf("%w: %s", fault.ErrUnwanted, result.GetMessage())
+}

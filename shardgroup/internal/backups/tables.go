@@ -1,0 +1,109 @@
+package backups
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/oklog/ulid/v2"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// tableBytes is the size at which a table ends. It also ends with its partition, so that the tables of a partition
+// which has not changed are the same in each backup.
+const tableBytes = 1 << 20
+
+var compressor = sync.OnceValue(func() *zstd.Encoder {
+	encoder, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1)) // the options are valid
+	return encoder
+})
+
+// tables cuts the items of a state into tables.
+type tables struct {
+	group uint64
+	marks bool
+	next  func() (*raftlogv1.Saved, error, bool)
+	stop  func()
+	// The first item of the next table.
+	ahead *raftlogv1.Saved
+	// A walk that failed has no more items, and must not look complete.
+	fault error
+
+	// How many were made, and the last one; nil behind the end.
+	made    uint64
+	table   *nodev1.Table
+	encoded []byte
+}
+
+func newTables(state statemachine.Pinned, request *nodev1.ReadTableRequest) *tables {
+	t, items := &tables{group: request.GetGroupId(), marks: request.GetMarks()}, state.Items
+	if t.marks {
+		items = state.Marks
+	}
+	t.next, t.stop = iter.Pull2(items(request.GetSpans()))
+	return t
+}
+
+func (t *tables) close() {
+	if t != nil {
+		t.stop()
+	}
+}
+
+func (t *tables) advance() (err error) {
+	defer func() { t.fault = err }()
+	defer kv.Unreadable(&err)
+	content, table := &raftlogv1.SavedTable{}, &nodev1.Table{}
+	for size := 0; size < tableBytes; t.ahead = nil {
+		if t.ahead == nil {
+			if t.ahead, err, _ = t.next(); err != nil {
+				return err
+			}
+		}
+		if t.ahead == nil || size > 0 && period(t.ahead) != period(content.Items[0]) {
+			break
+		}
+		content.Items, size = append(content.Items, t.ahead), size+t.ahead.SizeVT()
+		count(table, t.ahead)
+	}
+	if t.encoded, err = content.MarshalVT(); err != nil {
+		return err
+	}
+	sum := sha256.Sum256(t.encoded)
+	table.Name, table.Bytes = hex.EncodeToString(sum[:]), uint64(len(t.encoded))
+	if t.made, t.table = t.made+1, table; len(content.Items) == 0 {
+		t.table = nil
+	}
+	return nil
+}
+
+// period returns a number that all items of a table share: the partition of index rows, or the hour in which a row of
+// replaced blocks has changed. The tables of past periods stay the same, and backups share them.
+func period(item *raftlogv1.Saved) uint64 {
+	if row := item.GetReplaced(); row != nil {
+		return uint64(row.GetChangedAt() / int64(time.Hour))
+	}
+	return item.GetRows().GetPartition()
+}
+
+func count(table *nodev1.Table, item *raftlogv1.Saved) {
+	table.Blocks += item.GetRows().GetBlocks()
+	waiting := item.GetQueue().GetBlocks()
+	for _, block := range item.GetTransfer().GetBlocks() {
+		waiting = append(waiting, block.GetId())
+	}
+	for _, text := range waiting {
+		if id, err := ulid.Parse(text); err == nil {
+			made := max(id.Time(), 1)
+			table.OldestWaiting = min(cmp.Or(table.OldestWaiting, made), made)
+		}
+	}
+}

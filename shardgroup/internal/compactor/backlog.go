@@ -1,0 +1,157 @@
+package compactor
+
+import (
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/schedule"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/queue"
+)
+
+// maxSilentJobs bounds the jobs of a level that are looked at one by one.
+const maxSilentJobs = 64
+
+// backlog tells what waits at a log time, lowest level first, without levels at
+// which nothing does. It reads totals, and the first of those jobs whose owners
+// fell silent: these wait for a worker, too.
+func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([]*nodev1.LevelBacklog, error) {
+	var levels [queue.Levels]nodev1.LevelBacklog
+	totals, err := v.Jobs.Totals()
+	if err != nil {
+		return nil, err
+	}
+	for _, total := range totals {
+		switch level := &levels[min(total.Level, queue.Levels-1)]; {
+		case total.InProgress:
+			level.JobsInProgress += total.Jobs
+		default:
+			level.JobsWaiting += total.Jobs
+		}
+	}
+	var waiting []*nodev1.LevelBacklog
+	for n := range levels {
+		level := &levels[n]
+		level.Level = uint32(n)
+		total, err := v.Queue.Totals(level.GetLevel())
+		if err != nil {
+			return nil, err
+		}
+		level.BlocksQueued, level.BlocksReturned = total.Blocks, total.Returned
+		if level.GetJobsWaiting()+level.GetJobsInProgress()+total.Blocks+total.Returned == 0 {
+			continue
+		}
+		if err := addTimes(v, level, now, config); err != nil {
+			return nil, err
+		}
+		waiting = append(waiting, level)
+	}
+	deletions, err := dueDeletions(v, now, config)
+	if deletions > 0 {
+		waiting = append(waiting, &nodev1.LevelBacklog{Level: queue.Levels, JobsWaiting: deletions})
+	}
+	return waiting, err
+}
+
+// addTimes says of a level that has its totals since when its work waits, and counts silent jobs as
+// waiting. It walks no list that the totals call empty.
+func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config) (err error) {
+	n := level.GetLevel()
+	if level.GetJobsWaiting() > 0 {
+		if level.DueSince, err = oldestNewJob(v, n); err != nil {
+			return err
+		}
+	}
+	if level.GetJobsInProgress() > 0 {
+		silent, since, err := silentJobs(v, n, now)
+		if err != nil {
+			return err
+		}
+		level.JobsWaiting += silent
+		level.JobsInProgress -= min(level.JobsInProgress, silent)
+		level.DueSince = earlier(level.DueSince, since)
+	}
+	if level.GetBlocksQueued() == 0 {
+		return nil
+	}
+	for key, err := range v.Queue.Oldest(n) {
+		if err != nil {
+			return err
+		}
+		level.Oldest = key.Oldest
+		if int(n) < len(config.Levels) {
+			if due := planner.Time(key.Oldest).Add(config.Levels[n].AgeMax); due < now {
+				level.DueSince = earlier(level.DueSince, int64(due))
+			}
+		}
+		break
+	}
+	return nil
+}
+
+// dueDeletions tells how many jobs without blocks the tombstones make that are
+// due: one stands for any number. They ride on other jobs where there are any.
+func dueDeletions(v statemachine.View, now planner.Time, config compaction.Config) (uint64, error) {
+	if config.TombstonesMax == 0 {
+		return 0, nil
+	}
+	for tombstone, err := range v.Tombstones.Waiting() {
+		if err != nil {
+			return 0, err
+		}
+		if config.CleanupDue(planner.Time(tombstone.GetSince()), now) {
+			return 1, nil
+		}
+		break
+	}
+	return 0, nil
+}
+
+// earlier returns the earlier of two moments, of which 0 is none.
+func earlier(a, b int64) int64 {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}
+
+// oldestNewJob returns when the job was made that waits longest for its first worker;
+// 0 if there is none.
+func oldestNewJob(v statemachine.View, level uint32) (int64, error) {
+	for state, err := range v.Jobs.List(level, false, 0) {
+		if err != nil || state.GetFailures() > 0 {
+			return 0, err
+		}
+		return state.GetCreatedAt(), nil
+	}
+	return 0, nil
+}
+
+// silentJobs counts jobs of a level whose lease has ended, up to maxSilentJobs, and
+// tells when the first of these leases did.
+func silentJobs(v statemachine.View, level uint32, now planner.Time) (silent uint64, since int64, err error) {
+	for failures := uint32(0); failures <= schedule.FailuresCap; {
+		class, any := failures, false
+		for state, err := range v.Jobs.List(level, true, failures) {
+			if err != nil {
+				return 0, 0, err
+			}
+			if !any {
+				class, any = state.GetFailures(), true
+			}
+			// Within a number of failures they are in the order of their leases.
+			if state.GetFailures() != class || state.GetLeaseExpiresAt() >= int64(now) {
+				break
+			}
+			since = earlier(since, state.GetLeaseExpiresAt())
+			if silent++; silent == maxSilentJobs {
+				return silent, since, nil
+			}
+		}
+		if !any {
+			break
+		}
+		failures = class + 1
+	}
+	return silent, since, nil
+}

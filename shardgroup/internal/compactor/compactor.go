@@ -1,0 +1,109 @@
+// Package compactor serves compaction on a node: the polls of compaction-workers, and the calls by which operators inspect and
+// control it. Package planner/schedule decides, and the workers do the compacting.
+package compactor
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/planner/schedule"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+)
+
+// Relays deliver the results of jobs to the groups of their tenants.
+type Relays interface {
+	// Wake is called when a group's outboxes may have grown.
+	Wake(groupID uint64)
+}
+
+// Deletions is what compaction needs of package deletions.
+type Deletions interface {
+	// Remove takes blocks out of a group's index.
+	Remove(context.Context, *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error)
+	// Confirms reports whether the node checks in the bucket that the objects of deleted tenants are gone.
+	Confirms() bool
+}
+
+// Options are the rules of compaction, and what it uses.
+type Options struct {
+	Config schedule.Config
+
+	Groups    groups.Groups
+	Reads     *reads.Reads
+	Cluster   *cluster.Cluster
+	Clock     *clock.Clock
+	Bucket    *owner.Bucket
+	Relays    Relays
+	Deletions Deletions
+	Meter     *load.Meter
+}
+
+// Compactor serves the calls of the node API about compaction.
+type Compactor struct {
+	options Options
+	metrics *metrics
+	log     *zap.Logger
+	// By group id, the *polls of each data group with a running replica.
+	polls sync.Map
+}
+
+// New returns the compactor of a node.
+func New(options Options, log *zap.Logger) *Compactor {
+	return &Compactor{options: options, metrics: newMetrics(), log: log}
+}
+
+// ReplicaStarts prepares for the polls of a data group. Whether the replica leads is checked at each poll.
+func (c *Compactor) ReplicaStarts(g *raft.Replica) {
+	log := c.log.With(zap.Uint64("group", g.GroupID))
+	c.polls.Store(g.GroupID, &polls{group: g, options: c.options, metrics: c.metrics, log: log, turn: make(chan struct{}, 1)})
+}
+
+// ReplicaEnded forgets a group whose replica was stopped.
+func (c *Compactor) ReplicaEnded(groupID uint64) { c.polls.Delete(groupID) }
+
+func (c *Compactor) poll(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
+	if _, err := c.options.Groups.Data(request.GetGroupId()); err != nil {
+		return nil, err
+	}
+	found, runs := c.polls.Load(request.GetGroupId())
+	if !runs {
+		return nil, fmt.Errorf("group %d: %w", request.GetGroupId(), fault.ErrNotHere)
+	}
+	return found.(*polls).poll(ctx, request)
+}
+
+// WaitingPolls returns how many polls of a group wait for their turn.
+func (c *Compactor) WaitingPolls(groupID uint64) int {
+	found, runs := c.polls.Load(groupID)
+	if !runs {
+		return 0
+	}
+	return int(found.(*polls).waiting.Load())
+}
+
+// countResults adds the result blocks of a poll that was served to the node's load.
+func (c *Compactor) countResults(request *nodev1.PollCompactionRequest) {
+	for _, update := range request.GetPoll().GetStatusUpdates() {
+		for _, block := range update.GetCompactedBlocks().GetNewBlocks() {
+			c.options.Meter.Compacted(block.TenantName(), block.GetShard(), block.GetCompactionLevel())
+		}
+	}
+}
+
+// Collectors returns the metrics of compaction.
+func (c *Compactor) Collectors() []prometheus.Collector {
+	return append(c.metrics.collectors(), groupState{c.options})
+}

@@ -1,0 +1,81 @@
+package compactor
+
+import (
+	"slices"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/schedule"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+)
+
+// decidePoll is schedule.Poll, and tells whether slots were filled. They are not if a new job would carry a tombstone
+// that a completion of the same decision may take away or renew: replicas of earlier builds cannot apply that.
+func decidePoll(view planview.View, config schedule.Config, now planner.Time, asked schedule.Request) (d schedule.Decision, filled bool, err error) {
+	if d, err = schedule.Poll(view, config, now, asked); err != nil || len(d.Complete) == 0 {
+		return d, !asked.ReportsOnly, err
+	}
+	for _, job := range d.Create {
+		for _, name := range job.Tombstones {
+			held, err := view.View.Tombstones.Get(name)
+			if err != nil {
+				return d, false, err
+			}
+			if held.GetYields() || slices.ContainsFunc(d.Complete, func(c schedule.Completion) bool { return c.Was.Name == name }) {
+				asked.ReportsOnly = true
+				d, err = schedule.Poll(view, config, now, asked)
+				return d, false, err
+			}
+		}
+	}
+	return d, !asked.ReportsOnly, nil
+}
+
+// CompactionDecision puts what the planner decided under a leader epoch into the
+// words of the log. The reasons stay behind.
+func CompactionDecision(epoch uint64, d schedule.Decision) *raftlogv1.CompactionDecision {
+	decision := &raftlogv1.CompactionDecision{
+		LeaderEpoch: epoch, LastToken: d.LastToken,
+		Renew: jobLeases(d.Renew), Assign: jobLeases(d.Assign),
+	}
+	for _, c := range d.Complete {
+		decision.Complete = append(decision.Complete, &raftlogv1.JobCompletion{
+			Job: jobRef(c.Was), Token: c.Token, Sources: c.Sources, Blocks: c.NewBlocks,
+			Return: blockBatches(c.Return), Missing: c.Missing,
+		})
+	}
+	for _, f := range d.Fail {
+		decision.Fail = append(decision.Fail, &raftlogv1.JobFailure{Job: jobRef(f.Was), Failures: f.Failures})
+	}
+	for _, up := range d.GiveUp {
+		decision.Release = append(decision.Release, &raftlogv1.JobRelease{Job: jobRef(up.Was), Return: blockBatches(up.Return)})
+	}
+	for _, job := range d.Create {
+		decision.Create = append(decision.Create, &raftlogv1.CompactionJob{
+			Name: job.Name, Tenant: job.Tenant, Shard: job.Shard, Level: job.Level,
+			Sources: job.Sources, Tombstones: job.Tombstones, Attempts: job.Attempts,
+		})
+	}
+	return decision
+}
+
+func jobRef(ref schedule.Ref) *raftlogv1.JobRef {
+	return &raftlogv1.JobRef{Name: ref.Name, Revision: ref.Revision}
+}
+
+func jobLeases(grants []schedule.Grant) []*raftlogv1.JobLease {
+	var leases []*raftlogv1.JobLease
+	for _, g := range grants {
+		leases = append(leases, &raftlogv1.JobLease{Job: jobRef(g.Was), Token: g.Token, ExpiresAt: int64(g.ExpiresAt), Failures: g.Failures})
+	}
+	return leases
+}
+
+func blockBatches(batches []compaction.Batch) []*raftlogv1.BlockBatch {
+	var all []*raftlogv1.BlockBatch
+	for _, b := range batches {
+		all = append(all, &raftlogv1.BlockBatch{Blocks: b.Blocks, Attempts: b.Attempts, NotBefore: int64(b.NotBefore)})
+	}
+	return all
+}

@@ -1,0 +1,181 @@
+package compactor
+
+import (
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/schedule"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/queue"
+)
+
+// explain tells what the group's leader would decide, and why. Lists have so many rows at most.
+func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*nodev1.CompactionStatusResponse, error) {
+	g, err := c.options.Groups.Data(groupID)
+	if err != nil {
+		return nil, err
+	}
+	config := c.options.Config
+	config.Paused = config.Paused || v.Paused
+	describer := describer{
+		view: planview.Of(v), config: config, now: g.LogTime(v), limit: limit,
+		out: &nodev1.CompactionStatusResponse{Paused: config.Paused},
+	}
+	return describer.out, describer.describe()
+}
+
+// describer fills the status of a group's compaction.
+type describer struct {
+	view   planview.View
+	config schedule.Config
+	now    planner.Time
+	limit  int
+	out    *nodev1.CompactionStatusResponse
+}
+
+func (d *describer) describe() error {
+	var err error
+	if d.out.Levels, err = backlog(d.view.View, d.now, d.config.Compaction); err != nil {
+		return err
+	}
+	d.out.Now = int64(d.now)
+	d.out.Tombstones, d.out.TombstonesWaiting = d.view.View.Tombstones.Totals()
+	for level := range uint32(queue.Levels) {
+		if err := d.keys(level); err != nil {
+			return err
+		}
+		if err := d.batches(level); err != nil {
+			return err
+		}
+		for _, inProgress := range []schedule.Status{schedule.Unassigned, schedule.InProgress} {
+			if err := d.jobs(level, inProgress); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// room tells whether a list takes another row, and notes it if not.
+func (d *describer) room(rows int) bool {
+	if rows < d.limit {
+		return true
+	}
+	d.out.Truncated = true
+	return false
+}
+
+func (d *describer) keys(level uint32) error {
+	for key, err := range d.view.OldestKeys(level) {
+		if err != nil || !d.room(len(d.out.GetKeys())) {
+			return err
+		}
+		full, err := d.view.OutboxFull(key.Shard)
+		if err != nil {
+			return err
+		}
+		d.out.Keys = append(d.out.Keys, &nodev1.QueueKey{
+			Tenant: key.Tenant, Shard: key.Shard, Level: key.Level, Blocks: uint64(key.Blocks), Oldest: int64(key.Oldest),
+			Reason: d.unlessPaused(compaction.WhyKey(key, d.config.Compaction, d.now, full)),
+		})
+	}
+	return nil
+}
+
+// batches lists what failed jobs gave back, like keys; since when their blocks
+// wait is not known.
+func (d *describer) batches(level uint32) error {
+	for batch, err := range d.view.Returned(level) {
+		if err != nil || !d.room(len(d.out.GetKeys())) {
+			return err
+		}
+		full, err := d.view.OutboxFull(batch.Shard)
+		if err != nil {
+			return err
+		}
+		d.out.Keys = append(d.out.Keys, &nodev1.QueueKey{
+			Tenant: batch.Tenant, Shard: batch.Shard, Level: batch.Level, Blocks: uint64(len(batch.Blocks)),
+			Reason: d.unlessPaused(compaction.WhyBatch(batch, d.now, full)),
+		})
+	}
+	return nil
+}
+
+func (d *describer) unlessPaused(reason planner.Reason) string {
+	if d.config.Paused {
+		reason = planner.Reason{Code: planner.Paused}
+	}
+	return reason.String()
+}
+
+func (d *describer) jobs(level uint32, status schedule.Status) error {
+	for state, err := range d.view.View.Jobs.List(level, status == schedule.InProgress, 0) {
+		if err != nil || !d.room(len(d.out.GetJobs())) {
+			return err
+		}
+		job := state.GetJob()
+		d.out.Jobs = append(d.out.Jobs, &nodev1.JobInfo{
+			Name: job.GetName(), Tenant: job.GetTenant(), Shard: job.GetShard(), Level: job.GetLevel(),
+			Sources: uint32(len(job.GetSources())), Tombstones: uint32(len(job.GetTombstones())),
+			InProgress: state.GetInProgress(), Token: state.GetToken(), LeaseExpiresAt: state.GetLeaseExpiresAt(),
+			Failures: state.GetFailures(), CreatedAt: state.GetCreatedAt(),
+			Reason: schedule.WhyJob(planview.JobOf(state), d.config, d.now).String(),
+		})
+	}
+	return nil
+}
+
+// listTombstones lists those that wait first, the longest waiting before others,
+// then those on jobs, by name.
+func listTombstones(v statemachine.View, limit int) (*nodev1.ListTombstonesResponse, error) {
+	response := &nodev1.ListTombstonesResponse{}
+	add := func(t *raftlogv1.Tombstone) bool {
+		if len(response.GetTombstones()) == limit {
+			response.Truncated = true
+			return false
+		}
+		info := &nodev1.TombstoneInfo{Tombstone: planview.WorkerTombstone(t), Since: t.GetSince(), Job: t.GetJob(), Reports: t.GetReports()}
+		response.Tombstones = append(response.Tombstones, info)
+		return true
+	}
+	for t, err := range v.Tombstones.Waiting() {
+		if err != nil {
+			return nil, err
+		}
+		if !add(t) {
+			return response, nil
+		}
+	}
+	return response, carried(v, add)
+}
+
+// carried goes through the tombstones that are on jobs, job by job: there are
+// few jobs, and may be many tombstones.
+func carried(v statemachine.View, add func(*raftlogv1.Tombstone) bool) error {
+	view := planview.Of(v)
+	for level := range uint32(queue.Levels) {
+		for _, status := range []schedule.Status{schedule.Unassigned, schedule.InProgress} {
+			for job, err := range view.Jobs(level, status, 0) {
+				if err != nil {
+					return err
+				}
+				plan, err := view.JobPlan(job.Name)
+				if err != nil {
+					return err
+				}
+				for _, name := range plan.Tombstones {
+					held, err := v.Tombstones.Get(name)
+					if err != nil {
+						return err
+					}
+					if held.GetJob() == job.Name && !add(held) {
+						return nil
+					}
+				}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package compactor
+
+import (
+	"strconv"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/planner"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/jobs"
+	"github.com/skerrydb/skerry/statemachine/queue"
+)
+
+// groupState tells, when it is scraped, what waits in the groups that the node
+// leads: so a group is told of by one node, and by none that led it before. It
+// costs some reads of totals for each group.
+type groupState struct{ options Options }
+
+var (
+	queueJobsDesc = prometheus.NewDesc("pyroscope_metastore_compaction_scheduler_queue_jobs",
+		"Compaction jobs of the groups that the node leads, by level of their sources and status. Many unassigned: too few workers.", []string{"level", "status"}, nil)
+	queueBlocksDesc = prometheus.NewDesc("pyroscope_metastore_compaction_global_queue_blocks_current",
+		"Blocks that wait for compaction in the groups that the node leads. Steady growth: too few workers.", []string{"level"}, nil)
+	returnedDesc = prometheus.NewDesc("skerry_compaction_returned_blocks",
+		"Blocks that failed jobs gave back and that wait to be tried again. Above 0 for hours: see skerry compaction status.", []string{"level"}, nil)
+	lagDesc = prometheus.NewDesc("skerry_compaction_lag_seconds",
+		"Age of the block that waits longest in a group's compaction queue. Blocks of higher levels wait for others on purpose: alert on skerry_compaction_overdue_seconds.", []string{"group", "level"}, nil)
+	overdueDesc = prometheus.NewDesc("skerry_compaction_overdue_seconds",
+		"How long work of a group has been due without a worker taking it. Minutes: compaction-workers are down, or too few.", []string{"group"}, nil)
+	tombstonesDesc = prometheus.NewDesc("skerry_tombstones",
+		"Tombstones of the groups that the node leads: those that wait, and those that a job carries. Steady growth: workers do not delete objects, and the bucket grows.", []string{"state"}, nil)
+	pausedDesc = prometheus.NewDesc("skerry_compaction_paused",
+		"1 if an operator paused the group's compaction. Blocks pile up until skerry compaction resume.", []string{"group"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (c groupState) Describe(descs chan<- *prometheus.Desc) {
+	for _, desc := range []*prometheus.Desc{queueJobsDesc, queueBlocksDesc, returnedDesc, lagDesc, overdueDesc, tombstonesDesc, pausedDesc} {
+		descs <- desc
+	}
+}
+
+// jobStatuses are Pyroscope's words.
+var jobStatuses = []string{"unassigned", "assigned", "reassigned", "failed"}
+
+// status words the state of jobs; failed ones are not given to workers any more.
+func (c groupState) status(total jobs.Total) string {
+	most := c.options.Config.FailuresMax
+	switch {
+	case most > 0 && total.Failures >= most:
+		return "failed"
+	case !total.InProgress:
+		return "unassigned"
+	case total.Failures > 0:
+		return "reassigned"
+	}
+	return "assigned"
+}
+
+// ledState is what all groups that the node leads have together.
+type ledState struct {
+	jobs             map[string]*[queue.Levels]uint64 // by status
+	queued, returned [queue.Levels]uint64
+	held, waiting    uint64
+}
+
+// Collect implements prometheus.Collector.
+func (c groupState) Collect(metrics chan<- prometheus.Metric) {
+	sum := ledState{jobs: map[string]*[queue.Levels]uint64{}}
+	for _, status := range jobStatuses {
+		sum.jobs[status] = &[queue.Levels]uint64{}
+	}
+	for _, g := range c.options.Groups.Led() {
+		// A group that cannot be read is stopping: its next leader tells of it.
+		_ = g.Inspect(func(v statemachine.View) error { return c.add(&sum, g, v, metrics) })
+	}
+	gauge := func(desc *prometheus.Desc, value uint64, labels ...string) {
+		metrics <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
+	}
+	for level := range uint32(queue.Levels) {
+		label := levelLabel(level)
+		for _, status := range jobStatuses {
+			gauge(queueJobsDesc, sum.jobs[status][level], label, status)
+		}
+		gauge(queueBlocksDesc, sum.queued[level], label)
+		gauge(returnedDesc, sum.returned[level], label)
+	}
+	gauge(tombstonesDesc, sum.waiting, "waiting")
+	gauge(tombstonesDesc, sum.held-sum.waiting, "carried")
+}
+
+func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, metrics chan<- prometheus.Metric) error {
+	totals, err := v.Jobs.Totals()
+	if err != nil {
+		return err
+	}
+	levels, err := backlog(v, g.LogTime(v), c.options.Config.Compaction)
+	if err != nil {
+		return err
+	}
+	for _, total := range totals {
+		if total.Level < queue.Levels {
+			sum.jobs[c.status(total)][total.Level] += total.Jobs
+		}
+	}
+	held, waiting := v.Tombstones.Totals()
+	sum.held, sum.waiting = sum.held+held, sum.waiting+waiting
+	label, now := strconv.FormatUint(g.GroupID, 10), g.LogTime(v)
+	var oldest [queue.Levels]*nodev1.LevelBacklog
+	overdue := 0.0
+	for _, level := range levels {
+		if due := level.GetDueSince(); due != 0 {
+			overdue = max(overdue, now.Sub(planner.Time(due)).Seconds())
+		}
+		if level.GetLevel() >= queue.Levels {
+			continue // objects to delete: no block waits there
+		}
+		sum.queued[level.GetLevel()] += level.GetBlocksQueued()
+		sum.returned[level.GetLevel()] += level.GetBlocksReturned()
+		oldest[level.GetLevel()] = level
+	}
+	for level, found := range oldest {
+		lag := 0.0
+		if found.GetBlocksQueued() > 0 {
+			lag = max(0, now.Sub(planner.Time(found.GetOldest())).Seconds())
+		}
+		metrics <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, lag, label, levelLabel(uint32(level)))
+	}
+	metrics <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, overdue, label)
+	paused := 0.0
+	if v.Paused {
+		paused = 1
+	}
+	metrics <- prometheus.MustNewConstMetric(pausedDesc, prometheus.GaugeValue, paused, label)
+	return nil
+}

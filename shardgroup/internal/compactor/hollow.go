@@ -1,0 +1,105 @@
+package compactor
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/oklog/ulid/v2"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/schedule"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// removeHollow removes segments that are hollow: all tenants that had data in them were
+// deleted. Workers make nothing of them, so they would come back as job after job. They
+// are looked for among the sources of jobs that ended without a result. What fails is
+// made up for when the next such job ends.
+func (p *polls) removeHollow(ctx context.Context, ended []schedule.Completion) {
+	for shard, ids := range withoutResult(ended) {
+		removed, err := p.removeHollowOf(ctx, shard, ids)
+		switch {
+		case err != nil:
+			p.log.Debug("segments of deleted tenants cannot be removed yet", zap.Uint32("shard", shard), zap.Error(err))
+		case removed > 0:
+			p.log.Info("removed segments that held only deleted tenants", zap.Uint32("shard", shard), zap.Int("segments", removed))
+		}
+	}
+}
+
+// withoutResult returns the segments of jobs that ended without a result, by data shard:
+// as many as one removal takes.
+func withoutResult(ended []schedule.Completion) map[uint32][]string {
+	found := map[uint32][]string{}
+	for _, c := range ended {
+		if c.Tenant != "" || c.Reason.Code != planner.CompletedEmpty {
+			continue
+		}
+		for _, batch := range c.Return {
+			if len(found[c.Shard])+len(batch.Blocks) <= statemachine.RemovalMax {
+				found[c.Shard] = append(found[c.Shard], batch.Blocks...)
+			}
+		}
+	}
+	return found
+}
+
+func (p *polls) removeHollowOf(ctx context.Context, shard uint32, names []string) (int, error) {
+	m := p.options.Cluster.Map()
+	if m == nil || len(names) == 0 {
+		return 0, nil
+	}
+	owner := m.Lookup(clusterv1.BlockPoint("", shard))
+	ref := &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()}
+	ids := make([]ulid.ULID, len(names))
+	for i, name := range names {
+		var err error
+		if ids[i], err = metastorev1.ParseID(name); err != nil {
+			return 0, err
+		}
+	}
+	seen, err := datasetsOf(p.group, statemachine.GetBlocks{Context: ctx, Range: ref, Shard: shard, IDs: ids})
+	if err != nil {
+		return 0, err
+	}
+	added, err := datasetsOf(p.group, statemachine.GetBlocks{Context: ctx, Range: ref, Shard: shard, IDs: ids, Deleted: true})
+	if err != nil {
+		return 0, err
+	}
+	hollow := &raftlogv1.RemoveBlocks{Shard: shard}
+	for _, name := range names {
+		// An entry that never had datasets says nothing about its object, which stays.
+		if left, known := seen[name]; known && left == 0 && added[name] > 0 {
+			hollow.Blocks = append(hollow.Blocks, name)
+		}
+	}
+	if len(hollow.GetBlocks()) == 0 {
+		return 0, nil
+	}
+	outcome, err := p.options.Deletions.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: p.group.GroupID, Range: ref, Blocks: hollow})
+	return len(outcome.GetRemoved()), err
+}
+
+// datasetsOf counts the datasets of segments. What is hidden stays hidden, so a state that
+// was just applied is good enough.
+func datasetsOf(g *raft.Replica, query statemachine.GetBlocks) (map[string]int, error) {
+	entries, err := g.ReadStale(query)
+	if err != nil {
+		return nil, err
+	}
+	datasets := map[string]int{}
+	for _, encoded := range entries.([][]byte) {
+		entry := &metastorev1.BlockMeta{}
+		if err := entry.UnmarshalVT(encoded); err != nil {
+			return nil, fmt.Errorf("a segment's entry: %w", err)
+		}
+		datasets[entry.GetId()] = len(entry.GetDatasets())
+	}
+	return datasets, nil
+}

@@ -1,0 +1,93 @@
+package compactor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// PollCompaction answers on the group's leader only.
+func (c *Compactor) PollCompaction(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
+	response, err := c.poll(ctx, request)
+	if errors.Is(err, groups.ErrNotLeading) {
+		err = c.options.Groups.WithLeader(err, request.GetGroupId())
+	}
+	err = fault.ToStatus(err, request.GetGroupId())
+	c.metrics.polls.WithLabelValues(status.Code(err).String()).Inc()
+	if err != nil {
+		return nil, err
+	}
+	c.countResults(request)
+	return response, nil
+}
+
+// CompactionStatus tells what the group's leader would decide, and why.
+func (c *Compactor) CompactionStatus(ctx context.Context, request *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error) {
+	var response *nodev1.CompactionStatusResponse
+	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
+		response, err = c.explain(v, request.GetGroupId(), reads.ListLimit(request.GetLimit()))
+		return err
+	})
+	return response, err
+}
+
+// ListTombstones lists those that wait first, the longest waiting before others,
+// then those on jobs, by name.
+func (c *Compactor) ListTombstones(ctx context.Context, request *nodev1.ListTombstonesRequest) (*nodev1.ListTombstonesResponse, error) {
+	var response *nodev1.ListTombstonesResponse
+	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
+		response, err = listTombstones(v, reads.ListLimit(request.GetLimit()))
+		return err
+	})
+	if response != nil {
+		response.Lag = int64(c.options.Clock.Lag())
+	}
+	return response, err
+}
+
+// ControlCompaction works on any replica: what an operator says stands above what
+// a leader decides.
+func (c *Compactor) ControlCompaction(ctx context.Context, request *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error) {
+	changed, err := c.controlCompaction(ctx, request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return &nodev1.ControlCompactionResponse{Changed: changed}, nil
+}
+
+var controlActions = map[nodev1.ControlCompactionRequest_Action]raftlogv1.ControlCompaction_Action{
+	nodev1.ControlCompactionRequest_ACTION_PAUSE:      raftlogv1.ControlCompaction_ACTION_PAUSE,
+	nodev1.ControlCompactionRequest_ACTION_RESUME:     raftlogv1.ControlCompaction_ACTION_RESUME,
+	nodev1.ControlCompactionRequest_ACTION_RETRY_JOB:  raftlogv1.ControlCompaction_ACTION_RETRY_JOB,
+	nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB: raftlogv1.ControlCompaction_ACTION_CANCEL_JOB,
+}
+
+func (c *Compactor) controlCompaction(ctx context.Context, request *nodev1.ControlCompactionRequest) (changed bool, err error) {
+	action, known := controlActions[request.GetAction()]
+	if !known {
+		return false, fmt.Errorf("%w: %s is no action", fault.ErrBadRequest, request.GetAction())
+	}
+	ofJob := action == raftlogv1.ControlCompaction_ACTION_RETRY_JOB || action == raftlogv1.ControlCompaction_ACTION_CANCEL_JOB
+	if ofJob != (request.GetJob() != "") {
+		return false, fmt.Errorf("%w: retry and cancel need the name of a job, pause and resume take none", fault.ErrBadRequest)
+	}
+	g, err := c.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return false, err
+	}
+	control := &raftlogv1.ControlCompaction{Action: action, Job: request.GetJob()}
+	result, err := c.options.Groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: control})
+	if result.GetStatus() == raftlogv1.Result_STATUS_CONFLICT {
+		return false, fmt.Errorf("%w: %s: it has ended, or was never of this group; look at the group's compaction status", fault.ErrBadRequest, result.GetMessage())
+	}
+	return result.GetStatus() == raftlogv1.Result_STATUS_OK, err
+}

@@ -1,0 +1,123 @@
+// Package deadletters connects the recovery of package dlq with a node's groups, and serves operators' calls about dead letters.
+package deadletters
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/shardgroup/dlq"
+	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+	"github.com/skerrydb/skerry/shardgroup/internal/writes"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Options are what the recovery of dead letters uses.
+type Options struct {
+	// TombstoneDelay is that of compaction.
+	TombstoneDelay time.Duration
+	// See the options of a node.
+	ObjectsUnset bool
+
+	Groups  groups.Groups
+	Peers   peers.Peers
+	Writes  *writes.Writes
+	Cluster *cluster.Cluster
+	Clock   *clock.Clock
+	Disk    groups.Disk
+	Bucket  *owner.Bucket
+	// Registerer gets the metrics of the recovery, which exist only once a store is attached.
+	Registerer prometheus.Registerer
+}
+
+// DeadLetters recovers the dead letters of the groups that the node leads, and serves the calls of the node API about them.
+type DeadLetters struct {
+	options Options
+	metrics metrics
+	log     *zap.Logger
+	// The store is nil until known is closed.
+	store atomic.Pointer[store]
+	known chan struct{}
+}
+
+// store is the object store in which writers leave dead letters.
+type store struct {
+	folders dlq.Folders
+	// Nil if they are not recovered.
+	recovery *dlq.Recovery
+	interval time.Duration
+	// Nil if the store is not Pyroscope's bucket.
+	guard *owner.Guard
+}
+
+// New returns dead letters without a store: see Attach.
+func New(options Options, log *zap.Logger) *DeadLetters {
+	return &DeadLetters{options: options, metrics: newMetrics(), log: log, known: make(chan struct{})}
+}
+
+// Attach sets the store and the time between sweeps; with 0 nothing is recovered. It succeeds once, and Run must follow.
+// Calls must not overlap.
+func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) error {
+	if l.store.Load() != nil {
+		return errors.New("dead letters are recovered already")
+	}
+	d := &store{folders: dlq.Folders{Bucket: bucket}, interval: interval}
+	if interval > 0 {
+		var err error
+		// Log time, by which tombstones are forgotten, may be that much faster.
+		delay := l.options.TombstoneDelay
+		delay -= delay / clock.Slew
+		d.recovery, err = dlq.New(bucket, recoveryCluster{l.options}, dlq.Options{
+			Interval: interval, TombstoneDelay: delay, Now: l.options.Clock.Time,
+		}, l.log.Named("dlq"), l.options.Registerer)
+		if err != nil {
+			return err
+		}
+	}
+	if !l.options.ObjectsUnset {
+		d.guard = l.options.Bucket.Attach(bucket)
+	}
+	l.store.Store(d)
+	close(l.known)
+	return nil
+}
+
+// Run follows the bucket's owner record and recovers dead letters, until the context ends.
+func (l *DeadLetters) Run(ctx context.Context) {
+	d := l.store.Load()
+	var following sync.WaitGroup
+	defer following.Wait()
+	if d.guard != nil {
+		// The first sweep would be skipped if the record had not been read yet.
+		d.guard.Check(ctx)
+		interval := owner.MaxInterval
+		if d.interval > 0 {
+			interval = min(interval, d.interval)
+		}
+		following.Go(func() { d.guard.Run(ctx, interval) })
+	}
+	if d.recovery != nil {
+		d.recovery.Run(ctx)
+	}
+}
+
+// Close unregisters the metrics of the recovery. Run and Lead must have returned.
+func (l *DeadLetters) Close() {
+	if d := l.store.Load(); d != nil && d.recovery != nil {
+		d.recovery.Close()
+	}
+}
+
+// Collectors returns the metrics of dead letters that wait for an operator.
+func (l *DeadLetters) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{l.metrics.rejected, l.metrics.left}
+}

@@ -1,0 +1,129 @@
+package deadletters
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/dlq"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// Lead recovers the dead letters of a group while this node leads it.
+func (l *DeadLetters) Lead(ctx context.Context, g *raft.Replica) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-l.known:
+	}
+	if d := l.store.Load(); d.recovery != nil {
+		d.recovery.Lead(ctx, g.GroupID)
+	}
+}
+
+// Bounds of one attempt to put a block in quarantine, and the pause before the next one.
+const quarantineTimeout, quarantinePause = 30 * time.Second, 2 * time.Second
+
+// Quarantine records in the bucket that adding a block has stopped a replica, so that the block does not stop the group's
+// successor too. It tries in the background until the life ends.
+func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockMeta, reason error) {
+	go func() { // it uses only the bucket, so Close need not wait for it
+		select {
+		case <-life.Done():
+			return
+		case <-l.known:
+		}
+		log := l.log.With(zap.String("block", block.GetId()))
+		for attempt := 0; life.Err() == nil; attempt++ {
+			ctx, cancel := context.WithTimeout(life, quarantineTimeout)
+			err := l.store.Load().folders.Quarantine(ctx, block, reason.Error())
+			cancel()
+			if err == nil {
+				log.Warn("the block is in quarantine, so dead letters and rebuilds leave it out; see: skerry dlq list -rejected")
+				return
+			}
+			if attempt == 0 {
+				log.Error("the block is not in quarantine yet: repair the bucket before you recover the group", zap.Error(err))
+			}
+			loops.Pause(life, quarantinePause)
+		}
+	}()
+}
+
+// recoveryCluster is the node as the recovery sees it.
+type recoveryCluster struct{ options Options }
+
+var _ dlq.Sharer = recoveryCluster{}
+
+// TakenOver is dlq.Sharer's.
+func (c recoveryCluster) TakenOver() bool { return c.options.Bucket.TakenOver() }
+
+func (c recoveryCluster) Room() error { return c.options.Disk.RoomForBlocks() }
+
+func (c recoveryCluster) Owner(keyspace clusterv1.Keyspace, point uint64) (uint64, bool) {
+	m := c.options.Cluster.Map()
+	if m == nil {
+		return 0, false
+	}
+	return m.Lookup(keyspace, point).GetGroupId(), true
+}
+
+// Add proposes a block to its group through the replica on this node, or, where an
+// entry lies in the folder of another tenant, asks nodes that have one.
+func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error {
+	m := c.options.Cluster.Map()
+	if m == nil {
+		return fmt.Errorf("%w: no map is known", dlq.ErrMoved)
+	}
+	keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
+	owner := m.Lookup(keyspace, point)
+	request := &nodev1.AddBlockRequest{
+		GroupId: owner.GetGroupId(), RequestId: raft.NewRequestID(), Block: encoded,
+		Range: &clusterv1.RangeRef{Keyspace: keyspace, Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()},
+	}
+	if _, err := c.options.Groups.Replica(owner.GetGroupId()); err != nil {
+		return c.ask(ctx, request)
+	}
+	// No sample of adaptive placement: what it counts is what comes now.
+	_, err := c.options.Writes.ProposeBlock(ctx, request, nil)
+	var refusal *statemachine.RouteRefusal
+	switch {
+	case errors.Is(err, fault.ErrBadRequest), errors.Is(err, metastorev1.ErrInvalidBlock):
+		return fmt.Errorf("%w: %w", dlq.ErrInvalid, err)
+	case errors.As(err, &refusal), errors.Is(err, fault.ErrNotReady), errors.Is(err, fault.ErrNotHere):
+		return fmt.Errorf("%w: %w", dlq.ErrMoved, err)
+	}
+	return err
+}
+
+// ask adds a block at a group without a replica here.
+func (c recoveryCluster) ask(ctx context.Context, request *nodev1.AddBlockRequest) error {
+	err := fmt.Errorf("%w: no replica of group %d is known", fault.ErrNotReady, request.GetGroupId())
+	for _, id := range c.options.Peers.Holders(request.GetGroupId()) {
+		var node peers.Node
+		node, err = c.options.Peers.Node(id)
+		if err != nil {
+			continue
+		}
+		_, err = node.AddBlock(ctx, request)
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return err
+		case status.Code(err) == codes.InvalidArgument:
+			return fmt.Errorf("%w: %w", dlq.ErrInvalid, err)
+		}
+	}
+	return err
+}

@@ -1,0 +1,77 @@
+package deadletters
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+)
+
+const (
+	// Sweeps between two looks at the dead letters that no sweep takes.
+	sweepsPerLook = 4
+	lookTimeout   = time.Minute
+)
+
+// metrics are about dead letters that wait for an operator. Only the directory's leader has other values than 0.
+type metrics struct{ rejected, left prometheus.Gauge }
+
+func newMetrics() metrics {
+	return metrics{
+		rejected: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "skerry_dlq_rejected_entries", Help: "Dead letters that can never be added, counted up to 1,000 by the directory's leader. Above 0: see skerry dlq list -rejected.",
+		}),
+		left: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "skerry_dlq_left_entry_age_seconds", Help: "Age of the oldest dead letter that is left to another metastore, at the directory's leader. Minutes: nobody takes them, see skerry dlq take-over.",
+		}),
+	}
+}
+
+// Watch counts the dead letters that wait for an operator. It runs while the node leads the directory.
+// After a list that fails the last value stays.
+func (l *DeadLetters) Watch(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-l.known:
+	}
+	d, m := l.store.Load(), l.metrics
+	defer m.rejected.Set(0)
+	defer m.left.Set(0)
+	for ; d.interval > 0 && ctx.Err() == nil; loops.Pause(ctx, sweepsPerLook*d.interval) {
+		if err := l.lookAtLetters(ctx, d); err != nil && ctx.Err() == nil {
+			l.log.Warn("dead letters that wait for an operator cannot be counted, will try again", zap.Error(err))
+		}
+	}
+}
+
+func (l *DeadLetters) lookAtLetters(ctx context.Context, d *store) error {
+	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	defer cancel()
+	age, err := l.leftFor(ctx, d)
+	if err != nil {
+		return err
+	}
+	l.metrics.left.Set(age.Seconds())
+	aside, _, err := d.folders.List(ctx, true, "", lettersLooked)
+	if err != nil {
+		return err
+	}
+	l.metrics.rejected.Set(float64(len(aside)))
+	return nil
+}
+
+// leftFor is the age of the oldest dead letter in a bucket that the cluster has not taken over.
+func (l *DeadLetters) leftFor(ctx context.Context, d *store) (time.Duration, error) {
+	if cluster, _ := l.options.Cluster.Watch(); cluster != nil && cluster.TakenOver() {
+		return 0, nil
+	}
+	at, err := d.oldest(ctx)
+	if at == 0 {
+		return 0, err
+	}
+	return l.options.Clock.Time().Sub(time.Unix(0, at)), err
+}

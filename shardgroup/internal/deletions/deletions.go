@@ -1,0 +1,70 @@
+// Package deletions deletes tenants and single blocks, imports tombstones, hands stray tombstones to their owners, and confirms
+// in the bucket that objects are gone. It never deletes an object: compaction-workers do.
+package deletions
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+// Options are what deletions use.
+type Options struct {
+	Groups  groups.Groups
+	Peers   peers.Peers
+	Cluster *cluster.Cluster
+	Clock   *clock.Clock
+	Bucket  *owner.Bucket
+	// Interval is the time between looks for tombstones that belong to other groups, or that wait for a check in the bucket.
+	Interval time.Duration
+}
+
+// Deletions serves the calls that delete tenants and blocks, and looks after the tombstones of the groups that the node leads.
+type Deletions struct {
+	options        Options
+	log            *zap.Logger
+	checks, strays *prometheus.CounterVec
+	// By group id, a *nodev1.UndeletedObjects for each led group that has a failed check.
+	undeleted sync.Map
+}
+
+// New returns the deletions of a node.
+func New(options Options, log *zap.Logger) *Deletions {
+	return &Deletions{
+		options: options, log: log,
+		checks: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_deletion_checks_total",
+			Help: "Checks in the bucket of tombstones of deleted tenants, by outcome: the objects are gone, some are present, the check failed.",
+		}, []string{"outcome"}),
+		strays: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_tombstones_strays_total",
+			Help: "Tombstones that were handed to the group that owns their tenant (sent), and rounds in which that failed (failed).",
+		}, []string{"result"}),
+	}
+}
+
+// Lead hands over a group's stray tombstones and confirms its deletions, until the context ends.
+func (d *Deletions) Lead(ctx context.Context, g *raft.Replica) {
+	var strays sync.WaitGroup
+	strays.Go(func() { d.sendStrays(ctx, g) })
+	d.confirmDeletions(ctx, g)
+	strays.Wait()
+}
+
+// Confirms reports whether the node checks in the bucket that the objects of deleted tenants are gone.
+func (d *Deletions) Confirms() bool { return d.confirmingBucket() != nil }
+
+// Collectors returns the metrics of deletions.
+func (d *Deletions) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{d.checks, d.strays}
+}

@@ -1,0 +1,111 @@
+package deletions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"go.uber.org/zap"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+const (
+	// Tombstones that one command forgets.
+	straysAtOnce = 100
+	// Blocks that an imported tombstone may name.
+	strayBlocks = 1000
+)
+
+// sendStrays hands tombstones of points that the group does not own to the owners, until the context ends. Each is
+// held there before it is forgotten here, so a crash only repeats that.
+func (d *Deletions) sendStrays(ctx context.Context, g *raft.Replica) {
+	failing := false
+	for loops.Pause(ctx, d.options.Interval); ctx.Err() == nil; loops.Pause(ctx, d.options.Interval) {
+		m := d.options.Cluster.Map()
+		if m == nil || !d.options.Cluster.Supports(clusterv1.FeatureStrayHandover) {
+			continue
+		}
+		err := d.sendStraysOnce(ctx, g, m)
+		if err != nil && ctx.Err() == nil {
+			d.strays.WithLabelValues("failed").Inc()
+			if !failing {
+				d.log.Warn("tombstones cannot be handed to their tenants' groups, will go on trying", zap.Uint64("group", g.GroupID), zap.Error(err))
+			}
+		}
+		failing = err != nil
+	}
+}
+
+// sendStraysOnce goes through all. A group that fails is not asked again, and holds up no other.
+func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clusterv1.Map) error {
+	var first error
+	failed := map[uint64]bool{g.GroupID: true} // the map may give it ranges that it has yet to get
+	for query := (statemachine.ReadStrays{Max: straysAtOnce}); ; {
+		answer, err := g.ReadStale(query)
+		strays, _ := answer.([]*raftlogv1.Tombstone)
+		if len(strays) == 0 {
+			return cmp.Or(first, err)
+		}
+		sent := &raftlogv1.ForgetStrays{}
+		for _, t := range strays {
+			owner := m.Lookup(clusterv1.BlockPoint(t.GetTenant(), t.GetShard()))
+			if query.After = t.GetName(); failed[owner.GetGroupId()] {
+				continue
+			}
+			if err := d.sendStray(ctx, g.GroupID, owner, t); err != nil {
+				failed[owner.GetGroupId()], first = true, cmp.Or(first, fmt.Errorf("group %d: %w", owner.GetGroupId(), err))
+				continue
+			}
+			sent.Names = append(sent.Names, t.GetName())
+		}
+		if err := d.forgetStrays(ctx, g, sent); err != nil {
+			return errors.Join(first, err)
+		}
+		d.strays.WithLabelValues("sent").Add(float64(len(sent.Names)))
+	}
+}
+
+// sendStray has the owner import a tombstone, through any of its voters. If the owner has the blocks in its index, it
+// leaves the tombstone out, and that is right, too: they get one when they leave it.
+func (d *Deletions) sendStray(ctx context.Context, from uint64, owner *clusterv1.Range, t *raftlogv1.Tombstone) error {
+	request := &nodev1.ImportTombstonesRequest{
+		GroupId: owner.GetGroupId(), Range: &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()},
+	}
+	for blocks := range slices.Chunk(t.GetBlocks(), strayBlocks) {
+		request.Tombstones = append(request.Tombstones, &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
+			Name:   fmt.Sprintf("of group %d, part %d: %s", from, len(request.Tombstones)+1, t.GetName()),
+			Tenant: t.GetTenant(), Shard: t.GetShard(), CompactionLevel: t.GetLevel(), Blocks: blocks,
+		}})
+	}
+	ctx, cancel := context.WithTimeout(ctx, peers.ProposalTimeout)
+	defer cancel()
+	attempt := 0
+	if _, err := d.options.Groups.Replica(owner.GetGroupId()); err != nil {
+		attempt = rand.Int() // so that one node that is down does not fail every round
+	}
+	node, err := d.options.Peers.ForGroup(owner.GetGroupId(), attempt)
+	if err == nil {
+		_, err = node.ImportTombstones(ctx, request)
+	}
+	return err
+}
+
+func (d *Deletions) forgetStrays(ctx context.Context, g *raft.Replica, sent *raftlogv1.ForgetStrays) error {
+	if len(sent.GetNames()) == 0 {
+		return nil
+	}
+	_, err := d.options.Groups.Propose(ctx, g, groups.Command{Kind: raftlogv1.Kind_KIND_FORGET_STRAYS, Payload: sent})
+	return err
+}

@@ -1,0 +1,59 @@
+package deletions
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+)
+
+// clockSkew is how far routers' clocks may run ahead of nodes'.
+const clockSkew = 10 * time.Minute
+
+// DeleteTenant deletes in parts, as many commands as it takes; each has its
+// effect also if a later one fails, and repeating the whole is safe.
+func (d *Deletions) DeleteTenant(ctx context.Context, request *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
+	response, err := d.deleteTenant(ctx, request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return response, nil
+}
+
+func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
+	tenant := request.GetTenant()
+	if tenant == "" || len(tenant) > metastorev1.MaxTenantBytes {
+		return nil, fmt.Errorf("%w: the tenant's name has %d bytes, want 1 to %d", fault.ErrBadRequest, len(tenant), metastorev1.MaxTenantBytes)
+	}
+	if err := groups.CheckRanges(request.GetRanges()); err != nil {
+		return nil, err
+	}
+	// A moment in the future would keep the tenant out until then.
+	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); request.GetUntil() > latest {
+		return nil, fmt.Errorf("%w: the deletion reaches until %d, beyond %d: look at the router's clock", fault.ErrBadRequest, request.GetUntil(), latest)
+	}
+	group, err := d.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return nil, err
+	}
+	deletion := &raftlogv1.DeleteTenant{Tenant: tenant, Until: request.GetUntil()}
+	total := &nodev1.DeleteTenantResponse{}
+	for _, ref := range request.GetRanges() {
+		for more := true; more; {
+			outcome := &raftlogv1.DeletionOutcome{}
+			command := groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_TENANT, Range: ref, Payload: deletion, Outcome: outcome}
+			if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
+				return nil, err
+			}
+			total.Blocks += outcome.GetBlocks()
+			total.ObjectBytes += outcome.GetObjectBytes()
+			more = outcome.GetMore()
+		}
+	}
+	return total, nil
+}

@@ -1,0 +1,117 @@
+// Package groups gives the features of a node its replicas, and the one way to propose a command to them.
+package groups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// ErrNotLeading makes routers look for the leader.
+var ErrNotLeading = fmt.Errorf("%w: this replica does not lead it, or has just begun to: ask the leader", fault.ErrNotReady)
+
+// Groups are the groups that have a replica on this node.
+type Groups interface {
+	// Replica returns the node's replica of a group, or an error that says why none runs.
+	Replica(groupID uint64) (*raft.Replica, error)
+	// Data is Replica for calls about blocks. It refuses the directory, whose state machine knows no such command.
+	Data(groupID uint64) (*raft.Replica, error)
+	// Led returns the data groups that the node leads, in the order of their ids.
+	Led() []*raft.Replica
+	// WithLeader adds to an error which node leads the group, so that a router can go there.
+	WithLeader(err error, groupID uint64) error
+	// Propose is the function of that name.
+	Propose(ctx context.Context, g *raft.Replica, command Command) (*raftlogv1.Result, error)
+	// StillLeads reports whether no other leader had claimed the group after an epoch when the call started.
+	StillLeads(ctx context.Context, g *raft.Replica, epoch uint64) (bool, error)
+}
+
+// Disk is the node's disk.
+type Disk interface {
+	// RoomForBlocks returns an error if the disk is too full for more blocks.
+	RoomForBlocks() error
+}
+
+// Member is what the node knows about its replicas from the cluster's map.
+type Member interface {
+	// Stopped returns why the node's replica of a group has stopped for good, or nil.
+	Stopped(groupID uint64) error
+	// LeaderNode returns the node that leads a group, or "" if that is not known.
+	LeaderNode(groupID uint64) string
+}
+
+// New returns the groups that a host runs.
+func New(host *raft.Host, member Member) Groups { return hosted{host, member} }
+
+type hosted struct {
+	host   *raft.Host
+	member Member
+}
+
+func (h hosted) Replica(groupID uint64) (*raft.Replica, error) {
+	if g := h.host.Replica(groupID); g != nil {
+		return g, nil
+	}
+	if err := h.member.Stopped(groupID); err != nil {
+		return nil, err
+	}
+	return nil, fmt.Errorf("group %d: %w", groupID, fault.ErrNotHere)
+}
+
+func (h hosted) Data(groupID uint64) (*raft.Replica, error) {
+	if groupID == clusterv1.DirectoryGroup {
+		return nil, fmt.Errorf("%w: group %d is the directory, it holds no data", fault.ErrBadRequest, groupID)
+	}
+	return h.Replica(groupID)
+}
+
+func (h hosted) Led() []*raft.Replica {
+	return slices.DeleteFunc(h.host.Replicas(), func(g *raft.Replica) bool { return g.GroupID == clusterv1.DirectoryGroup || g.Epoch() == 0 })
+}
+
+func (h hosted) WithLeader(err error, groupID uint64) error {
+	return fault.WithLeader(err, h.member.LeaderNode(groupID))
+}
+
+func (hosted) Propose(ctx context.Context, g *raft.Replica, command Command) (*raftlogv1.Result, error) {
+	return Propose(ctx, g, command)
+}
+
+func (hosted) StillLeads(ctx context.Context, g *raft.Replica, epoch uint64) (leads bool, err error) {
+	_, err = g.Read(ctx, statemachine.Inspect{Fn: func(v statemachine.View) error {
+		leads = v.LeaderEpoch == epoch
+		return nil
+	}})
+	return leads, err
+}
+
+// NotLeader is the status error of a call that only a group's leader serves.
+func NotLeader(all Groups, groupID uint64) error {
+	return fault.ToStatus(all.WithLeader(fmt.Errorf("%w: this node does not lead group %d", fault.ErrNotReady, groupID), groupID), groupID)
+}
+
+// CheckRanges requires valid spans that do not overlap, because data in two spans would be returned twice.
+func CheckRanges(ranges []*clusterv1.RangeRef) error {
+	sorted := slices.Clone(ranges)
+	for _, ref := range sorted {
+		if !ref.Valid() {
+			return fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
+		}
+	}
+	slices.SortFunc(sorted, func(a, b *clusterv1.RangeRef) int {
+		return cmp.Or(cmp.Compare(a.GetKeyspace(), b.GetKeyspace()), cmp.Compare(a.GetLo(), b.GetLo()))
+	})
+	for i := 1; i < len(sorted); i++ {
+		if sorted[i-1].GetKeyspace() == sorted[i].GetKeyspace() && sorted[i-1].Contains(sorted[i].GetLo()) {
+			return fmt.Errorf("%w: ranges overlap", fault.ErrBadRequest)
+		}
+	}
+	return nil
+}

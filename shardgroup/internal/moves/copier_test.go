@@ -1,0 +1,381 @@
+package moves_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+const (
+	open     = raftlogv1.MoveStep_STEP_OPEN
+	receive  = raftlogv1.MoveStep_STEP_RECEIVE
+	rows     = raftlogv1.MoveStep_STEP_ROWS
+	fence    = raftlogv1.MoveStep_STEP_FENCE
+	complete = raftlogv1.MoveStep_STEP_COMPLETE
+	seal     = raftlogv1.MoveStep_STEP_SEAL
+	keep     = raftlogv1.MoveStep_STEP_KEEP
+	leave    = raftlogv1.MoveStep_STEP_LEAVE
+	purge    = raftlogv1.MoveStep_STEP_PURGE
+)
+
+var errDown = errors.New("no answer")
+
+// run copies until the source is sealed. Each call in vain must leave the source open.
+func (p *pair) run(c *moves.Copier) {
+	p.t.Helper()
+	for range 10 {
+		outcome, err := c.Run(p.t.Context())
+		if outcome.Sealed && err == nil {
+			p.wantSame()
+			return
+		}
+		if err == nil {
+			p.t.Fatalf("the copy ends with %+v", outcome)
+		}
+		if state := p.source.state(); state == raftlogv1.Move_STATE_FENCED || state == raftlogv1.Move_STATE_SEALED {
+			p.t.Fatalf("the source is %s after %v", state, err)
+		}
+		p.source.add(20) // clients go on
+	}
+	p.t.Fatal("the copy does not end")
+}
+
+// Whatever step fails, however often, and whether it was taken or not: the copy ends, the target
+// has all that was written, and the source is not fenced for longer than a call lasts.
+func TestStepsFail(t *testing.T) {
+	for _, kind := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
+		for _, taken := range []bool{false, true} {
+			for _, failures := range []int{1, 4} {
+				t.Run(fmt.Sprint(kind, " taken ", taken, " ", failures), func(t *testing.T) {
+					p := newPair(t)
+					failed := 0
+					p.during(func(step *raftlogv1.MoveStep, take func()) error {
+						if step.GetStep() != kind || failed == failures {
+							return nil
+						}
+						failed++
+						if taken {
+							take()
+						}
+						return errDown
+					})
+					p.run(p.copier())
+					if want := map[bool]int{false: failures, true: 1}[taken && kind == seal]; failed != want {
+						t.Errorf("%d steps failed, want %d", failed, want)
+					}
+					if begun := p.begun(); begun != 1 {
+						t.Errorf("all rows were sent %d times", begun)
+					}
+				})
+			}
+		}
+	}
+}
+
+// A source that does not answer in time is told to go on, until it answers.
+func TestFenceTimesOut(t *testing.T) {
+	for _, late := range []raftlogv1.MoveStep_Step{fence, rows, complete, seal} {
+		t.Run(late.String(), func(t *testing.T) {
+			p := newPair(t)
+			fenced, slow, deaf := false, true, 3
+			var expire context.CancelCauseFunc
+			p.options.WithTimeout = func(ctx context.Context, _ time.Duration) (context.Context, context.CancelFunc) {
+				ctx, expire = context.WithCancelCause(ctx)
+				return ctx, func() { expire(nil) }
+			}
+			p.wait = func(ctx context.Context, step *raftlogv1.MoveStep) error {
+				fenced = fenced || step.GetStep() == fence
+				switch {
+				case fenced && slow && step.GetStep() == late:
+					slow = false
+					expire(context.DeadlineExceeded)
+					return context.Cause(ctx)
+				case fenced && !slow && deaf > 0 && step.GetStep() == open:
+					deaf--
+					return errDown
+				}
+				return nil
+			}
+			p.during(func(step *raftlogv1.MoveStep, _ func()) error {
+				if step.GetStep() == fence {
+					p.source.refused()
+				}
+				return nil
+			})
+			p.changing = fence // there are rows to send behind the fence
+			c := p.copier()
+			if outcome, err := c.Run(t.Context()); !errors.Is(err, context.DeadlineExceeded) || outcome != (moves.Outcome{}) {
+				t.Fatalf("got %+v, %v", outcome, err)
+			}
+			if state := p.source.state(); state != raftlogv1.Move_STATE_OPEN || deaf != 0 {
+				t.Errorf("the source is %s", state)
+			}
+			c.Close()
+			p.run(p.copier())
+		})
+	}
+}
+
+// Another driver begins a copy at any step, by a clock that is far ahead, and may put old rows in
+// place: this one goes on with a higher number, and seals nothing that the target has not.
+func TestOtherDrivers(t *testing.T) {
+	for _, at := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
+		for _, ahead := range []uint64{1, uint64(365 * 24 * time.Hour)} {
+			for _, fails := range []bool{false, true} {
+				t.Run(fmt.Sprint(at, " ahead ", ahead, " fails ", fails), func(t *testing.T) {
+					p := newPair(t)
+					done := false
+					p.during(func(step *raftlogv1.MoveStep, _ func()) error {
+						if step.GetStep() != at || done {
+							return nil
+						}
+						done = true
+						other := p.step(open, step.GetCopy()+ahead)
+						p.source.take(other)
+						other.Step = receive
+						p.target.take(other)
+						other.Step, other.Number, other.Whole = rows, 1, &raftlogv1.MovedSpan{} // the range was empty once
+						p.target.take(other)
+						if fails {
+							return errDown
+						}
+						return nil
+					})
+					p.run(p.copier())
+				})
+			}
+		}
+	}
+}
+
+// A number that the target has received before, in whatever move, is passed.
+func TestTargetReceivedHigher(t *testing.T) {
+	p := newPair(t)
+	step := p.step(receive, uint64(time.Now().Add(time.Hour).UnixNano()))
+	step.OperationId--
+	p.target.take(step)
+	for _, kind := range []raftlogv1.MoveStep_Step{leave, purge} {
+		step.Step = kind
+		p.target.take(step)
+	}
+	p.run(p.copier())
+}
+
+// What is left of another move is named, so that the directory has it removed.
+func TestObstacle(t *testing.T) {
+	p := newPair(t)
+	step := p.step(receive, 1)
+	step.OperationId--
+	p.target.take(step)
+	c := p.copier()
+	outcome, err := c.Run(t.Context())
+	if err != nil || outcome.Obstacle.GetOperationId() != step.GetOperationId() || p.source.state() != raftlogv1.Move_STATE_OPEN {
+		t.Fatalf("got %+v, %v, the source is %s", outcome, err, p.source.state())
+	}
+	for _, kind := range []raftlogv1.MoveStep_Step{leave, purge} {
+		step.Step = kind
+		p.target.take(step)
+	}
+	p.run(c)
+}
+
+// A copy that is wrong once is made anew; one that stays wrong is given up, before the fence.
+func TestDigestsDiffer(t *testing.T) {
+	for wrong, refused := range map[int]bool{1: false, 2: false, 3: true} {
+		t.Run(fmt.Sprint(wrong), func(t *testing.T) {
+			p := newPair(t)
+			p.target.wrong = wrong
+			c := p.copier()
+			if !refused {
+				p.run(c)
+				if begun := p.begun(); begun != wrong+1 {
+					t.Errorf("all rows were sent %d times", begun)
+				}
+				return
+			}
+			outcome, err := c.Run(t.Context())
+			if err != nil || outcome.Refusal == "" || outcome.Sealed || p.source.state() != raftlogv1.Move_STATE_OPEN {
+				t.Errorf("got %+v, %v, the source is %s", outcome, err, p.source.state())
+			}
+			if slices.ContainsFunc(p.sent, func(s *raftlogv1.MoveStep) bool { return s.GetStep() == fence }) {
+				t.Error("the source was fenced for a wrong copy")
+			}
+		})
+	}
+}
+
+// If the source cannot tell what has changed, the copy begins anew.
+func TestWatchFails(t *testing.T) {
+	p := newPair(t)
+	p.lost = []error{statemachine.ErrWatchLost, errDown}
+	c := p.copier()
+	if _, err := c.Run(t.Context()); !errors.Is(err, errDown) {
+		t.Errorf("got %v", err)
+	}
+	p.run(c)
+}
+
+// A move that is cancelled ends the copy at any step, and the source takes writes.
+func TestCancelled(t *testing.T) {
+	for _, at := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
+		t.Run(at.String(), func(t *testing.T) {
+			p := newPair(t)
+			cancelled := false
+			p.during(func(step *raftlogv1.MoveStep, _ func()) error {
+				if step.GetStep() == at && !cancelled {
+					cancelled = true
+					kept := p.step(keep, 0)
+					p.source.take(kept)
+					p.source.of = kept.GetKept()
+				}
+				return nil
+			})
+			c := p.copier()
+			for range 3 {
+				if outcome, err := c.Run(t.Context()); err == nil {
+					t.Fatalf("the copy ends with %+v", outcome)
+				}
+				p.source.add(1)
+			}
+		})
+	}
+}
+
+// A move that is paused leaves the source open, whatever the leader before has left there.
+func TestHold(t *testing.T) {
+	for _, last := range []raftlogv1.MoveStep_Step{open, fence, seal} {
+		t.Run(last.String(), func(t *testing.T) {
+			p := newPair(t)
+			for _, kind := range []raftlogv1.MoveStep_Step{open, fence, seal} {
+				p.source.take(p.step(kind, 1))
+				if kind == last {
+					break
+				}
+			}
+			c := p.copier()
+			outcome, err := c.Hold(t.Context())
+			if err != nil || outcome.Sealed != (last == seal) {
+				t.Fatalf("got %+v, %v", outcome, err)
+			}
+			if !outcome.Sealed {
+				p.source.add(1)
+				if p.source.state() != raftlogv1.Move_STATE_OPEN || len(p.sent) != 1 {
+					t.Errorf("the source is %s after %v", p.source.state(), p.sent)
+				}
+				p.run(c)
+			}
+		})
+	}
+}
+
+// A call that ends early loses nothing of what was sent.
+func TestCallsEnd(t *testing.T) {
+	p := newPair(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	p.during(func(step *raftlogv1.MoveStep, _ func()) error {
+		if step.GetStep() == rows && step.GetNumber() == 3 {
+			cancel()
+		}
+		return nil
+	})
+	c := p.copier()
+	if _, err := c.Run(ctx); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v", err)
+	}
+	sent := c.Progress().GetRows()
+	if sent == 0 {
+		t.Error("nothing was sent")
+	}
+	p.run(c)
+	if p.begun() != 1 || c.Progress().GetRows() <= sent {
+		t.Errorf("all rows were sent %d times, and %d rows after %d", p.begun(), c.Progress().GetRows(), sent)
+	}
+}
+
+// Clients that write all the time do not keep a range from moving.
+func TestSteadyWrites(t *testing.T) {
+	p := newPair(t)
+	p.options.FenceRows = 1
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if outcome, err := p.copier().Run(ctx); !outcome.Sealed || err != nil {
+		t.Fatalf("the copy ends with %+v, %v", outcome, err)
+	}
+	p.wantSame()
+}
+
+// A range that is too large to be compared within one call is compared in several.
+func TestLargeRangesAreCompared(t *testing.T) {
+	p := newPair(t)
+	p.changing = open // else each call has much to send
+	p.options.CheckBytes = 6000
+	read := 0
+	p.reading = func() error {
+		if read++; read%3 == 0 {
+			return context.DeadlineExceeded
+		}
+		return nil
+	}
+	p.run(p.copier())
+	if read < 6 || p.begun() != 1 {
+		t.Errorf("%d spans were compared, and all rows were sent %d times", read, p.begun())
+	}
+}
+
+// wantSame demands that the target has what the source has.
+func (p *pair) wantSame() {
+	p.t.Helper()
+	watch := p.source.machine.Watch(p.before(), operation)
+	defer watch.End()
+	state, err := watch.Next()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	defer state.Close()
+	want, _, err := state.Digest(p.t.Context(), nil, math.MaxInt)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	answer, err := p.target.machine.Lookup(statemachine.DigestMove{Context: p.t.Context(), Operation: operation})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	got := answer.(*nodev1.DigestMoveResponse)
+	if !bytes.Equal(got.GetDigest(), want.GetDigest()) || got.GetRows() == 0 {
+		p.t.Errorf("the target has %d rows, the source %d, or others", got.GetRows(), want.GetRows())
+	}
+	if p.target.state() != raftlogv1.Move_STATE_COMPLETE || p.source.state() != raftlogv1.Move_STATE_SEALED {
+		p.t.Errorf("the source is %s, the target %s", p.source.state(), p.target.state())
+	}
+}
+
+// A new group has no tables. What it has of its first index shard goes all the same.
+func TestCancelledWithinTheFirstShard(t *testing.T) {
+	p := newPair(t)
+	p.options.ChunkBytes = 1
+	p.during(func(step *raftlogv1.MoveStep, _ func()) error {
+		if step.GetNumber() == 2 {
+			return errDown
+		}
+		return nil
+	})
+	if _, err := p.copier().Run(t.Context()); !errors.Is(err, errDown) {
+		t.Fatalf("got %v", err)
+	}
+	p.target.take(p.step(leave, 0))
+	for p.target.take(p.step(purge, 0)).GetOutcome().GetMore() {
+	}
+	if state := p.target.state(); state != raftlogv1.Move_STATE_UNSPECIFIED {
+		t.Errorf("the target is %s", state)
+	}
+}

@@ -1,0 +1,71 @@
+// Package moves is a node's part in moving, splitting and merging ranges; the controller decides when. It copies a range
+// from a group that the node leads to another one, while both serve:
+//
+//	OPEN ─► RECEIVE ─► all rows ─► what has changed, again and again ─► digests agree?
+//	  ▲                                                                      │
+//	  └──── whatever fails ◄── SEAL ◄── COMPLETE ◄── the last changes ◄── FENCE
+//
+// statemachine/internal/moves/DESIGN.md has the protocol.
+package moves
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+// Scans are the backups and digests that read the node's state. They rest for clients as moves do.
+type Scans interface {
+	Busy() bool
+}
+
+// Options are what moves use.
+type Options struct {
+	Groups  groups.Groups
+	Peers   peers.Peers
+	Cluster *cluster.Cluster
+	Disk    groups.Disk
+	Scans   Scans
+	Census  *load.Census
+	Brake   *load.Brake
+}
+
+// Moves serves the calls of the node API that move, split and merge ranges.
+type Moves struct {
+	options Options
+	metrics *metrics
+	// By group id, the *copies of each group that the node leads.
+	led sync.Map
+}
+
+// New returns the moves of a node.
+func New(options Options) *Moves { return &Moves{options: options, metrics: newMetrics()} }
+
+// Lead lets a group's ranges be copied, until the context ends.
+func (m *Moves) Lead(ctx context.Context, g *raft.Replica) {
+	c := &copies{moves: m, group: g, known: map[uint64]*copied{}}
+	m.led.Store(g.GroupID, c)
+	defer m.led.CompareAndDelete(g.GroupID, c)
+	c.run(ctx)
+}
+
+// Rest returns how many times as long as they work moves must rest for the node's clients. It is called once for each report.
+func (m *Moves) Rest() float64 {
+	known := m.options.Cluster.Map()
+	moving := known != nil && slices.ContainsFunc(known.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })
+	rest := m.options.Brake.Look(moving || m.options.Scans.Busy())
+	m.metrics.rest.Set(rest)
+	return rest
+}
+
+// Collectors returns the metrics of moves.
+func (m *Moves) Collectors() []prometheus.Collector { return m.metrics.collectors() }

@@ -1,0 +1,109 @@
+package moves_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+)
+
+// timed is a pair with a time of its own, in which a step or a digest takes a millisecond.
+type timed struct {
+	*pair
+	worked, rested time.Duration
+	// Blocks that clients add during each rest.
+	adds int
+}
+
+func newTimed(t *testing.T) *timed {
+	p := &timed{pair: newPair(t)}
+	p.changing, p.options.FollowEach, p.options.Attempts = open, time.Millisecond, 1
+	p.options.Now = func() time.Time { return time.Unix(1, 0).Add(p.worked + p.rested) }
+	p.options.Pause = func(_ context.Context, d time.Duration) {
+		p.rested += d
+		p.source.add(p.adds)
+	}
+	p.reading = func() error { p.worked += time.Millisecond; return nil }
+	p.wait = func(context.Context, *raftlogv1.MoveStep) error { return p.reading() }
+	return p
+}
+
+// copy returns what was sent, and in how many calls, which take turns with the paces.
+func (p *timed) copy(paces ...moves.Pace) (bytes uint64, calls int) {
+	p.t.Helper()
+	c := p.copier()
+	for calls < 500 {
+		c.SetPace(paces[calls%len(paces)])
+		calls++
+		if outcome, _ := c.Run(p.t.Context()); outcome.Sealed {
+			p.wantSame()
+			return c.Progress().GetBytes(), calls
+		} else if outcome.Refusal != "" {
+			p.t.Fatal(outcome.Refusal)
+		}
+	}
+	p.t.Fatal("the copy does not end")
+	return 0, 0
+}
+
+func TestCopiesRest(t *testing.T) {
+	for _, rest := range []float64{0, 1, 9} {
+		p := newTimed(t)
+		p.copy(moves.Pace{Rest: rest})
+		if got := float64(p.rested) / float64(p.worked); got < 0.8*rest || got > rest {
+			t.Errorf("%s of rest for %s of work, want %g times", p.rested, p.worked, rest)
+		}
+	}
+}
+
+// A copy that cannot send changes on its way must not take long.
+func TestCopiesThatDoNotFollowHurry(t *testing.T) {
+	p := newTimed(t)
+	p.options.FollowEach = 0
+	if p.copy(moves.Pace{Rest: 9}); p.rested > p.worked {
+		t.Errorf("%s of rest for %s of work", p.rested, p.worked)
+	}
+}
+
+func TestCopiesKeepToTheirRate(t *testing.T) {
+	p := newTimed(t)
+	bytes, calls := p.copy(moves.Pace{BytesPerSecond: 1000, Slice: time.Second})
+	seconds := (p.worked + p.rested).Seconds()
+	if rate := float64(bytes) / seconds; rate < 950 || rate > 1000 || float64(calls) < 0.8*seconds {
+		t.Errorf("%d bytes in %.1f s and %d calls, want 1000 and one each second", bytes, seconds, calls)
+	}
+}
+
+// Clients add more during a rest than a piece holds.
+func TestSlowCopiesOutrunClients(t *testing.T) {
+	p := newTimed(t)
+	p.adds = 30
+	p.copy(moves.Pace{Rest: 9, Slice: 100 * time.Millisecond})
+	followed := false
+	for _, step := range p.sent {
+		if step.GetStep() == rows && step.GetWhole() == nil {
+			followed = true
+		} else if step.GetWhole() != nil && followed {
+			return
+		}
+	}
+	t.Error("changes waited for the end of the copy")
+}
+
+// The target knows a repeat by its number alone, so it must have the same rows.
+func TestRepeatsIgnoreAnotherPace(t *testing.T) {
+	p := newTimed(t)
+	lost := uint64(0)
+	p.during(func(step *raftlogv1.MoveStep, take func()) error {
+		if step.GetWhole() == nil || step.GetNumber() == lost {
+			return nil
+		}
+		lost = step.GetNumber()
+		take()
+		p.source.add(2)
+		return errDown
+	})
+	p.copy(moves.Pace{Rest: 1}, moves.Pace{})
+}

@@ -1,0 +1,268 @@
+package moves_test
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// operation moves the range between the groups of a pair.
+const operation = 9
+
+// pair is two groups, between which the range of all tenants moves. They are state machines without
+// Raft; what happens to steps on their way is up to each test.
+type pair struct {
+	t              *testing.T
+	source, target *group
+	options        moves.CopyOptions
+	// Before the source is fenced, and each time its rows are read, clients add blocks.
+	changing raftlogv1.MoveStep_Step
+	// What becomes of a step, before it is taken; an error is all that its sender gets.
+	wait  func(context.Context, *raftlogv1.MoveStep) error
+	event func(step *raftlogv1.MoveStep, take func()) error
+	// Before a digest of the target.
+	reading func() error
+	// Of Watch.
+	lost []error
+	sent []*raftlogv1.MoveStep
+}
+
+type group struct {
+	*pair
+	id      uint64
+	machine *statemachine.Machine
+	index   uint64
+	of      *clusterv1.Range
+	serial  int
+	// Digests that do not fit.
+	wrong int
+}
+
+func newPair(t *testing.T) *pair {
+	t.Helper()
+	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &pair{
+		t: t, options: moves.CopyDefaults(), changing: rows,
+		reading: func() error { return nil },
+		wait:    func(context.Context, *raftlogv1.MoveStep) error { return nil }, event: func(*raftlogv1.MoveStep, func()) error { return nil },
+	}
+	p.options.ChunkBytes, p.options.CheckBytes, p.options.FenceTimeout = 20_000, 10_000, time.Minute
+	p.options.FollowEach = 0
+	p.options.Pause = func(context.Context, time.Duration) {}
+	p.source, p.target = p.group(engine, 2, p.before()), p.group(engine, 3, nil)
+	t.Cleanup(func() {
+		if err := errors.Join(p.source.machine.Close(), p.target.machine.Close(), engine.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+	p.source.add(50)
+	return p
+}
+
+func (p *pair) group(engine *kv.Engine, id uint64, owned *clusterv1.Range) *group {
+	p.t.Helper()
+	db, err := engine.DB(id)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	g := &group{pair: p, id: id, machine: statemachine.NewData(db, statemachine.NewCache(1<<20)), of: owned}
+	if _, err := g.machine.Open(nil); err != nil {
+		p.t.Fatal(err)
+	}
+	init := &raftlogv1.InitGroup{ClusterId: "cluster", GroupId: id}
+	if owned != nil {
+		init.Ranges = []*clusterv1.Range{owned}
+	}
+	if result := g.apply(raftlogv1.Kind_KIND_INIT_GROUP, nil, init); result.GetStatus() != raftlogv1.Result_STATUS_OK {
+		p.t.Fatal(result)
+	}
+	return g
+}
+
+func (p *pair) before() *clusterv1.Range {
+	return &clusterv1.Range{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: 2, Epoch: 1}
+}
+
+func (p *pair) step(kind raftlogv1.MoveStep_Step, number uint64) *raftlogv1.MoveStep {
+	after, kept := p.before(), p.before()
+	after.RangeId, after.Epoch, after.GroupId = 2, 2, 3
+	kept.RangeId, kept.Epoch = 3, 2
+	return &raftlogv1.MoveStep{Step: kind, OperationId: operation, Copy: number, Before: p.before(), After: after, Kept: kept}
+}
+
+// copier copies the range, until the test ends.
+func (p *pair) copier() *moves.Copier {
+	op := p.step(open, 0)
+	c := moves.NewCopier(p.t.Context(), &clusterv1.Operation{
+		OperationId: operation, Kind: clusterv1.Operation_KIND_MOVE, GroupId: 2, Before: []*clusterv1.Range{op.GetBefore()}, After: []*clusterv1.Range{op.GetAfter()},
+	}, p.source, p.target, p.options)
+	p.t.Cleanup(c.Close)
+	return c
+}
+
+// during has a function called for each step. It may have the step taken, and lose the answer.
+func (p *pair) during(event func(step *raftlogv1.MoveStep, take func()) error) { p.event = event }
+
+// begun returns how often the first rows were sent.
+func (p *pair) begun() (times int) {
+	last := uint64(0)
+	for _, step := range p.sent {
+		if step.GetStep() == rows && step.GetWhole() != nil && len(step.GetWhole().GetAfter()) == 0 && step.GetCopy() != last {
+			times, last = times+1, step.GetCopy()
+		}
+	}
+	return times
+}
+
+// Step implements moves.Group.
+func (g *group) Step(ctx context.Context, step *raftlogv1.MoveStep) (*nodev1.StepMoveResponse, error) {
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if step.GetStep() == g.changing {
+		g.source.add(3)
+	}
+	g.sent = append(g.sent, step)
+	if err := g.wait(ctx, step); err != nil {
+		return nil, err
+	}
+	if err := g.event(step, func() { g.take(step) }); err != nil {
+		return nil, err
+	}
+	return g.take(step), nil
+}
+
+// Digest implements moves.Group.
+func (g *group) Digest(ctx context.Context, id uint64, span *raftlogv1.MovedSpan) (*nodev1.DigestMoveResponse, error) {
+	if err := g.reading(); err != nil {
+		return nil, err
+	}
+	answer, err := g.machine.Lookup(statemachine.DigestMove{Context: ctx, Operation: id, Span: span})
+	if err != nil {
+		return nil, err
+	}
+	digest := answer.(*nodev1.DigestMoveResponse)
+	if g.wrong > 0 {
+		g.wrong--
+		digest.Digest[0]++
+	}
+	return digest, nil
+}
+
+// Watch implements moves.Source.
+func (g *group) Watch(of *clusterv1.Range, id uint64) (*statemachine.Watch, error) {
+	if len(g.lost) > 0 {
+		err := g.lost[0]
+		g.lost = g.lost[1:]
+		return nil, err
+	}
+	return g.machine.Watch(of, id), nil
+}
+
+// take applies a step, as the service of a node does.
+func (g *group) take(step *raftlogv1.MoveStep) *nodev1.StepMoveResponse {
+	g.t.Helper()
+	result := g.apply(raftlogv1.Kind_KIND_MOVE_RANGE, nil, step)
+	answer := &nodev1.StepMoveResponse{Outcome: &raftlogv1.MoveOutcome{}, Already: result.GetStatus() == raftlogv1.Result_STATUS_ALREADY}
+	if err := answer.Outcome.UnmarshalVT(result.GetPayload()); err != nil {
+		g.t.Fatal(err)
+	}
+	if result.GetStatus() == raftlogv1.Result_STATUS_CONFLICT {
+		answer.Refusal = result.GetMessage()
+	}
+	return answer
+}
+
+// state is how far the group is in the move.
+func (g *group) state() raftlogv1.Move_State {
+	g.t.Helper()
+	state := raftlogv1.Move_STATE_UNSPECIFIED
+	if _, err := g.machine.Lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+		for _, m := range v.Moves {
+			if m.GetOperationId() == operation {
+				state = m.GetState()
+			}
+		}
+		return nil
+	}}); err != nil {
+		g.t.Fatal(err)
+	}
+	return state
+}
+
+// add has clients add blocks, which must be taken unless the range is fenced.
+func (g *group) add(count int) {
+	g.t.Helper()
+	for range count {
+		result := g.addBlock()
+		if state := g.state(); result.GetStatus() != raftlogv1.Result_STATUS_OK && state != raftlogv1.Move_STATE_FENCED && state != raftlogv1.Move_STATE_SEALED {
+			g.t.Fatalf("a block is refused, and the range is %s: %v", state, result)
+		}
+	}
+}
+
+// refused counts nothing: a fenced range takes no block.
+func (g *group) refused() {
+	g.t.Helper()
+	if g.state() == raftlogv1.Move_STATE_FENCED && g.addBlock().GetStatus() == raftlogv1.Result_STATUS_OK {
+		g.t.Error("a fenced range took a block")
+	}
+}
+
+func (g *group) addBlock() *raftlogv1.Result {
+	g.serial++
+	id := ulid.ULID{}
+	if err := id.SetTime(uint64(1_790_000_000_000 + g.serial)); err != nil {
+		g.t.Fatal(err)
+	}
+	binary.BigEndian.PutUint64(id[8:], uint64(g.serial))
+	at := int64(id.Time())
+	return g.apply(raftlogv1.Kind_KIND_ADD_BLOCK, g.of, &metastorev1.BlockMeta{
+		FormatVersion: 1, Id: id.String(), Tenant: 1, Shard: uint32(g.serial%7) + 1, MinTime: at, MaxTime: at, CompactionLevel: 1, Size: 1000,
+		StringTable: []string{"", "anna", "service_name", "cart"},
+		Datasets:    []*metastorev1.Dataset{{Tenant: 1, Name: 3, MinTime: at, MaxTime: at, Size: 1000, Labels: []int32{1, 2, 3}}},
+	})
+}
+
+func (g *group) apply(kind raftlogv1.Kind, of *clusterv1.Range, payload interface{ MarshalVT() ([]byte, error) }) *raftlogv1.Result {
+	g.t.Helper()
+	encoded, err := payload.MarshalVT()
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	g.index++
+	command := &raftlogv1.Command{Kind: kind, RequestId: binary.BigEndian.AppendUint64(make([]byte, 8), g.index), Payload: encoded}
+	if of != nil {
+		command.Range = &clusterv1.RangeRef{Keyspace: of.GetKeyspace(), Lo: of.GetLo(), Hi: of.GetHi(), Epoch: of.GetEpoch()}
+	}
+	entry, err := (&raftlogv1.Entry{ProposedAt: g.index, Commands: []*raftlogv1.Command{command}}).MarshalVT()
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	applied, err := g.machine.Update([]sm.Entry{{Index: g.index, Cmd: entry}})
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	results := &raftlogv1.Results{}
+	if err := results.UnmarshalVT(applied[0].Result.Data); err != nil {
+		g.t.Fatal(err)
+	}
+	return results.GetResults()[0]
+}

@@ -1,0 +1,90 @@
+package owner
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Bucket is Pyroscope's bucket as the features of a node see it. A node gets its bucket after its start, or never. Until then
+// everything is allowed.
+type Bucket struct {
+	cluster *cluster.Cluster
+	log     *zap.Logger
+	guard   atomic.Pointer[Guard]
+}
+
+// NewBucket returns a bucket that is not attached yet.
+func NewBucket(c *cluster.Cluster, log *zap.Logger) *Bucket { return &Bucket{cluster: c, log: log} }
+
+// Attach makes the node obey the owner record of a store. The caller runs the guard that it returns.
+func (b *Bucket) Attach(store objects.Bucket) *Guard {
+	guard := NewGuard(store, b.cluster, b.log)
+	b.guard.Store(guard)
+	return guard
+}
+
+// Store returns the store that was attached, or nil.
+func (b *Bucket) Store() objects.Bucket {
+	if guard := b.guard.Load(); guard != nil {
+		return guard.bucket
+	}
+	return nil
+}
+
+// Allows is Guard.Allows.
+func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
+
+// Report is Guard.Report.
+func (b *Bucket) Report() *nodev1.BucketReport { return b.guard.Load().Report() }
+
+// Collectors returns the metrics of the guard.
+func (b *Bucket) Collectors() []prometheus.Collector { return Collectors(b.guard.Load) }
+
+// TakenOver reports whether the node may take the dead letters in its bucket, and write placement rules there.
+func (b *Bucket) TakenOver() bool {
+	cluster, _ := b.cluster.Watch()
+	return cluster != nil && cluster.TakenOver() && b.guard.Load().Allows()
+}
+
+// LeftAlone reports whether the bucket's dead letters are another metastore's, or another cluster's.
+func (b *Bucket) LeftAlone() bool {
+	cluster, _ := b.cluster.Watch()
+	return cluster == nil || !cluster.TakenOver() || b.guard.Load().Report().GetOwner() != ""
+}
+
+// CheckOwner refuses an operator's change to the dead letters of another cluster.
+func (b *Bucket) CheckOwner() error {
+	if other := b.guard.Load().Report().GetOwner(); other != "" {
+		return status.Errorf(codes.FailedPrecondition, "cluster %s owns the bucket and its dead letters: ask that cluster, or see skerry doctor", other)
+	}
+	return nil
+}
+
+// CompleteTakeOver completes an operator's takeover, which the directory has accepted, by writing the owner record.
+func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRequest, response *nodev1.OperateResponse) (*nodev1.OperateResponse, error) {
+	guard := b.guard.Load()
+	if guard == nil {
+		response.Steps = append(response.Steps, "no owner record is written, because node "+b.cluster.ID()+", which leads the directory, has no bucket settings")
+		return response, nil
+	}
+	step, err := guard.TakeOver(ctx, request.GetActor(), request.GetReason(), request.GetDryRun())
+	if err != nil {
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"node %s cannot make this cluster the bucket's owner in %s: %v; run skerry check bucket with its settings, then repeat the command",
+			b.cluster.ID(), RecordName, err)
+	}
+	if step != "" {
+		response.Steps = append(response.Steps, step)
+		response.Changed = !request.GetDryRun()
+	}
+	return response, nil
+}

@@ -1,0 +1,294 @@
+// Package planview translates the tables of the state machine for those who decide on them: the planner and the delivery loop.
+package planview
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/retention"
+	"github.com/skerrydb/skerry/planner/schedule"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/jobs"
+	"github.com/skerrydb/skerry/statemachine/queue"
+)
+
+// View shows one state of a group to the planner. Lists are read row by row,
+// as far as the planner goes. It must not be used after Inspect's function
+// returned.
+type View struct{ statemachine.View }
+
+// Of returns the view of a state.
+func Of(v statemachine.View) View { return View{v} }
+
+var (
+	_ schedule.View  = View{}
+	_ retention.View = View{}
+)
+
+// Listed translates a list of the state machine, row by row.
+func Listed[From, To any](list iter.Seq2[From, error], translate func(From) To) iter.Seq2[To, error] {
+	return func(yield func(To, error) bool) {
+		for row, err := range list {
+			if err != nil {
+				var none To
+				yield(none, err)
+				return
+			}
+			if !yield(translate(row), nil) {
+				return
+			}
+		}
+	}
+}
+
+// Settled leaves out what a group must not decide about: ranges come, go, or are fenced.
+func Settled[T any](v View, list iter.Seq2[T, error], of func(T) (tenant string, shard uint32)) iter.Seq2[T, error] {
+	if len(v.Moves) == 0 {
+		return list
+	}
+	return func(yield func(T, error) bool) {
+		for row, err := range list {
+			if err == nil && !v.Decides(of(row)) {
+				continue
+			}
+			if !yield(row, err) {
+				return
+			}
+		}
+	}
+}
+
+func ownerOfKey(w queue.Waiting) (string, uint32) { return w.Tenant, w.Shard }
+
+// Failing is a list that cannot be read.
+func Failing[T any](err error) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		var none T
+		yield(none, err)
+	}
+}
+
+func planKey(w queue.Waiting) compaction.Key {
+	return compaction.Key{Tenant: w.Tenant, Shard: w.Shard, Level: w.Level, Oldest: planner.Time(w.Oldest), Blocks: w.Blocks}
+}
+
+// OldestKeys is for planning.
+func (v View) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
+	return Listed(Settled(v, v.Queue.Oldest(level), ownerOfKey), planKey)
+}
+
+// FullKeys is for planning. The table keeps the order for its own number of
+// blocks only: all replicas must agree on it.
+func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
+	if level >= queue.Levels || queue.Full[level] != blocksMin {
+		return Failing[compaction.Key](fmt.Errorf("level %d: there is no order of keys with %d blocks", level, blocksMin))
+	}
+	return Listed(Settled(v, v.Queue.FullKeys(level, int64(from)), ownerOfKey), planKey)
+}
+
+// Blocks is for planning.
+func (v View) Blocks(level uint32, tenant string, shard uint32, after compaction.Place) iter.Seq2[compaction.Place, error] {
+	var place queue.Place
+	if after != (compaction.Place{}) {
+		id, err := metastorev1.ParseID(after.ID)
+		if err != nil {
+			return Failing[compaction.Place](err)
+		}
+		place = queue.Place{At: int64(after.At), ID: id}
+	}
+	return Listed(v.Queue.Blocks(queue.Key{Tenant: tenant, Shard: shard, Level: level}, place), func(p queue.Place) compaction.Place {
+		return compaction.Place{At: planner.Time(p.At), ID: p.ID.String()}
+	})
+}
+
+// Returned is for planning.
+func (v View) Returned(level uint32) iter.Seq2[compaction.Batch, error] {
+	batches := Settled(v, v.Queue.Returned(level), func(r queue.Returned) (string, uint32) { return r.Tenant, r.Shard })
+	return Listed(batches, func(r queue.Returned) compaction.Batch {
+		return compaction.Batch{
+			Tenant: r.Tenant, Shard: r.Shard, Level: r.Level,
+			Blocks: r.GetBlocks(), Attempts: r.GetAttempts(), NotBefore: planner.Time(r.GetNotBefore()),
+		}
+	})
+}
+
+// OutboxFull is for planning.
+func (v View) OutboxFull(shard uint32) (bool, error) {
+	stream, err := v.Outbox.Stream(shard)
+	return stream.Full(), err
+}
+
+// Tombstones is for planning. The embedded view's table of the same name is
+// hidden by it; see held.
+func (v View) Tombstones() iter.Seq2[compaction.Tombstone, error] {
+	waiting := Settled(v, v.View.Tombstones.Waiting(), func(t *raftlogv1.Tombstone) (string, uint32) { return t.GetTenant(), t.GetShard() })
+	return Listed(waiting, func(t *raftlogv1.Tombstone) compaction.Tombstone {
+		return compaction.Tombstone{Name: t.GetName(), Tenant: t.GetTenant(), Shard: t.GetShard(), Since: planner.Time(t.GetSince())}
+	})
+}
+
+// JobOf is a stored job as the planner knows it.
+func JobOf(state *raftlogv1.JobState) schedule.Job {
+	status := schedule.Unassigned
+	if state.GetInProgress() {
+		status = schedule.InProgress
+	}
+	return schedule.Job{
+		Name: state.GetJob().GetName(), Level: state.GetJob().GetLevel(), Status: status, Token: state.GetToken(),
+		CreatedAt: planner.Time(state.GetCreatedAt()), LeaseExpiresAt: planner.Time(state.GetLeaseExpiresAt()), Failures: state.GetFailures(), Revision: state.GetRevision(),
+	}
+}
+
+// Job is for planning.
+func (v View) Job(name string) (schedule.Job, bool, error) {
+	state, err := v.View.Jobs.Get(name)
+	if state == nil || err != nil {
+		return schedule.Job{}, false, err
+	}
+	return JobOf(state), true, nil
+}
+
+// JobPlan is for planning.
+func (v View) JobPlan(name string) (compaction.Job, error) {
+	job, err := v.job(name)
+	return compaction.Job{
+		Name: job.GetName(), Tenant: job.GetTenant(), Shard: job.GetShard(), Level: job.GetLevel(),
+		Sources: job.GetSources(), Tombstones: job.GetTombstones(), Attempts: job.GetAttempts(),
+	}, err
+}
+
+func (v View) job(name string) (*raftlogv1.CompactionJob, error) {
+	state, err := v.View.Jobs.Get(name)
+	if err == nil && state == nil {
+		err = fmt.Errorf("there is no job %.128q", name)
+	}
+	return state.GetJob(), err
+}
+
+// Completed is for planning.
+func (v View) Completed(name string) (uint64, bool, error) {
+	held, err := v.View.Tombstones.Get(name)
+	return held.GetToken(), held.GetToken() > 0, err
+}
+
+// Jobs is for planning.
+func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) iter.Seq2[schedule.Job, error] {
+	totals, err := v.View.Jobs.Totals()
+	if err != nil {
+		return Failing[schedule.Job](err)
+	}
+	inProgress := status == schedule.InProgress
+	// The totals spare most looks: few jobs have failed, and some levels have none.
+	if !slices.ContainsFunc(totals, func(t jobs.Total) bool {
+		return t.Level == level && t.InProgress == inProgress && t.Failures >= failuresMin
+	}) {
+		return func(func(schedule.Job, error) bool) {}
+	}
+	list := Settled(v, v.View.Jobs.List(level, inProgress, failuresMin), func(s *raftlogv1.JobState) (string, uint32) {
+		return s.GetJob().GetTenant(), s.GetJob().GetShard()
+	})
+	return Listed(list, JobOf)
+}
+
+// JobsCount is for planning.
+func (v View) JobsCount() (int, error) { return v.View.JobsCount, nil }
+
+// LastToken is for planning.
+func (v View) LastToken() (uint64, error) { return v.View.LastToken, nil }
+
+// Rows is for planning.
+func (v View) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
+	return func(yield func(retention.Row, error) bool) {
+		var behind index.ShardKey
+		if after != (retention.Place{}) {
+			behind = placeKey(after.Partition, after.Tenant, after.Shard)
+		}
+		err := v.Index.Partitions(behind, func(info index.ShardInfo) (bool, error) {
+			if !v.Decides(info.Tenant, info.Shard) {
+				return true, nil
+			}
+			return yield(retention.Row{
+				Place:   retention.Place{Partition: partitionStart(info.Partition), Tenant: info.Tenant, Shard: info.Shard},
+				DataEnd: info.Max, Blocks: info.Blocks, Bytes: info.ObjectBytes, Revision: info.Revision, Born: info.Born,
+			}, nil), nil
+		})
+		if err != nil {
+			yield(retention.Row{}, err)
+		}
+	}
+}
+
+// TenantsOf is for planning.
+func (v View) TenantsOf(partition planner.Time, shard uint32) iter.Seq2[retention.TenantEnd, error] {
+	return func(yield func(retention.TenantEnd, error) bool) {
+		err := v.Index.TenantsIn(placeKey(partition, "", shard), func(tenant string, bounds index.Bounds) bool {
+			return yield(retention.TenantEnd{Tenant: tenant, DataEnd: bounds.Max}, nil)
+		})
+		if err != nil {
+			yield(retention.TenantEnd{}, err)
+		}
+	}
+}
+
+// OldestLive is for planning.
+func (v View) OldestLive(tenant string, shard uint32) (planner.Time, bool, error) {
+	partition, found, err := v.Index.OldestLive(tenant, shard)
+	return partitionStart(partition), found, err
+}
+
+// The state machine names partitions by Unix seconds.
+func partitionStart(seconds uint64) planner.Time {
+	return planner.Time(seconds) * planner.Time(time.Second)
+}
+
+// PartitionSeconds is the name of the partition that starts at a time.
+func PartitionSeconds(start planner.Time) uint64 { return uint64(start) / uint64(time.Second) }
+
+func placeKey(partition planner.Time, tenant string, shard uint32) index.ShardKey {
+	key := index.ShardKey{Partition: PartitionSeconds(partition), Tenant: tenant, Shard: shard}
+	key.Keyspace, key.Point = clusterv1.BlockPoint(tenant, shard)
+	return key
+}
+
+// WorkerJob is a job as workers know it, with what its tombstones name.
+func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
+	job, err := v.job(name)
+	if err != nil {
+		return nil, err
+	}
+	out := &metastorev1.CompactionJob{
+		Name: job.GetName(), Shard: job.GetShard(), Tenant: job.GetTenant(), CompactionLevel: job.GetLevel(), SourceBlocks: job.GetSources(),
+	}
+	for _, tombstone := range job.GetTombstones() {
+		held, err := v.View.Tombstones.Get(tombstone)
+		if err != nil {
+			return nil, err
+		}
+		// One that was added anew since waits for its own time.
+		if held != nil && held.GetJob() == name {
+			out.Tombstones = append(out.Tombstones, WorkerTombstone(held))
+		}
+	}
+	return out, nil
+}
+
+// WorkerTombstone is a tombstone as workers know it.
+func WorkerTombstone(t *raftlogv1.Tombstone) *metastorev1.Tombstones {
+	if len(t.GetBlocks()) > 0 {
+		return &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
+			Name: t.GetName(), Shard: t.GetShard(), Tenant: t.GetTenant(), CompactionLevel: t.GetLevel(), Blocks: t.GetBlocks(),
+		}}
+	}
+	return &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{
+		Name: t.GetName(), Timestamp: int64(t.GetPartition()) * int64(time.Second), Duration: int64(retention.PartitionDuration),
+		Shard: t.GetShard(), Tenant: t.GetTenant(),
+	}}
+}

@@ -1,0 +1,177 @@
+package reads
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/overrides"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+func testLimits(change func(*Options)) *limits {
+	o := Options{MaxReads: 1, MaxQueuedReads: 2, MaxAnswersBytes: MaxAnswerBytes, QueryTimeout: time.Second}
+	if change != nil {
+		change(&o)
+	}
+	return newLimits(o, newMetrics(), newReadUsage(zap.NewNop()))
+}
+
+func TestReadsAreBoundedInNumber(t *testing.T) {
+	l := testLimits(nil)
+	for range 3 {
+		if err := l.enter(readKind{"", "blocks"}, 2); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := l.enter(readKind{"", "blocks"}, 2); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "3 reads are in progress or wait") {
+		t.Errorf("the fourth: %v", err)
+	}
+	l.leave(readKind{"", "blocks"}, 2)
+	if err := l.enter(readKind{"", "blocks"}, 2); err != nil {
+		t.Errorf("after one left: %v", err)
+	}
+}
+
+func TestOneTenantLeavesPlacesToOthers(t *testing.T) {
+	l := testLimits(func(o *Options) { o.MaxReads, o.MaxQueuedReads = 4, 4 })
+	let := map[string]int{}
+	for _, tenant := range []string{"a", "b"} {
+		for range 10 {
+			if l.enter(readKind{tenant, "blocks"}, 2) == nil {
+				let[tenant]++
+			}
+		}
+	}
+	if let["a"] != 6 || let["b"] != 2 {
+		t.Errorf("let in %v", let)
+	}
+	for range 6 {
+		l.leave(readKind{"a", "blocks"}, 2)
+	}
+	if l.entered != 2 || len(l.tenants) != 1 || len(l.asked) != 1 {
+		t.Errorf("%d are left, of %v", l.entered, l.tenants)
+	}
+}
+
+// Who has limits of its own keeps to them; others do not notice.
+func TestOwnLimitsOfATenant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := testLimits(func(o *Options) { o.MaxReads, o.MaxQueuedReads = 4, 4 })
+		l.own = func(tenant string) overrides.ReadLimits {
+			if tenant != "a" {
+				return overrides.ReadLimits{}
+			}
+			return overrides.ReadLimits{AtATime: new(uint64(1)), AnswerBytes: new(uint64(1000)), Time: new(10 * time.Millisecond)}
+		}
+		for tenant, most := range map[string]int{"a": 1, "b": 6} {
+			for range most {
+				if err := l.enter(readKind{tenant, "blocks"}, 2); err != nil {
+					t.Errorf("%q: %v", tenant, err)
+				}
+			}
+		}
+		if err := l.enter(readKind{"a", "blocks"}, 2); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), `tenant "a" asks 1 questions`) {
+			t.Errorf("a second read: %v", err)
+		}
+		compaction := readKind{"a", "metadata"}
+		if err := l.enter(compaction, 2); err != nil {
+			t.Errorf("what compaction reads: %v", err)
+		}
+		_, err := l.within(t.Context(), compaction, func(ctx context.Context, grown growth) (any, error) {
+			time.Sleep(100 * time.Millisecond)
+			return nil, errors.Join(ctx.Err(), grown(1001))
+		})
+		if err != nil {
+			t.Errorf("a large and long one: %v", err)
+		}
+		l.leave(compaction, 2)
+		if err := l.enter(readKind{"a", "blocks"}, 3); err != nil {
+			t.Errorf("the same question, to another group: %v", err)
+		}
+		for tenant, own := range map[string]bool{"a": true, "b": false, "": false} {
+			_, err := l.within(t.Context(), readKind{tenant, "blocks"}, func(_ context.Context, grown growth) (any, error) { return nil, grown(1001) })
+			if errors.Is(err, statemachine.ErrTooLarge) != own || err != nil && !own {
+				t.Errorf("a large answer to %q: %v", tenant, err)
+			}
+			_, err = l.within(t.Context(), readKind{tenant, "blocks"}, func(ctx context.Context, _ growth) (any, error) {
+				time.Sleep(100 * time.Millisecond)
+				return nil, ctx.Err()
+			})
+			if errors.Is(err, fault.ErrTooSlow) != own || err != nil && !own {
+				t.Errorf("a long read of %q: %v", tenant, err)
+			}
+		}
+	})
+}
+
+// An answer takes memory while it grows. Two large ones at a time are too much; a small one
+// beside is not.
+func TestAnswersAreBoundedInBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := testLimits(func(o *Options) { o.MaxReads = 3 })
+		answer := func(size uint64, then func()) error {
+			_, err := l.within(t.Context(), readKind{"a", "blocks"}, func(_ context.Context, grown growth) (any, error) {
+				for bytes := uint64(0); bytes < size; bytes += 100 << 10 {
+					if err := grown(bytes); err != nil {
+						return nil, fmt.Errorf("index: %w", err)
+					}
+				}
+				then()
+				return nil, nil
+			})
+			return err
+		}
+		refused := func() {
+			begun := time.Now()
+			if err := answer(MaxAnswerBytes/2, func() {}); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "narrow the time range") || time.Since(begun) > 2*time.Second {
+				t.Errorf("the third large one: %v after %s", err, time.Since(begun))
+			}
+			if err := answer(10<<10, func() {}); err != nil {
+				t.Errorf("a small one: %v", err)
+			}
+		}
+		second := func() {
+			if err := answer(MaxAnswerBytes, refused); err != nil {
+				t.Errorf("the second: %v", err)
+			}
+		}
+		if err := answer(MaxAnswerBytes/8, second); err != nil {
+			t.Errorf("the first: %v", err)
+		}
+		if used, _, _ := l.memory.Used(); used != 0 || l.turns.Working() != 0 {
+			t.Errorf("%d bytes are left, %d reads at work", used, l.turns.Working())
+		}
+	})
+}
+
+func TestReadsAreBoundedInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := testLimits(nil)
+		slow := func(ctx context.Context, _ growth) (any, error) {
+			for {
+				time.Sleep(time.Millisecond)
+				if err := ctx.Err(); err != nil {
+					return nil, fmt.Errorf("index: %w", err)
+				}
+			}
+		}
+		start := time.Now()
+		if _, err := l.within(t.Context(), readKind{"a", "blocks"}, slow); !errors.Is(err, fault.ErrTooSlow) || time.Since(start).Round(10*time.Millisecond) != time.Second {
+			t.Errorf("ended after %s with %v", time.Since(start), err)
+		}
+		// The caller's own end is not the node's.
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
+		defer cancel()
+		if _, err := l.within(ctx, readKind{"a", "blocks"}, slow); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fault.ErrTooSlow) {
+			t.Errorf("the caller's deadline: %v", err)
+		}
+	})
+}

@@ -1,0 +1,45 @@
+package reads
+
+import (
+	"context"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// Bounds of the lists that operators ask for.
+const (
+	defaultListed = 100
+	maxListed     = 10_000
+)
+
+// ListLimit returns how many rows a list for an operator has at most. Asking for 0 rows stands for the default.
+func ListLimit(asked uint32) int {
+	if asked == 0 {
+		return defaultListed
+	}
+	return int(min(asked, maxListed))
+}
+
+// ForOperator runs an operator's query on a data group, within the limits of reads. Its errors are status errors.
+func (r *Reads) ForOperator(ctx context.Context, groupID uint64, query func(context.Context) statemachine.Query) (any, error) {
+	if _, err := r.options.Groups.Data(groupID); err != nil {
+		return nil, fault.ToStatus(err, groupID)
+	}
+	what := reading{group: groupID, who: readKind{kind: "operations"}}
+	answer, err := r.read(ctx, what, func(ctx context.Context, _ growth) statemachine.Query { return query(ctx) })
+	return answer, fault.ToStatus(err, groupID)
+}
+
+// Inspect is ForOperator with a function that looks at the group's current state.
+func (r *Reads) Inspect(ctx context.Context, groupID uint64, fn func(context.Context, statemachine.View) error) error {
+	_, err := r.ForOperator(ctx, groupID, func(ctx context.Context) statemachine.Query {
+		return statemachine.Inspect{Fn: func(v statemachine.View) error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return fn(ctx, v)
+		}}
+	})
+	return err
+}

@@ -1,0 +1,111 @@
+package reads
+
+import (
+	"context"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/selector"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+func (r *Reads) GetBlocks(ctx context.Context, request *nodev1.GetBlocksRequest) (*nodev1.GetBlocksResponse, error) {
+	ids := make([]ulid.ULID, len(request.GetIds()))
+	for i, text := range request.GetIds() {
+		id, err := metastorev1.ParseID(text)
+		if err != nil {
+			return nil, fault.ToStatus(err, request.GetGroupId())
+		}
+		ids[i] = id
+	}
+	what := reading{request.GetGroupId(), []*clusterv1.RangeRef{request.GetRange()}, readKind{request.GetTenant(), "metadata"}, nil}
+	blocks, err := read[[][]byte](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
+		return statemachine.GetBlocks{
+			Context: ctx, Range: request.GetRange(), Tenant: request.GetTenant(), Shard: request.GetShard(),
+			IDs: ids, MaxBytes: answerBytes(request.GetMaxBytes()), Grown: grown,
+		}
+	})
+	return &nodev1.GetBlocksResponse{Blocks: blocks}, err
+}
+
+func (r *Reads) QueryBlocks(ctx context.Context, request *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error) {
+	query, err := blockQuery(request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	what := readingOf(request, questionBlocks)
+	answer, err := read[*nodev1.QueryBlocksResponse](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
+		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
+		return statemachine.QueryBlocks(query)
+	})
+	r.queried(request, answer.GetCost())
+	return answer, err
+}
+
+func (r *Reads) QueryLabels(ctx context.Context, request *nodev1.QueryRequest) (*nodev1.QueryLabelsResponse, error) {
+	query, err := blockQuery(request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	what := readingOf(request, questionLabels)
+	answer, err := read[*nodev1.QueryLabelsResponse](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
+		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add
+		return statemachine.QueryLabels(query)
+	})
+	r.queried(request, answer.GetCost())
+	return answer, err
+}
+
+func blockQuery(request *nodev1.QueryRequest) (statemachine.BlockQuery, error) {
+	matchers, err := selector.Parse(request.GetSelector())
+	return statemachine.BlockQuery{
+		Ranges: request.GetRanges(), Tenants: request.GetTenants(),
+		Start: request.GetStartTime(), End: request.GetEndTime(),
+		Matchers: matchers, Labels: request.GetLabels(), MaxBytes: answerBytes(request.GetMaxBytes()),
+	}, err
+}
+
+func readingOf(request *nodev1.QueryRequest, kind string) reading {
+	what := reading{request.GetGroupId(), request.GetRanges(), readKind{kind: kind}, &load.Effort{}}
+	if tenants := request.GetTenants(); len(tenants) > 0 {
+		what.who.tenant = tenants[0]
+	}
+	return what
+}
+
+// queried counts what a query cost; nil if it failed.
+func (r *Reads) queried(request *nodev1.QueryRequest, cost *nodev1.QueryCost) {
+	if g, err := r.options.Groups.Replica(request.GetGroupId()); err == nil {
+		g.Queried(cost)
+	}
+}
+
+// MaxAnswerBytes bounds every answer, whatever the caller allows.
+const MaxAnswerBytes = 100 << 20
+
+func answerBytes(allowed uint64) uint64 {
+	if allowed == 0 {
+		return MaxAnswerBytes
+	}
+	return min(allowed, MaxAnswerBytes)
+}
+
+func (r *Reads) ListTenants(ctx context.Context, request *nodev1.ListTenantsRequest) (*nodev1.ListTenantsResponse, error) {
+	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{kind: "tenants"}}
+	tenants, err := read[[]string](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
+		return statemachine.ListTenants{Context: ctx, Ranges: request.GetRanges()}
+	})
+	return &nodev1.ListTenantsResponse{Tenants: tenants}, err
+}
+
+func (r *Reads) TenantStats(ctx context.Context, request *nodev1.TenantStatsRequest) (*nodev1.TenantStatsResponse, error) {
+	what := reading{request.GetGroupId(), request.GetRanges(), readKind{request.GetTenant(), "tenants"}, nil}
+	return read[*nodev1.TenantStatsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
+		return statemachine.TenantStats{Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant()}
+	})
+}

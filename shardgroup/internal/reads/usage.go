@@ -1,0 +1,132 @@
+package reads
+
+import (
+	"cmp"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	usagePeriod = time.Minute
+	// Tenants and kinds that are told apart in a period; the time of others counts for
+	// nobody.
+	usageMost = 10_000
+	// Of them so many have a metric.
+	usageShown = 3
+)
+
+// readKind is a tenant's questions of one kind.
+type readKind struct{ tenant, kind string }
+
+const (
+	questionBlocks = "blocks"
+	questionLabels = "labels"
+)
+
+// readUsage tells who takes the time of a node's reads, by the last period that is over.
+type readUsage struct {
+	log *zap.Logger
+	now func() time.Time
+
+	mu        sync.Mutex
+	begun     time.Time
+	this, was usagePeriodSums
+}
+
+type usagePeriodSums struct {
+	of      map[readKind]time.Duration
+	all     time.Duration
+	refused uint64
+}
+
+func newReadUsage(log *zap.Logger) *readUsage {
+	return &readUsage{log: log, now: time.Now, begun: time.Now()}
+}
+
+// took counts what a read had of the processors.
+func (u *readUsage) took(k readKind, had time.Duration) {
+	k.tenant = strings.ToValidUTF8(k.tenant, "?") // for metrics and reports
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.turn()
+	if u.this.of == nil {
+		u.this.of = map[readKind]time.Duration{}
+	}
+	if _, known := u.this.of[k]; known || len(u.this.of) < usageMost {
+		u.this.of[k] += had
+	}
+	u.this.all += had
+}
+
+// refused counts a read that others left no room for.
+func (u *readUsage) refused() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.turn()
+	u.this.refused++
+}
+
+// turn begins a new period when it is time. It requires the lock.
+func (u *readUsage) turn() {
+	passed := u.now().Sub(u.begun)
+	if passed < usagePeriod {
+		return
+	}
+	u.was, u.this = u.this, usagePeriodSums{}
+	if passed >= 2*usagePeriod {
+		u.was = usagePeriodSums{}
+	}
+	u.begun = u.now()
+	if most := u.was.most(); u.was.refused > 0 && len(most) > 0 {
+		u.log.Warn("reads were refused because others took the memory or the places for them", zap.Uint64("refused", u.was.refused),
+			zap.String("most_tenant", most[0].tenant), zap.String("most_kind", most[0].kind), zap.Duration("most_time", u.was.of[most[0]]), zap.Duration("all_time", u.was.all))
+	}
+}
+
+// most are those who took the most, first.
+func (s *usagePeriodSums) most() []readKind {
+	var most []readKind
+	for k := range s.of {
+		at, _ := slices.BinarySearchFunc(most, k, func(a, b readKind) int { return cmp.Compare(s.of[b], s.of[a]) })
+		if at < usageShown {
+			most = slices.Insert(most, at, k)[:min(len(most)+1, usageShown)]
+		}
+	}
+	return most
+}
+
+func (u *readUsage) report() *nodev1.ReadReport {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.turn()
+	r := &nodev1.ReadReport{MillicoresAll: millicores(u.was.all), MillicoresMost: uint32(1000 * runtime.GOMAXPROCS(0)), Refused: u.was.refused}
+	if most := u.was.most(); len(most) > 0 {
+		r.Tenant, r.Kind, r.Millicores = most[0].tenant, most[0].kind, millicores(u.was.of[most[0]])
+	}
+	return r
+}
+
+func millicores(d time.Duration) uint32 { return uint32(1000 * d / usagePeriod) }
+
+var busiestReads = prometheus.NewDesc("skerry_node_busiest_reads_processors",
+	"Processors that the reads of a tenant kept busy in the last minute, of the three kinds of questions that took the most.", []string{"tenant", "kind"}, nil)
+
+// Describe and Collect make it a metric with at most three series.
+func (u *readUsage) Describe(to chan<- *prometheus.Desc) { to <- busiestReads }
+
+func (u *readUsage) Collect(to chan<- prometheus.Metric) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.turn()
+	for _, k := range u.was.most() {
+		to <- prometheus.MustNewConstMetric(busiestReads, prometheus.GaugeValue, u.was.of[k].Seconds()/usagePeriod.Seconds(), k.tenant, k.kind)
+	}
+}

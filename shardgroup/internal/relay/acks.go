@@ -1,0 +1,81 @@
+package relay
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+)
+
+// ackGroup is acks of streams in one range.
+type ackGroup struct {
+	Ref  *clusterv1.RangeRef
+	Acks []*raftlogv1.TransferAck
+}
+
+// ByRange divides acks by the ranges of their streams.
+func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
+	var groups []ackGroup
+	places := map[uint64]int{}
+	for _, ack := range acks {
+		r := v.streamRange(ack.GetStream())
+		if r == nil {
+			continue // the stream has gone; its outbox went with it
+		}
+		place, known := places[r.GetRangeId()]
+		if !known {
+			place = len(groups)
+			places[r.GetRangeId()] = place
+			groups = append(groups, ackGroup{Ref: &clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()}})
+		}
+		groups[place].Acks = append(groups[place].Acks, ack)
+	}
+	return groups
+}
+
+// ackAll has the group forget what was accepted elsewhere.
+func (t *tenure) ackAll(groups []ackGroup, patience time.Duration) error {
+	var errs []error
+	began := time.Now()
+	for _, g := range groups {
+		err := inParts(t.ctx, t.node.turns, patience-time.Since(began), g.Acks, firstAcks, func(part []*raftlogv1.TransferAck) error {
+			err := t.ack(g.Ref, part)
+			if errors.Is(err, fault.ErrRefused) { // it concerns no other part
+				errs, err = append(errs, err), nil
+			}
+			return err
+		})
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// partAcks bounds the acks of a command, for which the group's adds wait.
+const partAcks = 128
+
+func firstAcks(acks []*raftlogv1.TransferAck) []*raftlogv1.TransferAck {
+	return acks[:min(len(acks), partAcks)]
+}
+
+// ack proposes acks. Those that are refused must not hold up others.
+func (t *tenure) ack(ref *clusterv1.RangeRef, acks []*raftlogv1.TransferAck) error {
+	command := groups.Command{Kind: raftlogv1.Kind_KIND_ACK_TRANSFERS, Range: ref, Payload: &raftlogv1.AckTransfers{Acks: acks}}
+	result, err := t.node.options.Groups.Propose(t.ctx, t.group, command)
+	switch {
+	case err == nil:
+		t.metrics.acked.Add(float64(len(acks)))
+		return nil
+	case result == nil, result.GetStatus() == raftlogv1.Result_STATUS_ROUTE:
+		return err
+	case result.GetStatus() == raftlogv1.Result_STATUS_CONFLICT:
+		if half := len(acks) / 2; half > 0 {
+			return errors.Join(t.ack(ref, acks[:half]), t.ack(ref, acks[half:]))
+		}
+	}
+	return fmt.Errorf("%w: ack of transfer %d of stream %d to tenant %.128q: %s: %s", fault.ErrRefused,
+		acks[0].GetNumber(), acks[0].GetStream(), acks[0].GetTenant(), result.GetStatus(), result.GetMessage())
+}

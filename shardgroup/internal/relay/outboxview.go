@@ -1,0 +1,99 @@
+package relay
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/delivery"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/outbox"
+)
+
+// outboxView shows the outboxes of one state to the delivery loop. It must not be
+// used after Inspect's function returned.
+type outboxView struct {
+	statemachine.View
+	context context.Context
+	// Of the streams that were listed.
+	incarnations map[uint32]uint64
+}
+
+var _ delivery.Outbox = outboxView{}
+
+// NewOutboxView returns the outboxes of a state.
+func NewOutboxView(ctx context.Context, v statemachine.View) outboxView {
+	return outboxView{v, ctx, map[uint32]uint64{}}
+}
+
+// Streams is for delivery.
+func (v outboxView) Streams() iter.Seq2[delivery.Stream, error] {
+	streams := planview.Settled(planview.Of(v.View), v.Outbox.Streams(), func(s outbox.Listed) (string, uint32) { return "", s.Shard })
+	return planview.Listed(streams, func(s outbox.Listed) delivery.Stream {
+		v.incarnations[s.Shard] = s.Incarnation
+		return delivery.Stream{Stream: s.Shard, Incarnation: s.Incarnation, Last: s.Last, Waiting: s.Transfers > 0}
+	})
+}
+
+// After is for delivery.
+func (v outboxView) After(after delivery.Position) iter.Seq2[delivery.Position, error] {
+	return planview.Listed(v.Outbox.Of(outbox.Position(after)), func(at outbox.Position) delivery.Position { return delivery.Position(at) })
+}
+
+// Chain is for delivery.
+func (v outboxView) Chain(pair delivery.Pair) iter.Seq2[delivery.Row, error] {
+	incarnation, known := v.incarnations[pair.Stream]
+	if !known {
+		stream, err := v.Outbox.Stream(pair.Stream)
+		if err != nil {
+			return planview.Failing[delivery.Row](err)
+		}
+		incarnation = stream.Incarnation
+	}
+	return planview.Listed(v.Outbox.Chain(pair.Stream, pair.Tenant), func(e outbox.Entry) delivery.Row {
+		return delivery.Row{Position: delivery.Position(e.Position), Incarnation: incarnation, Transfer: e.Transfer}
+	})
+}
+
+// Load is for delivery. The blocks stay encoded: they were checked when their job completed, and
+// are again by whoever takes them.
+func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
+	var blocks []*metastorev1.BlockMeta
+	for _, encoded := range row.GetPacked() {
+		blocks = append(blocks, metastorev1.EncodedBlock(encoded))
+	}
+	if len(blocks) > 0 {
+		return blocks, nil
+	}
+	ids := make([]ulid.ULID, len(row.GetBlocks()))
+	for i, text := range row.GetBlocks() {
+		var err error
+		if ids[i], err = metastorev1.ParseID(text); err != nil {
+			return nil, fmt.Errorf("%w: %w", delivery.ErrBroken, err)
+		}
+	}
+	err := v.Index.OutboxEntries(v.context, row.Tenant, row.Stream, ids, func(encoded []byte) error {
+		blocks = append(blocks, metastorev1.EncodedBlock(encoded))
+		return nil
+	})
+	if err == nil && len(blocks) != len(ids) {
+		err = fmt.Errorf("%w: transfer %d of stream %d to tenant %.128q has %d blocks, the index %d of them: inspect the store",
+			delivery.ErrBroken, row.Number, row.Stream, row.Tenant, len(ids), len(blocks))
+	}
+	return blocks, err
+}
+
+// streamRange returns the group's range that holds a stream; nil if none does.
+func (v outboxView) streamRange(stream uint32) *clusterv1.Range {
+	for _, r := range v.Ranges {
+		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM && r.Contains(clusterv1.StreamPoint(stream)) {
+			return r
+		}
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/delivery"
+)
+
+// After a failure, a damaged block makes its batch invalid: so it goes alone, and holds up nobody.
+func TestDamagedBlocksAreInvalid(t *testing.T) {
+	transfers := []*raftlogv1.OutgoingTransfer{{Blocks: []*metastorev1.BlockMeta{metastorev1.EncodedBlock([]byte{0x12, 1, 'a'})}}}
+	if err := readable(&raftlogv1.AcceptTransfers{Transfers: transfers}); err != nil {
+		t.Errorf("a whole block: %v", err)
+	}
+	transfers[0].Blocks = append(transfers[0].Blocks, metastorev1.EncodedBlock([]byte{0x12, 9, 'a'}))
+	_, err := (&tenure{ctx: t.Context()}).send(&delivery.Batch{Transfers: transfers}, 1, 0)
+	if _, err = JudgeHandover(err); !errors.Is(err, delivery.ErrInvalid) {
+		t.Errorf("a block that was cut off: %v", err)
+	}
+}
+
+func TestPartsAreBounded(t *testing.T) {
+	for _, test := range []struct {
+		name               string
+		pairs, each, bytes int
+		want               []int
+	}{
+		{"many pairs", 2*partPairs + 1, 1, 10, []int{partPairs, partPairs, 1}},
+		{"transfers of a pair count once", partPairs + 1, 3, 10, []int{3 * partPairs, 3}},
+		{"many bytes", 1, 5, partBytes/2 - 100, []int{2, 2, 1}},
+		{"larger ones go alone", 2, 1, partBytes + 1, []int{1, 1}},
+	} {
+		var left []*raftlogv1.OutgoingTransfer
+		for n := range test.pairs * test.each {
+			block := metastorev1.EncodedBlock(make([]byte, test.bytes))
+			left = append(left, &raftlogv1.OutgoingTransfer{Tenant: strconv.Itoa(n / test.each), Blocks: []*metastorev1.BlockMeta{block}})
+		}
+		var got []int
+		for len(left) > 0 && len(got) <= len(test.want) {
+			part := firstPart(left)
+			got, left = append(got, len(part)), left[len(part):]
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: parts of %v transfers, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+func TestTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns := newTurns(2, turnMax)
+		waited := func(ctx context.Context) (time.Duration, func()) {
+			began := time.Now()
+			end := turns.take(ctx)
+			return time.Since(began), end
+		}
+		want := func(what string, got, want time.Duration) {
+			t.Helper()
+			if got != want {
+				t.Errorf("%s waited for %s, want %s", what, got, want)
+			}
+		}
+		_, endSick := waited(t.Context())
+		time.Sleep(turnMax / 4)
+		took, end := waited(t.Context())
+		want("the second", took, 0)
+		time.AfterFunc(turnMax/4, end)
+		took, _ = waited(t.Context())
+		want("who follows one that ends", took, turnMax/4)
+		took, _ = waited(t.Context())
+		want("who follows one that does not end", took, turnMax/2)
+		endSick() // it has no turn any more, and must not end another's
+		ctx, cancel := context.WithTimeout(t.Context(), turnMax/4)
+		defer cancel()
+		took, _ = waited(ctx)
+		want("who gives up", took, turnMax/4)
+	})
+}
+
+// A slow group gets what is left as one command, and a failure ends all.
+func TestPartsEndWithPatience(t *testing.T) {
+	failure := errors.New("failure")
+	for _, test := range []struct {
+		name           string
+		patience, each time.Duration
+		fails          error
+		want           [][]int
+	}{
+		{"quick", overdueAfter, time.Millisecond, nil, [][]int{{1, 2}, {3, 4}, {5, 6}, {7}}},
+		{"slow", overdueAfter, overdueAfter / 2, nil, [][]int{{1, 2}, {3, 4}, {5, 6, 7}}},
+		{"overdue", -time.Second, time.Millisecond, nil, [][]int{{1, 2, 3, 4, 5, 6, 7}}},
+		{"failing", overdueAfter, time.Millisecond, failure, [][]int{{1, 2}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var got [][]int
+			turns := newTurns(1, time.Hour)
+			first := func(items []int) []int { return items[:min(2, len(items))] }
+			err := inParts(t.Context(), turns, test.patience, []int{1, 2, 3, 4, 5, 6, 7}, first, func(part []int) error {
+				if inTurn := len(turns.taken) == 1; inTurn != (len(part) <= 2) {
+					t.Errorf("%s: %v is sent in a turn: %t", test.name, part, inTurn)
+				}
+				got = append(got, part)
+				time.Sleep(test.each)
+				return test.fails
+			})
+			if !errors.Is(err, test.fails) || !slices.EqualFunc(got, test.want, slices.Equal) || len(turns.taken) > 0 {
+				t.Errorf("%s: sent %v, want %v; error %v, %d turns are left", test.name, got, test.want, err, len(turns.taken))
+			}
+		})
+	}
+}
+
+func TestPatienceFollowsTheOldestTransfer(t *testing.T) {
+	now := time.Unix(1000, 0)
+	for age, want := range map[time.Duration]time.Duration{-time.Hour: overdueAfter, time.Second: overdueAfter - time.Second, overdueAfter: 0} {
+		batch := &delivery.Batch{MadeAt: []int64{now.Add(time.Hour).UnixNano(), now.Add(-age).UnixNano()}}
+		if got := patienceWith(batch, now); got != want {
+			t.Errorf("with a transfer of age %s: %s, want %s", age, got, want)
+		}
+		batch.Gathered = gatherMax
+		if got := patienceWith(batch, now); got != want+gatherMax {
+			t.Errorf("with a gathered transfer of age %s: %s, want %s", age, got, want+gatherMax)
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package relay
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/delivery"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+)
+
+const (
+	// Bounds of one command that accepts transfers. The adds of its group wait while it is applied: some
+	// milliseconds. A pair costs most, as each has an index shard and a queue of its own.
+	partPairs, partBytes = 32, 256 << 10
+)
+
+// send hands a batch over to a replica of its group, another one at each attempt. If a part fails, all
+// are sent again, which does no harm: as one command, which is more likely to succeed than many.
+func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
+	if attempt > 0 {
+		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
+			return nil, err
+		}
+		patience = 0
+	}
+	err = inParts(t.ctx, t.node.turns, patience, batch.Transfers, firstPart, func(part []*raftlogv1.OutgoingTransfer) error {
+		ctx, cancel := context.WithTimeout(t.ctx, peers.ProposalTimeout)
+		defer cancel()
+		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
+		node, err := t.node.options.Peers.ForGroup(batch.Group, attempt)
+		if err != nil {
+			return err
+		}
+		answer, err := node.AcceptTransfers(ctx, request)
+		outcomes = append(outcomes, answer.GetOutcomes().GetOutcomes()...)
+		return err
+	})
+	return outcomes, err
+}
+
+// firstPart returns as many transfers as a command may have, one at least. Those of a pair are together.
+func firstPart(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.OutgoingTransfer {
+	pairs, bytes := 0, 0
+	for i, transfer := range transfers {
+		if i == 0 || transfer.GetStream() != transfers[i-1].GetStream() || transfer.GetTenant() != transfers[i-1].GetTenant() {
+			pairs++
+		}
+		if bytes += transfer.SizeVT(); i > 0 && (pairs > partPairs || bytes > partBytes) {
+			return transfers[:i]
+		}
+	}
+	return transfers
+}
+
+// readable calls transfers invalid whose encoded blocks are damaged. Another node would only tell that
+// its call failed.
+func readable(transfers *raftlogv1.AcceptTransfers) error {
+	encoded, err := transfers.MarshalVT()
+	if err == nil {
+		err = new(raftlogv1.AcceptTransfers).UnmarshalVT(encoded)
+	}
+	if err != nil {
+		return status.Errorf(codes.InvalidArgument, "a block in the outbox is damaged: inspect the store: %v", err)
+	}
+	return nil
+}

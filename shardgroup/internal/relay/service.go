@@ -1,0 +1,136 @@
+package relay
+
+import (
+	"context"
+	"fmt"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/compactor"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// Bounds of one handover. Results of a job come in one poll, and what it made of a
+// tenant goes as one.
+const (
+	maxTransfers      = 4096
+	maxTransfersBytes = compactor.MaxPollBytes - 1<<20
+)
+
+// AcceptTransfers takes transfers over, through whatever replica. What was accepted
+// before is accepted again, without effect.
+func (r *Relays) AcceptTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
+	if err := checkTransferredBlocks(request); err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return r.AcceptOwnTransfers(ctx, request)
+}
+
+// AcceptOwnTransfers is AcceptTransfers for the node's own relays, whose blocks are checked and encoded.
+func (r *Relays) AcceptOwnTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
+	outcomes, err := r.acceptTransfers(ctx, request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return &nodev1.AcceptTransfersResponse{Outcomes: outcomes}, nil
+}
+
+func (r *Relays) acceptTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*raftlogv1.AcceptOutcomes, error) {
+	if err := checkTransfers(request); err != nil {
+		return nil, err
+	}
+	if err := r.options.Disk.RoomForBlocks(); err != nil {
+		return nil, err
+	}
+	group, err := r.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return nil, err
+	}
+	outcomes := &raftlogv1.AcceptOutcomes{}
+	command := groups.Command{Kind: raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, Range: request.GetRange(), Payload: request.GetTransfers(), Outcome: outcomes}
+	if _, err := r.options.Groups.Propose(ctx, group, command); err != nil {
+		return nil, err
+	}
+	for _, transfer := range request.GetTransfers().GetTransfers() {
+		r.options.Meter.Added(transfer.GetTenant(), transfer.GetStream(), len(transfer.GetBlocks()), transfer.SizeVT())
+	}
+	return outcomes, nil
+}
+
+// checkTransfers refuses what would only be refused after it was replicated, and
+// what is too large to be replicated.
+func checkTransfers(request *nodev1.AcceptTransfersRequest) error {
+	transfers := request.GetTransfers().GetTransfers()
+	if len(transfers) == 0 || len(transfers) > maxTransfers {
+		return fmt.Errorf("%w: %d transfers, want 1 to %d", fault.ErrBadRequest, len(transfers), maxTransfers)
+	}
+	if size := request.GetTransfers().SizeVT(); size > maxTransfersBytes {
+		return fmt.Errorf("%w: the transfers have %d bytes, at most %d are allowed", fault.ErrBadRequest, size, maxTransfersBytes)
+	}
+	if !request.GetRange().Valid() || request.GetRange().GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
+		return fmt.Errorf("%w: no valid range of tenants", fault.ErrBadRequest)
+	}
+	return nil
+}
+
+// checkTransferredBlocks does the same for their blocks.
+func checkTransferredBlocks(request *nodev1.AcceptTransfersRequest) error {
+	for _, transfer := range request.GetTransfers().GetTransfers() {
+		for _, block := range transfer.GetBlocks() {
+			err := metastorev1.ValidateBlock(block)
+			if err == nil {
+				err = metastorev1.CheckLimits(block)
+			}
+			if err == nil && (block.TenantName() != transfer.GetTenant() || block.GetShard() != transfer.GetStream()) {
+				err = fmt.Errorf("%w: it is of tenant %.128q and shard %d", fault.ErrBadRequest, block.TenantName(), block.GetShard())
+			}
+			if err != nil {
+				return fmt.Errorf("block %.128q in transfer %d of stream %d to tenant %.128q: %w",
+					block.GetId(), transfer.GetNumber(), transfer.GetStream(), transfer.GetTenant(), err)
+			}
+		}
+	}
+	return nil
+}
+
+// TransferStatus tells what waits in outboxes, on any replica; why it waits, only
+// the leader knows.
+func (r *Relays) TransferStatus(ctx context.Context, request *nodev1.TransferStatusRequest) (*nodev1.TransferStatusResponse, error) {
+	if _, err := r.options.Groups.Data(request.GetGroupId()); err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	led := r.of(request.GetGroupId())
+	if request.GetFromLeader() && led == nil {
+		return nil, groups.NotLeader(r.options.Groups, request.GetGroupId())
+	}
+	answer, err := r.options.Reads.ForOperator(ctx, request.GetGroupId(), func(ctx context.Context) statemachine.Query {
+		return statemachine.OutboxChains{Context: ctx}
+	})
+	if err != nil {
+		return nil, err
+	}
+	chains := answer.([]statemachine.OutboxChain)
+	response, lag := &nodev1.TransferStatusResponse{}, int64(r.options.Clock.Lag())
+	for _, c := range chains {
+		response.Transfers += c.Transfers
+		response.Blocks += c.Blocks
+		if len(response.Outboxes) == reads.ListLimit(request.GetLimit()) {
+			response.Truncated = true
+			continue
+		}
+		info := &nodev1.OutboxInfo{Stream: c.Stream, Tenant: c.Tenant, Transfers: c.Transfers, Blocks: c.Blocks, Oldest: c.Oldest + lag}
+		if led != nil {
+			info.Error = led.trouble(c.Stream, c.Tenant)
+		}
+		response.Outboxes = append(response.Outboxes, info)
+	}
+	if len(chains) > 0 {
+		response.Oldest = chains[0].Oldest + lag
+	}
+	return response, nil
+}

@@ -1,0 +1,54 @@
+package sweeper
+
+import (
+	"context"
+	"fmt"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// ApproveRetention works on any replica: the approval is what counts, not who asked.
+func (s *Sweeper) ApproveRetention(ctx context.Context, request *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error) {
+	approved, err := s.approveRetention(ctx, request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return &nodev1.ApproveRetentionResponse{Approved: approved}, nil
+}
+
+func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveRetentionRequest) ([]*nodev1.RetentionQuestion, error) {
+	approval := request.GetApproval()
+	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 {
+		return nil, fmt.Errorf("%w: an approval is for a period, and up to a moment", fault.ErrBadRequest)
+	}
+	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) {
+		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of approvals", fault.ErrNotReady)
+	}
+	group, err := s.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return nil, err
+	}
+	approved, err := s.previewApproval(ctx, group.GroupID, approval)
+	if err != nil || len(approved) == 0 || request.GetDryRun() {
+		return approved, err
+	}
+	if _, err := s.options.Groups.Propose(ctx, group, groups.Command{Kind: raftlogv1.Kind_KIND_APPROVE_RETENTION, Payload: approval}); err != nil {
+		return nil, err
+	}
+	return approved, nil
+}
+
+// previewApproval lists what the approval would delete.
+func (s *Sweeper) previewApproval(ctx context.Context, groupID uint64, approval *raftlogv1.RetentionApproval) ([]*nodev1.RetentionQuestion, error) {
+	var approved []*nodev1.RetentionQuestion
+	err := s.options.Reads.Inspect(ctx, groupID, func(ctx context.Context, v statemachine.View) (err error) {
+		approved, err = s.preview(ctx, v, groupID, planApproval(approval))
+		return err
+	})
+	return approved, err
+}

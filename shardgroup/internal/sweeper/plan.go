@@ -1,0 +1,81 @@
+package sweeper
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// PlanRetention is a sweep from the beginning that removes nothing.
+func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetentionRequest) (*nodev1.PlanRetentionResponse, error) {
+	var response *nodev1.PlanRetentionResponse
+	err := s.options.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
+		response, err = s.explain(ctx, v, request.GetGroupId(), reads.ListLimit(request.GetLimit()))
+		return err
+	})
+	return response, err
+}
+
+// explain tells what a sweep from the beginning would remove, and why.
+func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint64, limit int) (*nodev1.PlanRetentionResponse, error) {
+	config := s.retentionConfig(v)
+	config.Explain = true
+	plan, err := planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})
+	if err != nil {
+		return nil, err
+	}
+	if plan.Next != (retention.Place{}) {
+		if plan.Questions, err = s.allAsked(ctx, v, config); err != nil {
+			return nil, err
+		}
+	}
+	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: questionsOf(groupID, plan.Questions)}
+	if plan.Stopped.Code == planner.Unknown {
+		response.Stopped = "all index shards were looked at"
+	}
+	for _, r := range plan.Remove[:min(limit, len(plan.Remove))] {
+		response.Remove = append(response.Remove, verdict(r.Row, r.Reason))
+	}
+	for _, k := range plan.Keep[:min(limit, len(plan.Keep))] {
+		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
+	}
+	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
+	// The periods tell an import that expired data will wait for an approval. Before format 8 an older node may become the
+	// leader, and remove it.
+	if config.Record != nil && s.options.Cluster.Supports(clusterv1.FeatureStandingApprovals) {
+		response.Periods, err = s.describePeriods(limit)
+	}
+	return response, err
+}
+
+// describePeriods lists the periods that the node follows, with at most limit tenants.
+func (s *Sweeper) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
+	periods, err := s.periods()
+	if err != nil {
+		return nil, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
+	}
+	tenants := slices.Sorted(maps.Keys(periods.Overrides))
+	described := &nodev1.RetentionPeriods{DefaultPeriod: int64(periods.Default), Grace: int64(s.options.Retention.Grace), Truncated: len(tenants) > limit}
+	for _, tenant := range tenants[:min(limit, len(tenants))] {
+		described.Tenants = append(described.Tenants, &nodev1.TenantPeriod{Tenant: strings.ToValidUTF8(tenant, "?"), Period: int64(periods.Of(tenant))})
+	}
+	return described, nil
+}
+
+func verdict(row retention.Row, reason planner.Reason) *nodev1.RetentionVerdict {
+	return &nodev1.RetentionVerdict{
+		Partition: planview.PartitionSeconds(row.Partition), Tenant: row.Tenant, Shard: row.Shard,
+		Blocks: row.Blocks, ObjectBytes: row.Bytes, Reason: reason.String(),
+	}
+}

@@ -1,0 +1,204 @@
+package sweeper
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// Of tenants that a question concerns so many are named.
+const askedTenantsMax = 5
+
+// retentionConfig is what sweeps of a group follow, but for the periods. They ask before
+// they go far from data format 2 on. A group that has a record is in it, whatever this
+// node has heard of the map.
+func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
+	config := s.options.Retention
+	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) && v.Retention.GetRevision() == 0 {
+		return config
+	}
+	mark := v.Retention.GetMark()
+	config.Record = &retention.Record{At: planner.Time(mark.GetAt()), Seen: mark.GetSeen(), Jump: s.options.Clock.JumpSince(mark.GetAt())}
+	for _, a := range mark.GetStanding() {
+		config.Record.Standing = append(config.Record.Standing, planApproval(a))
+	}
+	if undone := v.Retention.GetUndone(); undone != 0 {
+		config.Record.Undone = planner.Time(undone).Add(s.options.Clock.Lag()) // retention compares it with the wall clock
+	}
+	for _, a := range v.Retention.GetApprovals() {
+		config.Record.Approvals = append(config.Record.Approvals, planApproval(a))
+	}
+	// Who sweeps seldom finds more each time.
+	config.Leap += max(0, s.options.Interval)
+	return config
+}
+
+func planApproval(a *raftlogv1.RetentionApproval) retention.Approval {
+	return retention.Approval{Period: time.Duration(a.GetPeriod()), Until: planner.Time(a.GetUntil()), Tenant: a.GetTenant()}
+}
+
+// pass is a round of sweeps over all index shards of a group.
+type pass struct {
+	// What the first sweep read: the last entry applied, and the record's revision.
+	applied, record uint64
+	// Something stayed that had to go, or went by another record: the next pass tells
+	// more.
+	broken    bool
+	questions []retention.Question
+}
+
+// follow adds a sweep to the pass, and returns what to note after it, nil for nothing.
+func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raftlogv1.RetentionMark {
+	if after == (retention.Place{}) {
+		*p = pass{applied: v.applied, record: v.record}
+	}
+	p.broken = p.broken || plan.Doubtful || p.record != v.record
+	for _, q := range plan.Questions {
+		if !slices.ContainsFunc(p.questions, func(known retention.Question) bool { return known.Period == q.Period }) {
+			p.questions = append(p.questions, q)
+		}
+	}
+	if p.broken || plan.Next != (retention.Place{}) {
+		return nil
+	}
+	mark := &raftlogv1.RetentionMark{At: int64(plan.Now), Seen: p.applied}
+	if len(p.questions) > 0 {
+		// Data that arrived past its period must still look new to the next pass.
+		mark.Seen = v.seen
+	}
+	if v.remembersApprovals {
+		for _, a := range plan.Standing {
+			mark.Standing = append(mark.Standing, &raftlogv1.RetentionApproval{Period: int64(a.Period), Tenant: a.Tenant})
+		}
+	}
+	return mark
+}
+
+// judged tells of the state that a sweep was planned on.
+type judged struct {
+	// Whether the sweep keeps to the group's record.
+	asks            bool
+	applied, record uint64
+	// The entry up to which the last pass saw the data.
+	seen uint64
+	// Whether the data format lets a mark keep approvals of short periods.
+	remembersApprovals bool
+}
+
+// sweepCommand carries a sweep out. The first data format knows no records.
+func sweepCommand(decision *raftlogv1.RetentionDecision, on judged, mark *raftlogv1.RetentionMark) groups.Command {
+	if on.asks {
+		return groups.Command{Kind: raftlogv1.Kind_KIND_SWEEP_RETENTION, Payload: &raftlogv1.RetentionSweep{Decision: decision, Record: on.record, Mark: mark}}
+	}
+	return groups.Command{Kind: raftlogv1.Kind_KIND_DECIDE_RETENTION, Payload: decision}
+}
+
+// questions are what groups that the node leads ask operators.
+type questions struct {
+	shards prometheus.Gauge
+
+	mu     sync.Mutex
+	groups map[uint64][]*nodev1.RetentionQuestion
+}
+
+// set replaces the questions of a group.
+func (q *questions) set(group uint64, asked []retention.Question) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.groups == nil {
+		q.groups = map[uint64][]*nodev1.RetentionQuestion{}
+	}
+	delete(q.groups, group)
+	if len(asked) > 0 {
+		q.groups[group] = questionsOf(group, asked)
+	}
+	shards := uint64(0)
+	for _, asked := range q.groups {
+		for _, question := range asked {
+			shards += question.GetIndexShards()
+		}
+	}
+	q.shards.Set(float64(shards))
+}
+
+// first returns some questions, in the order of the groups.
+func (q *questions) first(most int) []*nodev1.RetentionQuestion {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var all []*nodev1.RetentionQuestion
+	for _, asked := range q.groups {
+		all = append(all, asked...)
+	}
+	slices.SortStableFunc(all, func(a, b *nodev1.RetentionQuestion) int { return int(a.GetGroupId()) - int(b.GetGroupId()) })
+	return all[:min(most, len(all))]
+}
+
+func questionsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQuestion {
+	var all []*nodev1.RetentionQuestion
+	for _, q := range asked {
+		all = append(all, &nodev1.RetentionQuestion{
+			GroupId: group, Period: int64(q.Period), Until: int64(q.Until),
+			Tenants: q.Tenants[:min(askedTenantsMax, len(q.Tenants))], TenantCount: uint32(len(q.Tenants)),
+			IndexShards: q.Shards, Blocks: q.Blocks, ObjectBytes: q.Bytes, Reason: q.Reason.String(),
+		})
+	}
+	return all
+}
+
+// preview tells what a group's retention keeps without an approval and removes with it.
+func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint64, approval retention.Approval) ([]*nodev1.RetentionQuestion, error) {
+	config := s.retentionConfig(v)
+	open, err := s.asked(ctx, v, config, approval.Period)
+	if err != nil || open.Shards == 0 {
+		return nil, err
+	}
+	// Another node may have shown the question.
+	if approval.Until > open.Until.Add(clock.Tolerance) {
+		return nil, fmt.Errorf("%w: retention asks about data up to %v, not %v", fault.ErrBadRequest, open.Until, approval.Until)
+	}
+	config.Record.Approvals = append(config.Record.Approvals, approval)
+	left, err := s.asked(ctx, v, config, approval.Period)
+	if err != nil || left.Shards == open.Shards {
+		return nil, err
+	}
+	open.Until, open.Shards, open.Blocks, open.Bytes = approval.Until, open.Shards-left.Shards, open.Blocks-left.Blocks, open.Bytes-left.Bytes
+	if approval.Tenant != "" {
+		open.Tenants = []string{approval.Tenant}
+	}
+	return questionsOf(groupID, []retention.Question{open}), nil
+}
+
+// asked returns the question about a period, an empty one if there is none.
+func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retention.Config, period time.Duration) (retention.Question, error) {
+	asked, err := s.allAsked(ctx, v, config)
+	for _, q := range asked {
+		if q.Period == period {
+			return q, err
+		}
+	}
+	return retention.Question{}, err
+}
+
+// allAsked returns what the group asks about all it holds, however many sweeps that takes.
+func (s *Sweeper) allAsked(ctx context.Context, v statemachine.View, config retention.Config) ([]retention.Question, error) {
+	// Nothing is removed.
+	config.RemovalsMax, config.BlocksMax, config.RowsMax = math.MaxInt, math.MaxUint64, math.MaxInt
+	config.Explain = false
+	plan, err := planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})
+	return plan.Questions, err
+}

@@ -1,0 +1,36 @@
+package sweeper
+
+import (
+	"time"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+)
+
+// reportedQuestionsMax bounds what a report says that operators are asked.
+const reportedQuestionsMax = 100
+
+// RetentionReport tells which periods this node follows, and what is wrong with its
+// copy of the overrides: no other node can see that.
+func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
+	if s.options.Periods != nil {
+		return nil
+	}
+	report := &nodev1.RetentionReport{
+		DefaultPeriod: int64(s.options.Retention.Periods.Default), Questions: s.questions.first(reportedQuestionsMax),
+	}
+	if s.options.Overrides == nil {
+		return report
+	}
+	said, err := s.options.Overrides.Now()
+	if err != nil {
+		report.Stopped, report.FaultCount, report.Faults = true, 1, []string{fault.Reportable(err.Error())}
+		return report
+	}
+	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(said.Periods)), said.Digest, int64(time.Since(s.options.Overrides.Since()))
+	report.FaultCount, report.TenantsInDoubt = uint32(said.FaultCount), uint32(len(said.Doubts))
+	for _, what := range said.Faults {
+		report.Faults = append(report.Faults, fault.Reportable(what))
+	}
+	return report
+}

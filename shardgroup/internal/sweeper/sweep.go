@@ -1,0 +1,228 @@
+package sweeper
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/clock"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// sweepPause is the time between sweeps while there is more to remove than one may.
+const sweepPause = 5 * time.Second
+
+// answerPause is the time between sweeps while an operator is asked: it is soon seen that
+// there is an answer.
+const answerPause = time.Minute
+
+// groupSweeper removes expired index shards of a group while this replica leads it.
+// Each sweep judges the state as it is: one that was lost, or came too late, is
+// made up for by the next.
+type groupSweeper struct {
+	node     *Sweeper
+	group    *raft.Replica
+	interval time.Duration
+	clock    *clock.Clock
+	metrics  *metrics
+	log      *zap.Logger
+	pass     pass
+}
+
+// Lead sweeps a group under a leader epoch, until the context ends.
+func (s *Sweeper) Lead(ctx context.Context, g *raft.Replica, epoch uint64) {
+	defer s.questions.set(g.GroupID, nil)
+	log := s.log.With(zap.Uint64("group", g.GroupID))
+	of := &groupSweeper{node: s, group: g, interval: s.options.Interval, clock: s.options.Clock, metrics: s.metrics, log: log}
+	of.run(ctx, epoch, of.sweep)
+}
+
+// sweepFunc sweeps once from a place, and returns where the next sweep starts.
+type sweepFunc func(ctx context.Context, epoch uint64, after retention.Place) (next retention.Place, err error)
+
+// periods returns how long tenants keep their data now.
+func (s *Sweeper) periods() (retention.Periods, error) {
+	switch {
+	case s.options.Periods != nil:
+		return s.options.Periods()
+	case s.options.Overrides == nil:
+		return s.options.Retention.Periods, nil
+	}
+	said, err := s.options.Overrides.Now()
+	if err != nil {
+		return retention.Periods{}, err
+	}
+	return retention.Periods{Default: s.options.Retention.Periods.Default, Overrides: said.Periods, Doubts: said.Doubts}, nil
+}
+
+// run sweeps once in an interval, for the first time after a whole one, until the
+// context ends. The epoch is that of the leadership which it belongs to.
+func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
+	if s.interval <= 0 {
+		return
+	}
+	timer := time.NewTimer(s.interval)
+	defer timer.Stop()
+	var after retention.Place
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-timer.C:
+		}
+		next, err := sweep(ctx, epoch, after)
+		switch {
+		case ctx.Err() != nil:
+			s.metrics.sweeps.WithLabelValues("superseded").Inc()
+			return
+		case err != nil:
+			s.metrics.sweeps.WithLabelValues("failed").Inc()
+			s.log.Warn("a sweep for expired data failed, will try again", zap.Duration("in", s.interval), zap.Error(err))
+		default:
+			after = next
+		}
+		if err == nil && next != (retention.Place{}) {
+			// There is more than one sweep's work.
+			timer.Reset(min(s.interval, sweepPause))
+			continue
+		}
+		if len(s.pass.questions) > 0 {
+			timer.Reset(min(s.interval, answerPause))
+			continue
+		}
+		timer.Reset(s.interval)
+	}
+}
+
+// sweep removes what has expired behind a place, as far as the budget goes, and
+// returns where the next sweep begins.
+func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (retention.Place, error) {
+	// A majority must agree with the clock, or one that is ahead would expire what is young.
+	now, err := s.clock.Trusted()
+	if err != nil {
+		return after, err
+	}
+	var plan retention.Plan
+	var mark *raftlogv1.RetentionMark
+	var on judged
+	err = s.group.Inspect(func(v statemachine.View) (err error) {
+		if len(v.Ranges) == 0 {
+			return nil // whatever it has is on its way
+		}
+		config := s.node.retentionConfig(v)
+		// The config has the clock's jump as of now. If the clock was just set back, the time above is still the wrong one.
+		again, err := s.clock.Trusted()
+		if err != nil {
+			return err
+		}
+		if again.Before(now) {
+			now = again
+		}
+		on = judged{
+			asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision(),
+			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.node.options.Cluster.Supports(clusterv1.FeatureStandingApprovals),
+		}
+		plan, err = planRetention(ctx, v, config, s.node.periods, func() time.Time { return now }, after)
+		return err
+	})
+	if err != nil {
+		return after, err
+	}
+	if on.asks {
+		mark = s.pass.follow(plan, after, on)
+		s.node.questions.set(s.group.GroupID, s.pass.questions)
+	}
+	if len(plan.Remove) > 0 || mark != nil {
+		if superseded, err := s.remove(ctx, epoch, plan.Remove, on, mark); superseded || err != nil {
+			return after, err
+		}
+	}
+	outcome := "complete"
+	if plan.Next != (retention.Place{}) {
+		outcome = "budget"
+	}
+	s.metrics.sweeps.WithLabelValues(outcome).Inc()
+	s.metrics.lastSweep.Set(float64(now.UnixMilli()) / 1000)
+	return plan.Next, nil
+}
+
+// planRetention plans a sweep with the periods of now.
+func planRetention(ctx context.Context, v statemachine.View, config retention.Config, periods func() (retention.Periods, error), now func() time.Time, after retention.Place) (retention.Plan, error) {
+	var err error
+	if config.Periods, err = periods(); err != nil {
+		return retention.Plan{}, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
+	}
+	if err := config.Periods.Validate(); err != nil {
+		return retention.Plan{}, fmt.Errorf("retention periods: %w", err)
+	}
+	// Not log time: what a node whose clock ran ahead once wrote must not make data
+	// expire for all.
+	return retention.Make(patientView{planview.Of(v), ctx}, config, planner.Time(now().UnixNano()), after)
+}
+
+// patientView lets others work while it is read, and ends with its context.
+type patientView struct {
+	retention.View
+	ctx context.Context
+}
+
+// Rows is for planning.
+func (v patientView) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
+	return func(yield func(retention.Row, error) bool) {
+		for row, err := range v.View.Rows(after) {
+			if err == nil {
+				err = v.ctx.Err()
+			}
+			if !yield(row, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// remove proposes the removals. It reports whether another leader came first:
+// then it is his to sweep.
+func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on judged, mark *raftlogv1.RetentionMark,
+) (superseded bool, err error) {
+	outcome := &raftlogv1.RetentionOutcome{}
+	command := sweepCommand(retentionDecision(epoch, remove), on, mark)
+	command.Outcome = outcome
+	result, err := s.node.options.Groups.Propose(ctx, s.group, command)
+	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
+		s.metrics.sweeps.WithLabelValues("superseded").Inc()
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	s.pass.broken = s.pass.broken || outcome.GetSkipped() > 0
+	if len(remove) == 0 {
+		return false, nil
+	}
+	s.metrics.removedShards.Add(float64(outcome.GetShards()))
+	s.metrics.removedBlocks.Add(float64(outcome.GetBlocks()))
+	s.metrics.removedObjects.Add(float64(outcome.GetObjectBytes()))
+	s.log.Info("removed expired data", zap.Uint64("index_shards", outcome.GetShards()), zap.Uint64("blocks", outcome.GetBlocks()),
+		zap.Uint64("object_bytes", outcome.GetObjectBytes()), zap.Uint64("changed_meanwhile", outcome.GetSkipped()))
+	return false, nil
+}
+
+func retentionDecision(epoch uint64, remove []retention.Removal) *raftlogv1.RetentionDecision {
+	decision := &raftlogv1.RetentionDecision{LeaderEpoch: epoch}
+	for _, r := range remove {
+		decision.Shards = append(decision.Shards, &raftlogv1.ExpiredShard{
+			Partition: planview.PartitionSeconds(r.Partition), Tenant: r.Tenant, Shard: r.Shard, Revision: r.Revision, Tombstone: r.Tombstone,
+		})
+	}
+	return decision
+}

@@ -1,0 +1,57 @@
+package sweeper
+
+import (
+	"context"
+	"fmt"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+// UndoRetention withdraws tombstones of retention, as many as there are.
+func (s *Sweeper) UndoRetention(ctx context.Context, request *nodev1.UndoRetentionRequest) (*nodev1.UndoRetentionResponse, error) {
+	outcome, err := s.undoRetention(ctx, request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return &nodev1.UndoRetentionResponse{Outcome: outcome}, nil
+}
+
+func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetentionRequest) (*raftlogv1.RetentionUndone, error) {
+	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) {
+		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of undoing", fault.ErrNotReady)
+	}
+	group, err := s.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return nil, err
+	}
+	since := s.options.Clock.LogTimeBefore(request.GetSince())
+	if request.GetDryRun() {
+		var outcome *raftlogv1.RetentionUndone
+		err := s.options.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
+			_, outcome, err = statemachine.Undoable(v.Tombstones, since, v.LogTime)
+			return err
+		})
+		return outcome, err
+	}
+	all := &raftlogv1.RetentionUndone{}
+	for {
+		part := &raftlogv1.RetentionUndone{}
+		command := groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}, Outcome: part}
+		if _, err := s.options.Groups.Propose(ctx, group, command); err != nil {
+			return nil, err
+		}
+		if part.GetOldest() != 0 && (all.GetOldest() == 0 || part.GetOldest() < all.GetOldest()) {
+			all.Oldest = part.GetOldest()
+		}
+		all.IndexShards += part.GetIndexShards()
+		all.Late = part.GetLate() // those stay, and are met again
+		if !part.GetMore() {
+			return all, nil
+		}
+	}
+}

@@ -1,0 +1,124 @@
+// Package writes adds blocks to the groups of a node.
+package writes
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+// Placement counts added blocks for adaptive placement.
+type Placement interface {
+	// Counting returns the function that is called with the result of the block's add, or nil if nothing is counted.
+	Counting(*metastorev1.BlockMeta) func(*raftlogv1.Result)
+}
+
+// Options are what adds use.
+type Options struct {
+	Groups    groups.Groups
+	Cluster   *cluster.Cluster
+	Disk      groups.Disk
+	Placement Placement
+	Meter     *load.Meter
+	Brake     *load.Brake
+}
+
+// Writes serves the adds of the node API.
+type Writes struct {
+	options Options
+	serving atomic.Bool
+}
+
+// New returns the writes of a node.
+func New(options Options) *Writes { return &Writes{options: options} }
+
+// ServesClients reports whether clients have added blocks through this process.
+func (w *Writes) ServesClients() bool { return w.serving.Load() }
+
+// AddBlock checks a block and adds it to its group.
+func (w *Writes) AddBlock(ctx context.Context, request *nodev1.AddBlockRequest) (*nodev1.AddBlockResponse, error) {
+	block, err := checkAddBlock(request)
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	return w.AddCheckedBlock(ctx, request, block)
+}
+
+// AddCheckedBlock is AddBlock for a router in the same process, which has decoded and
+// checked the block of the request as AddBlock would: it is valid and within limits.
+func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
+	began := time.Now()
+	added, err := w.ProposeBlock(ctx, request, w.options.Placement.Counting(block))
+	if err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	w.options.Meter.Added(block.TenantName(), block.GetShard(), 1, len(request.GetBlock()))
+	if request.GetFromClient() {
+		if !w.serving.Load() { // a store on each add would make CPUs contend
+			w.serving.Store(true)
+		}
+		w.options.Brake.Took(load.Add, began, time.Now())
+	}
+	return &nodev1.AddBlockResponse{Added: added}, nil
+}
+
+// ProposeBlock adds a block that was checked, and reports whether it is new. It calls applied, which may be nil, with the
+// result, even if the caller has gone.
+func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockRequest, applied func(*raftlogv1.Result)) (bool, error) {
+	if err := w.options.Disk.RoomForBlocks(); err != nil {
+		return false, err
+	}
+	group, err := w.options.Groups.Data(request.GetGroupId())
+	if err != nil {
+		return false, err
+	}
+	kind := raftlogv1.Kind_KIND_ADD_BLOCK
+	if request.GetRange().GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && w.options.Cluster.Supports(clusterv1.FeatureReplacedBlocks) {
+		kind = raftlogv1.Kind_KIND_ADD_TENANT_BLOCK
+	}
+	result, err := group.ProposeAnd(ctx, &raftlogv1.Command{
+		Kind: kind, RequestId: request.GetRequestId(),
+		Range: request.GetRange(), Payload: request.GetBlock(),
+	}, applied)
+	if err != nil {
+		return false, err
+	}
+	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
+		return false, fmt.Errorf("%w: %s", fault.ErrNotReady, result.GetMessage())
+	}
+	return result.GetStatus() == raftlogv1.Result_STATUS_OK, groups.Refusal(result)
+}
+
+// checkAddBlock refuses what would only be refused after it was replicated, and
+// what is too large to be replicated. Nothing but this bounds the log.
+func checkAddBlock(request *nodev1.AddBlockRequest) (*metastorev1.BlockMeta, error) {
+	if len(request.GetBlock()) > metastorev1.MaxBlockBytes {
+		return nil, fmt.Errorf("%w: the block's metadata has %d bytes, at most %d are allowed",
+			fault.ErrBadRequest, len(request.GetBlock()), metastorev1.MaxBlockBytes)
+	}
+	if len(request.GetRequestId()) != raft.RequestIDBytes {
+		return nil, fmt.Errorf("%w: the request id has %d bytes, want %d", fault.ErrBadRequest, len(request.GetRequestId()), raft.RequestIDBytes)
+	}
+	if !request.GetRange().Valid() {
+		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
+	}
+	block, err := metastorev1.DecodeBlock(request.GetBlock())
+	if err != nil {
+		return nil, fmt.Errorf("%w: not a block's metadata: %w", fault.ErrBadRequest, err)
+	}
+	if err := metastorev1.ValidateBlock(block); err != nil {
+		return nil, err
+	}
+	return block, metastorev1.CheckLimits(block)
+}

@@ -1,0 +1,135 @@
+package shardgroup
+
+import (
+	"context"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
+	"go.uber.org/zap"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+)
+
+// OpenObserved is Open, but the features reach groups and peers through wrappers that call the test's functions.
+func OpenObserved(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
+	o := options.observer()
+	options.Tracing = o.TracerProvider
+	n, err := assemble(options, log, registerer)
+	if err != nil {
+		return nil, err
+	}
+	n.groups, n.peers = observedGroups{n.groups, o, &sync.Map{}}, observedPeers{n.peers, o}
+	if err := n.start(); err != nil {
+		return nil, n.abandon(err)
+	}
+	return n, nil
+}
+
+// observer has the functions that a test has set for a node. Options has no field for them, so they travel in
+// Options.Tracing until OpenObserved takes them out.
+type observer struct {
+	trace.TracerProvider
+	transfer func(step string)
+	move     func(group uint64, step *raftlogv1.MoveStep) error
+}
+
+func (o *Options) observer() observer {
+	if set, ok := o.Tracing.(observer); ok {
+		return set
+	}
+	return observer{
+		TracerProvider: o.Tracing,
+		transfer:       func(string) {},
+		move:           func(uint64, *raftlogv1.MoveStep) error { return nil },
+	}
+}
+
+func (o *Options) observe(change func(*observer)) {
+	changed := o.observer()
+	change(&changed)
+	o.Tracing = changed
+}
+
+// OnTransfer has a function called at each step of a transfer that the node takes.
+func (o *Options) OnTransfer(fn func(step string)) { o.observe(func(o *observer) { o.transfer = fn }) }
+
+// OnMove has a function called before the node proposes a step of a range's move. An error is the
+// answer: the group does not hear of the step.
+func (o *Options) OnMove(fn func(group uint64, step *raftlogv1.MoveStep) error) {
+	o.observe(func(o *observer) { o.move = fn })
+}
+
+// OnDecision has a function called after each decision of a group about a poll, before the decision is proposed or, if it
+// is empty, before the leader is confirmed.
+func (n *Node) OnDecision(groupID uint64, fn func()) {
+	n.groups.(observedGroups).decided.Store(groupID, fn)
+}
+
+type observedGroups struct {
+	groups.Groups
+	observer
+	// By group id, a func().
+	decided *sync.Map
+}
+
+func (o observedGroups) afterDecision(g *raft.Replica) {
+	if fn, set := o.decided.Load(g.GroupID); set {
+		fn.(func())()
+	}
+}
+
+func (o observedGroups) StillLeads(ctx context.Context, g *raft.Replica, epoch uint64) (bool, error) {
+	o.afterDecision(g)
+	return o.Groups.StillLeads(ctx, g, epoch)
+}
+
+func (o observedGroups) Propose(ctx context.Context, g *raft.Replica, command groups.Command) (*raftlogv1.Result, error) {
+	var applied string
+	switch payload := command.Payload.(type) {
+	case *raftlogv1.CompactionDecision:
+		o.afterDecision(g)
+		if len(payload.GetComplete()) > 0 {
+			applied = "completed"
+		}
+	case *raftlogv1.AcceptTransfers:
+		applied = "accepted"
+	case *raftlogv1.AckTransfers:
+		o.transfer("before ack")
+		applied = "acked"
+	case *raftlogv1.MoveStep:
+		if err := o.move(g.GroupID, payload); err != nil {
+			return nil, err
+		}
+	}
+	result, err := o.Groups.Propose(ctx, g, command)
+	if result != nil && applied != "" {
+		o.transfer(applied)
+	}
+	return result, err
+}
+
+type observedPeers struct {
+	peers.Peers
+	observer
+}
+
+func (o observedPeers) ForGroup(groupID uint64, attempt int) (peers.Node, error) {
+	node, err := o.Peers.ForGroup(groupID, attempt)
+	return observedNode{node, o.observer}, err
+}
+
+type observedNode struct {
+	peers.Node
+	observer
+}
+
+func (o observedNode) AcceptTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
+	o.transfer("before send")
+	defer o.transfer("answered")
+	return o.Node.AcceptTransfers(ctx, request)
+}
