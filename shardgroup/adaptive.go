@@ -84,8 +84,8 @@ func (a *adaptivePlacement) run(ctx context.Context, epoch uint64) {
 	m.Run(ctx)
 }
 
-// findings tells what is wrong with adaptive placement, if this node manages it.
-func (a *adaptivePlacement) findings() []*nodev1.Finding {
+// Findings tells what is wrong with adaptive placement, if this node manages it.
+func (a *adaptivePlacement) Findings() []*nodev1.Finding {
 	if m := a.manager.Load(); m != nil {
 		if finding := m.Finding(); finding != nil {
 			return []*nodev1.Finding{finding}

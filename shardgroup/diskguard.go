@@ -82,8 +82,11 @@ func (g *diskGuard) onDisk(status disk.Status) {
 	}
 }
 
-// room is what the disk has, and what of it must stay free; without limit if nobody can tell.
-func (g *diskGuard) room() (free, kept uint64) {
+// Synced notes how long a sync of the Raft log took.
+func (g *diskGuard) Synced(took time.Duration) { g.watchdog.Synced(g.dir, took) }
+
+// Room is what the disk has, and what of it must stay free; without limit if nobody can tell.
+func (g *diskGuard) Room() (free, kept uint64) {
 	if g.watchdog == nil {
 		return math.MaxUint64, 0
 	}

@@ -43,9 +43,6 @@ func (n *Node) CompactLogsTo(entries uint64) error {
 // DiskReport is what others hear of the node's disk.
 func (n *Node) DiskReport() *nodev1.DiskReport { return n.report(context.Background()).GetDisk() }
 
-// RecordEvery has the node make a round of snapshot records after so much work.
-func (o *Options) RecordEvery(work int64) { o.recordWork = work }
-
 // RecordRound makes a round of snapshot records now.
 func (n *Node) RecordRound(ctx context.Context) { n.host.RecordRound(ctx) }
 
@@ -170,10 +167,6 @@ func (n *Node) Proposed(kind string) float64 {
 func (n *Node) AppliedBytes(groupID uint64) float64 {
 	return n.gathered("skerry_group_applied_bytes_total", strconv.FormatUint(groupID, 10))
 }
-
-// OnRemoval has a function called between the steps of the removal of a replica; an
-// error ends it there.
-func (o *Options) OnRemoval(fn func(step string) error) { o.removal = fn }
 
 // Recorded returns the node's replicas, group id to replica id.
 func (n *Node) Recorded() map[uint64]uint64 {

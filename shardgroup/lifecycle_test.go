@@ -86,7 +86,7 @@ func (f *crew) open(name string, change func(*shardgroup.Options)) (*shardgroup.
 	if change != nil {
 		change(&options)
 	}
-	node, err := shardgroup.Open(f.t.Context(), options, zaptest.NewLogger(f.t, zaptest.Level(zap.InfoLevel)).Named(name), prometheus.NewRegistry())
+	node, err := shardgroup.OpenObserved(f.t.Context(), options, zaptest.NewLogger(f.t, zaptest.Level(zap.InfoLevel)).Named(name), prometheus.NewRegistry())
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/backups"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
@@ -84,7 +83,7 @@ type Node struct {
 //
 // Errors wrap ErrDataDir if the directory must not be used.
 func Open(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
-	n, err := assemble(options, log, registerer)
+	n, err := assemble(options, raft.DefaultRecordWork, log, registerer)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +94,8 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 }
 
 // assemble opens the data directory and makes the parts that the features stand on. No replica runs yet.
-func assemble(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
+// For recordWork see raft.Options.
+func assemble(options Options, recordWork int64, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func assemble(options Options, log *zap.Logger, registerer prometheus.Registerer
 	n.meter, n.census = load.NewMeter(time.Now()), load.NewCensus(n.counted)
 	n.scans = backups.NewScans(n.brake.Rest)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
-	if err := n.openParts(id); err != nil {
+	if err := n.openParts(id, recordWork); err != nil {
 		return nil, n.abandon(err)
 	}
 	return n, nil
@@ -129,7 +129,7 @@ func (n *Node) abandon(err error) error {
 	return errors.Join(raft.Unusable(err, n.options.DataDir, n.identity.NodeID), n.Close())
 }
 
-func (n *Node) openParts(id cluster.Identity) error {
+func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 	var err error
 	n.engine, err = kv.OpenEngine(filepath.Join(n.options.DataDir, "store"), kv.EngineOptions{
 		// The Raft log is the write-ahead log.
@@ -140,7 +140,7 @@ func (n *Node) openParts(id cluster.Identity) error {
 	if err != nil {
 		return fmt.Errorf("open the store: %w", err)
 	}
-	n.host = n.newHost(id.NodeID)
+	n.host = n.newHost(id.NodeID, recordWork)
 	boots, err := cluster.ReadBoots(n.options.DataDir)
 	if err != nil {
 		return err
@@ -158,9 +158,7 @@ func (n *Node) openParts(id cluster.Identity) error {
 	n.member = membership.New(n.life, membership.Options{
 		DataDir: n.options.DataDir, APIAddress: n.options.APIAddress, Join: n.options.Join, Resolve: n.options.Resolve,
 		Found: n.options.Found, Groups: n.options.Groups, ProcessID: n.processID, HeartbeatInterval: n.options.HeartbeatInterval,
-		Clock: n.clock.Clock, Compared: n.clock.tell, Report: n.report,
-		Heartbeat: n.service().Heartbeat, RangeMap: n.service().RangeMap, Fail: n.fail,
-		MapVersion: n.metrics.mapVersion, Reported: n.metrics.reported,
+		Clock: n.clock.Clock, Node: forMember{n}, Directory: n.service(), MapVersion: n.metrics.mapVersion,
 	}, n.cluster, n.host, n.log)
 	n.callers = cluster.NewCallers(n.cluster, n.metrics.misdirected, n.log)
 	n.bucket = owner.NewBucket(n.cluster, n.log.Named("owner"))
@@ -215,42 +213,16 @@ func (n *Node) followOverrides() error {
 }
 
 // newHost makes what runs the node's replicas, and connects it with what the node does for them.
-func (n *Node) newHost(nodeID string) *raft.Host {
+func (n *Node) newHost(nodeID string, recordWork int64) *raft.Host {
 	o := n.options
 	cache := statemachine.NewCache(o.IndexCacheBytes)
 	n.metrics.watchIndexCache(cache)
 	return raft.NewHost(n.life, raft.Options{
 		DataDir: o.DataDir, NodeID: nodeID, RaftAddress: o.RaftAddress, ListenAddress: o.RaftListenAddress,
-		RTT: o.RTT, Transport: o.Transport, Tracing: o.Tracing, RecordWork: o.recordWork,
+		RTT: o.RTT, Transport: o.Transport, Tracing: o.Tracing, RecordWork: recordWork,
 		Engine: n.engine, Cache: cache, Clock: n.clock.Clock,
 		Metrics: n.metrics.raft, Registerer: n.metrics.registerer,
-		Room:         n.disk.room,
-		Synced:       func(took time.Duration) { n.disk.watchdog.Synced(o.DataDir, took) },
-		Away:         func(ctx context.Context) map[uint64]bool { return n.member.Incomplete(ctx) },
-		Duties:       n.begins,
-		Founding:     func() *clusterv1.RangeMap { return n.cluster.FirstMap() },
-		BeforeFormat: func(format uint32) error { return n.cluster.EnterFormat(format) },
-		Journaling:   func() bool { return n.cluster.Entered(clusterv1.FeatureJournal.Format()) },
-		Applied: func(groupID uint64) {
-			n.features.Reads.Wrote()
-			if groupID == clusterv1.DirectoryGroup {
-				n.member.Applied()
-			}
-		},
-		Led: func(groupID, replicaID uint64) {
-			if replicaID != 0 && (groupID == clusterv1.DirectoryGroup || n.ownsReplica(groupID, replicaID)) {
-				n.member.Led()
-			}
-		},
-		Changed: func() { n.member.Changed() },
-		Ended: func(groupID uint64) {
-			n.features.Compactor.ReplicaEnded(groupID)
-			n.metrics.dropGroup(groupID)
-		},
-		Quarantine: func(block *metastorev1.BlockMeta, reason error) {
-			n.features.DeadLetters.Quarantine(n.life, block, reason)
-		},
-		Fail: n.fail, AtRemoval: o.removal,
+		Disk: n.disk, Cluster: forHost{n}, Listener: forHost{n},
 	}, n.log)
 }
 
@@ -320,15 +292,6 @@ func (n *Node) LeaderEpoch(groupID uint64) uint64 {
 // Groups returns the ids of the groups with a replica on the node, sorted.
 func (n *Node) Groups() []uint64 { return n.host.Groups() }
 
-// begins returns what a replica that starts does while it leads its group.
-func (n *Node) begins(g *raft.Replica) func(context.Context, uint64) {
-	if g.GroupID == clusterv1.DirectoryGroup {
-		return n.leadDirectory
-	}
-	n.features.Compactor.ReplicaStarts(g)
-	return func(ctx context.Context, epoch uint64) { n.features.leadData(ctx, g, epoch) }
-}
-
 // ServerOptions returns what a gRPC server needs to serve the node's API to other
 // processes: it refuses calls that mean another node.
 func (n *Node) ServerOptions() []grpc.ServerOption { return n.callers.ServerOptions() }
@@ -342,7 +305,7 @@ func (n *Node) control(ctx context.Context) {
 	c := controller.New(g, controller.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, HeartbeatInterval: n.options.HeartbeatInterval, RTT: n.options.RTT,
 		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Health: &n.metrics.health,
-		Node: func(nodeID string) (controller.Node, error) { return n.peers.Node(nodeID) }, Findings: n.adaptive.findings,
+		Peers: n.peers, Placement: &n.adaptive,
 	}, n.log.Named("controller"))
 	n.controller.Store(c)
 	defer n.controller.CompareAndSwap(c, nil)

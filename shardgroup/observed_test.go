@@ -15,15 +15,16 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// OpenObserved is Open, but the features reach groups and peers through wrappers that call the test's functions.
+// OpenObserved is Open, but the node reaches its groups, its peers and its eraser through wrappers that call the test's functions.
 func OpenObserved(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
 	o := options.observer()
 	options.Tracing = o.TracerProvider
-	n, err := assemble(options, log, registerer)
+	n, err := assemble(options, o.recordWork, log, registerer)
 	if err != nil {
 		return nil, err
 	}
 	n.groups, n.peers = observedGroups{n.groups, o, &sync.Map{}}, observedPeers{n.peers, o}
+	n.host.Eraser = observedEraser{n.host.Eraser, o}
 	if err := n.start(); err != nil {
 		return nil, n.abandon(err)
 	}
@@ -34,8 +35,10 @@ func OpenObserved(_ context.Context, options Options, log *zap.Logger, registere
 // Options.Tracing until OpenObserved takes them out.
 type observer struct {
 	trace.TracerProvider
-	transfer func(step string)
-	move     func(group uint64, step *raftlogv1.MoveStep) error
+	transfer   func(step string)
+	move       func(group uint64, step *raftlogv1.MoveStep) error
+	removal    func(step string) error
+	recordWork int64
 }
 
 func (o *Options) observer() observer {
@@ -46,6 +49,8 @@ func (o *Options) observer() observer {
 		TracerProvider: o.Tracing,
 		transfer:       func(string) {},
 		move:           func(uint64, *raftlogv1.MoveStep) error { return nil },
+		removal:        func(string) error { return nil },
+		recordWork:     raft.DefaultRecordWork,
 	}
 }
 
@@ -63,6 +68,15 @@ func (o *Options) OnTransfer(fn func(step string)) { o.observe(func(o *observer)
 func (o *Options) OnMove(fn func(group uint64, step *raftlogv1.MoveStep) error) {
 	o.observe(func(o *observer) { o.move = fn })
 }
+
+// OnRemoval has a function called between the steps of the removal of a replica; an
+// error ends it there.
+func (o *Options) OnRemoval(fn func(step string) error) {
+	o.observe(func(o *observer) { o.removal = fn })
+}
+
+// RecordEvery has the node make a round of snapshot records after so much work.
+func (o *Options) RecordEvery(work int64) { o.observe(func(o *observer) { o.recordWork = work }) }
 
 // OnDecision has a function called after each decision of a group about a poll, before the decision is proposed or, if it
 // is empty, before the leader is confirmed.
@@ -132,4 +146,26 @@ func (o observedNode) AcceptTransfers(ctx context.Context, request *nodev1.Accep
 	o.transfer("before send")
 	defer o.transfer("answered")
 	return o.Node.AcceptTransfers(ctx, request)
+}
+
+type observedEraser struct {
+	raft.Eraser
+	observer
+}
+
+func (o observedEraser) EraseLog(groupID, replicaID uint64) error {
+	if err := o.removal("marked"); err != nil {
+		return err
+	}
+	if err := o.Eraser.EraseLog(groupID, replicaID); err != nil {
+		return err
+	}
+	return o.removal("log removed")
+}
+
+func (o observedEraser) EraseStore(groupID uint64) error {
+	if err := o.Eraser.EraseStore(groupID); err != nil {
+		return err
+	}
+	return o.removal("store emptied")
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -125,10 +124,6 @@ type Options struct {
 	Now func() time.Time
 	// What the wall clock is off by beside that, for tests of wrong clocks. Default nothing.
 	ClockOff func() time.Duration
-	// Applied from one round of snapshot records to the next, set by tests.
-	recordWork int64
-	// Called between the steps of a removal, by tests.
-	removal func(step string) error
 }
 
 const (
@@ -162,9 +157,6 @@ func (o Options) withDefaults() Options {
 	}
 	if o.OverridesInterval == 0 {
 		o.OverridesInterval = overrides.Interval
-	}
-	if o.recordWork == 0 {
-		o.recordWork = raft.DefaultRecordWork
 	}
 	if o.IndexCacheBytes == 0 {
 		o.IndexCacheBytes = defaultIndexCache

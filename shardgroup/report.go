@@ -50,9 +50,3 @@ func (n *Node) replicas(ctx context.Context) []*nodev1.GroupReplica {
 
 // membershipPatience is what a report waits at most for groups to say who is a member.
 const membershipPatience = 100 * time.Millisecond
-
-// ownsReplica reports whether the map places a replica on this node.
-func (n *Node) ownsReplica(groupID, replicaID uint64) bool {
-	m := n.cluster.Map()
-	return m != nil && m.Group(groupID).ReplicaOn(n.cluster.ID()).GetReplicaId() == replicaID
-}

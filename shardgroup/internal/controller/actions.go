@@ -30,7 +30,7 @@ func (c *Controller) act(ctx context.Context, picture placement.Picture, a place
 	if leader == "" {
 		return version, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, a.Group)
 	}
-	client, err := c.options.Node(leader)
+	client, err := c.node(leader)
 	if err != nil {
 		return version, err
 	}
@@ -132,7 +132,7 @@ func (c *Controller) runOperation(ctx context.Context, operation *clusterv1.Oper
 	if leader == "" {
 		return fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, operation.GetGroupId())
 	}
-	client, err := c.options.Node(leader)
+	client, err := c.node(leader)
 	if err != nil {
 		return err
 	}

@@ -124,7 +124,7 @@ func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*no
 }
 
 func (c *Controller) digest(ctx context.Context, nodeID string, request *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error) {
-	node, err := c.options.Node(nodeID)
+	node, err := c.node(nodeID)
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -65,13 +66,16 @@ type Options struct {
 	// Steps taken, by kind and result.
 	Steps *prometheus.CounterVec
 	// Moves of ranges that ended, by outcome.
-	Moves   *prometheus.CounterVec
-	Balance *BalanceMetrics
-	Health  *Health
-	// Node returns what carries out steps on a node.
-	Node func(nodeID string) (Node, error)
-	// Findings returns what is wrong beside what the controller sees.
-	Findings func() []*nodev1.Finding
+	Moves     *prometheus.CounterVec
+	Balance   *BalanceMetrics
+	Health    *Health
+	Peers     peers.Peers
+	Placement Placement
+}
+
+// Placement is adaptive placement, whose manager runs beside the controller.
+type Placement interface {
+	Findings() []*nodev1.Finding
 }
 
 // Controller is what the directory's leader does: it hears what nodes report and
@@ -121,6 +125,9 @@ type transfer struct {
 	// How long it may take.
 	patience time.Duration
 }
+
+// node returns what carries out steps on a node, which may be this one.
+func (c *Controller) node(nodeID string) (Node, error) { return c.options.Peers.Node(nodeID) }
 
 // next is a transfer that follows one of the same group.
 func (t transfer) next(leader string) transfer {

@@ -80,7 +80,7 @@ func (c *Controller) watchHealth(ctx context.Context) {
 
 func (c *Controller) diagnose(p placement.Picture, operations []*clusterv1.Operation) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 	status, findings := c.balancer.status(p, operations)
-	return status, slices.Concat(doctor.Diagnose(p, operations, c.placement()), c.options.Findings(), findings)
+	return status, slices.Concat(doctor.Diagnose(p, operations, c.placement()), c.options.Placement.Findings(), findings)
 }
 
 func healthSeries(nodes []*clusterv1.Node, judged placement.Judgement, findings []*nodev1.Finding) (series []prometheus.Metric) {

@@ -36,7 +36,7 @@ func (c *Controller) clearLeftovers(ctx context.Context, picture placement.Pictu
 				continue
 			}
 			c.launch(ctx, lasting, work{operation: move.GetOperationId()}, leaderOf(picture, group), func(ctx context.Context) bool {
-				m := &mover{look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.options.Node}
+				m := &mover{look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.node}
 				_, err := m.makeWay(ctx, group, &raftlogv1.MoveOutcome{Obstacle: move.GetOperationId(), Move: move})
 				c.count("operation", fmt.Sprint(move.GetOperationId()), fmt.Sprintf("clear group %d of operation %d", group, move.GetOperationId()), err)
 				return false // the next report tells whether more is to be done

@@ -29,7 +29,7 @@ const (
 func (c *Controller) move(ctx context.Context, picture placement.Picture, all []*clusterv1.Operation, operation *clusterv1.Operation) {
 	_, rate := recorded(picture, all).Pace(operation)
 	m := &mover{
-		operation: operation, bytesPerSecond: rate, ledger: c.ledger, look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.options.Node,
+		operation: operation, bytesPerSecond: rate, ledger: c.ledger, look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.node,
 		change: func(ctx context.Context, change *raftlogv1.DirectoryChange) (bool, error) {
 			_, changed, err := Change(ctx, c.group, raft.NewRequestID(), change)
 			return changed, err

@@ -100,7 +100,7 @@ func (c *Controller) measure(ctx context.Context, requests map[string]*nodev1.Me
 	for id, request := range requests {
 		asking.Go(func() error {
 			var answer *nodev1.MeasureLoadResponse
-			node, err := c.options.Node(id)
+			node, err := c.node(id)
 			if err == nil {
 				answer, err = node.MeasureLoad(ctx, request)
 			}

@@ -109,7 +109,7 @@ func (r *reconciler) directoryMap(ctx context.Context, version uint64) (*cluster
 	if r.cluster.Map().Group(clusterv1.DirectoryGroup).ReplicaOn(r.cluster.ID()) != nil {
 		attempt, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
-		answer, err := r.options.RangeMap(attempt, &nodev1.RangeMapRequest{MinVersion: version, Forwarded: true})
+		answer, err := r.options.Directory.RangeMap(attempt, &nodev1.RangeMapRequest{MinVersion: version, Forwarded: true})
 		if err == nil {
 			return r.checkedMap(answer)
 		}

@@ -92,7 +92,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, heartbeatRound)
 	defer cancel()
-	request := &nodev1.HeartbeatRequest{Report: r.options.Report(ctx)}
+	request := &nodev1.HeartbeatRequest{Report: r.options.Node.Report(ctx)}
 	var candidates []string
 	r.mu.Lock()
 	last := r.leader
@@ -118,9 +118,9 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 		answer, err := r.heartbeatTo(ctx, id, request)
 		if err == nil {
 			r.options.Clock.Compare(sent, answer.GetClock())
-			r.options.Compared()
+			r.options.Node.ClockCompared()
 			r.heard(ctx, id, answer.GetMapVersion())
-			r.options.Reported(true)
+			r.options.Node.Reported(true)
 			return true
 		}
 		if r.refused(err) {
@@ -133,7 +133,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	r.mu.Lock()
 	r.leader = ""
 	r.mu.Unlock()
-	r.options.Reported(false)
+	r.options.Node.Reported(false)
 	return false
 }
 
@@ -141,7 +141,7 @@ func (r *reporter) heartbeatTo(ctx context.Context, nodeID string, request *node
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
 	if nodeID == r.cluster.Record.GetNodeId() {
-		return r.options.Heartbeat(ctx, request)
+		return r.options.Directory.Heartbeat(ctx, request)
 	}
 	client, err := r.cluster.Peer(nodeID)
 	if err != nil {

@@ -211,10 +211,10 @@ func (c *common) refused(err error) bool {
 		return false
 	}
 	if refusal := fault.ReadRefusal(err); errors.Is(refusal, fault.ErrRemoved) || errors.Is(refusal, fault.ErrSuperseded) {
-		c.options.Fail(refusal)
+		c.options.Node.Fail(refusal)
 		return true
 	}
-	c.options.Fail(fmt.Errorf("the cluster refuses this node: %s", status.Convert(err).Message()))
+	c.options.Node.Fail(fmt.Errorf("the cluster refuses this node: %s", status.Convert(err).Message()))
 	return true
 }
 

@@ -35,18 +35,27 @@ type Options struct {
 	ProcessID         string
 	HeartbeatInterval time.Duration
 	Clock             *clock.Clock
-	// Compared is called after the node's clock was compared with those of others.
-	Compared func()
+	Node              Node
+	Directory         Directory
+	MapVersion        prometheus.Gauge
+}
+
+// Node is the node that a member speaks for.
+type Node interface {
 	// Report describes the node for the directory's leader.
-	Report func(context.Context) *nodev1.NodeReport
-	// Heartbeat and RangeMap answer from this node.
-	Heartbeat func(context.Context, *nodev1.HeartbeatRequest) (*nodev1.HeartbeatResponse, error)
-	RangeMap  func(context.Context, *nodev1.RangeMapRequest) (*nodev1.RangeMapResponse, error)
-	// Fail is told why the process must end.
-	Fail       func(error)
-	MapVersion prometheus.Gauge
-	// Reported is told whether the directory's leader took a heartbeat.
-	Reported func(taken bool)
+	Report(context.Context) *nodev1.NodeReport
+	// Reported is called after each heartbeat, with whether the directory's leader took it.
+	Reported(taken bool)
+	// ClockCompared is called after the node's clock was compared with those of others.
+	ClockCompared()
+	// Fail is called with the reason why the process must end.
+	Fail(error)
+}
+
+// Directory is the directory as this node's own API serves it.
+type Directory interface {
+	Heartbeat(context.Context, *nodev1.HeartbeatRequest) (*nodev1.HeartbeatResponse, error)
+	RangeMap(context.Context, *nodev1.RangeMapRequest) (*nodev1.RangeMapResponse, error)
 }
 
 // Member makes the node part of a cluster, and keeps it one: it finds the cluster and registers, follows the map
@@ -182,7 +191,7 @@ func (m *Member) becomeMember(join func(cluster.Identity) (cluster.Identity, err
 		err = m.startRaft()
 	}
 	if err != nil {
-		m.options.Fail(err)
+		m.options.Node.Fail(err)
 	}
 	return err
 }

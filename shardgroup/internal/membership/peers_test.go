@@ -95,12 +95,18 @@ func nodeWith(t *testing.T, life context.Context, peers func(address string) (no
 		Peers: peers,
 	}, cluster.Identity{NodeID: "self", ClusterID: "c"}, zap.NewNop())
 	return New(life, Options{
-		APIAddress: "self", Clock: clock.New(time.Now, nil, func() bool { return false }), Compared: func() {}, Fail: func(err error) { t.Error(err) },
-		Report:     func(context.Context) *nodev1.NodeReport { return &nodev1.NodeReport{} },
+		APIAddress: "self", Clock: clock.New(time.Now, nil, func() bool { return false }), Node: quietNode{t},
 		MapVersion: prometheus.NewGauge(prometheus.GaugeOpts{Name: "version"}),
-		Reported:   func(bool) {},
 	}, c, host, zap.NewNop())
 }
+
+// quietNode has nothing to report.
+type quietNode struct{ t *testing.T }
+
+func (quietNode) Report(context.Context) *nodev1.NodeReport { return &nodev1.NodeReport{} }
+func (quietNode) Reported(bool)                             {}
+func (quietNode) ClockCompared()                            {}
+func (n quietNode) Fail(err error)                          { n.t.Error(err) }
 
 func mapOf(clusterID string, version uint64, peers map[string]*fakePeer) *clusterv1.RangeMap {
 	m := &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ClusterId: clusterID, MapVersion: version, ActiveVersion: 1}}

@@ -39,12 +39,12 @@ func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group)
 			if told {
 				h.log.Info("a replica has caught up", zap.Uint64("group", g.GroupID), zap.Duration("after", time.Since(began)))
 			}
-			h.options.Applied(g.GroupID)
+			h.options.Listener.Applied(g.GroupID)
 			h.recall(g)
 			return
 		}
 		if errors.Is(err, fault.ErrDataDir) {
-			h.options.Fail(err)
+			h.options.Listener.Fail(err)
 			return
 		}
 		g.unsettled.Store(&err)
@@ -90,7 +90,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 	}
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}
 	// A group that was made later begins without ranges, and one that is restored gets them after its data.
-	founding := h.options.Founding()
+	founding := h.options.Cluster.FirstMap()
 	if slices.ContainsFunc(founding.GetGroups(), func(f *clusterv1.Group) bool { return f.GetGroupId() == g.GroupID }) {
 		g.Clock.Found()
 	}
@@ -108,7 +108,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 
 // bootstrapDirectory stores the first map of a new cluster.
 func (h *Host) bootstrapDirectory(ctx context.Context, directory *Replica) error {
-	founding := h.options.Founding()
+	founding := h.options.Cluster.FirstMap()
 	if founding == nil {
 		return fmt.Errorf("%w: the directory is empty, and this node does not know how its cluster began", fault.ErrNotReady)
 	}

@@ -130,14 +130,14 @@ func (h *Host) fail(f *failure, details ...zap.Field) {
 		}
 		if f.block != nil {
 			details = append(details, zap.String("block", f.block.GetId()))
-			h.options.Quarantine(f.block, fmt.Errorf("group %d: %w", f.groupID, f.cause))
+			h.options.Listener.Quarantine(f.block, fmt.Errorf("group %d: %w", f.groupID, f.cause))
 		}
 		h.metrics.stopped.WithLabelValues(strconv.FormatUint(f.groupID, 10), entry, f.block.GetId()).Set(1)
 		h.log.Error("a replica has stopped, and the node goes on without it: skerry doctor says what to do",
 			append([]zap.Field{zap.Uint64("group", f.groupID), zap.Uint64("replica", f.replicaID), zap.Error(f.cause)}, details...)...)
 	}
 	_ = h.raft.StopReplica(f.groupID, f.replicaID) // it may not have started, or have stopped already
-	h.options.Changed()
+	h.options.Listener.Changed()
 }
 
 // forgetFailure ends the alert on a replica that was removed.
@@ -183,7 +183,7 @@ func Unusable(err error, dataDir, nodeID string) error {
 // If the file blocks all writes, the node fails: it must not look alive.
 func (h *Host) DiskDamage() string {
 	if err := h.WritesBlocked(); err != nil {
-		h.options.Fail(err)
+		h.options.Listener.Fail(err)
 	}
 	if _, err := h.damage(); err != nil {
 		return fault.Reportable(err.Error())
@@ -212,7 +212,7 @@ func (h *Host) damage() (blocksWrites bool, err error) {
 // beforeFormat ends the process if the node cannot enter a data format. Neither the entry nor the replica's data is to
 // blame for that, so no block must be put in quarantine, and the replica must not be replaced.
 func (h *Host) beforeFormat(format uint32) error {
-	if err := h.options.BeforeFormat(format); err != nil {
+	if err := h.options.Cluster.EnterFormat(format); err != nil {
 		return h.fatal(fmt.Errorf("%w: %w", errFormat, err))
 	}
 	return nil
@@ -229,7 +229,7 @@ func (h *Host) fatal(err error) error {
 	if err == nil || h.life.Err() != nil {
 		return err
 	}
-	h.options.Fail(fmt.Errorf("%w; check the disk and start the node again: a damaged replica then stays stopped, and the others run", err))
+	h.options.Listener.Fail(fmt.Errorf("%w; check the disk and start the node again: a damaged replica then stays stopped, and the others run", err))
 	loops.Pause(h.life, fatalTimeout)
 	return err
 }

@@ -46,7 +46,7 @@ func TestBadEntryStopsTheReplica(t *testing.T) {
 	if report.GetState() != nodev1.ReplicaState_REPLICA_STATE_FAILED || !strings.Contains(report.GetError(), fmt.Sprintf("entry %d (9999) cannot", entry)) {
 		t.Errorf("the report is %v", report)
 	}
-	if _, err := h.Place(h.options.Founding().GetGroups()[0]); !errors.Is(err, ErrStopped) {
+	if _, err := h.Place(h.options.Cluster.FirstMap().GetGroups()[0]); !errors.Is(err, ErrStopped) {
 		t.Errorf("placed again: %v", err)
 	}
 

@@ -21,7 +21,6 @@ import (
 	"go.uber.org/zap"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -52,39 +51,16 @@ type Options struct {
 	Metrics    *Metrics
 	Registerer prometheus.Registerer
 
-	// Room returns what the disk has free, and what of it must stay free.
-	Room func() (free, kept uint64)
-	// Synced is told how long the log's syncs take.
-	Synced func(time.Duration)
-	// Away returns the groups that miss a member.
-	Away func(context.Context) map[uint64]bool
-	// Duties returns what a replica that starts does while it leads its group.
-	Duties func(*Replica) func(ctx context.Context, epoch uint64)
-	// Founding returns the first map of the cluster, nil unless this node founded it.
-	Founding func() *clusterv1.RangeMap
-	// BeforeFormat is called before a replica applies the first command of a data format.
-	BeforeFormat func(format uint32) error
-	// Journaling tells whether the log may have a journal; nil for never. It must not wait.
-	Journaling func() bool
-	// Applied must not wait: it is called while entries are applied.
-	Applied func(groupID uint64)
-	// Led is told who leads a group, 0 for nobody.
-	Led func(groupID, replicaID uint64)
-	// Changed says that the replicas that run are not those that should.
-	Changed func()
-	// Ended is told of groups whose replica was stopped.
-	Ended func(groupID uint64)
-	// Quarantine is given a block whose add has stopped a replica, and why. It must not wait.
-	Quarantine func(block *metastorev1.BlockMeta, reason error)
-	// Fail is told why the process must end.
-	Fail func(error)
-	// AtRemoval is called between the steps of a removal, by tests; an error ends it there.
-	AtRemoval func(step string) error
+	Disk     Disk
+	Cluster  Cluster
+	Listener Listener
 }
 
 // Host runs the node's replicas over one Raft log and one store.
 type Host struct {
 	inventory
+	// Eraser must not be changed after Open.
+	Eraser   Eraser
 	options  Options
 	metrics  *Metrics
 	registry *registry
@@ -117,9 +93,10 @@ func NewHost(life context.Context, options Options, log *zap.Logger) *Host {
 		inventory: inventory{dataDir: options.DataDir, nodeID: options.NodeID, engine: options.Engine, cache: options.Cache, log: log},
 		options:   options, metrics: options.Metrics, life: life,
 		registry: newRegistry(), records: newRecords(options.RecordWork),
-		refusals: &refusals{room: options.Room, refused: options.Metrics.refusedSnapshots, log: log, groups: map[uint64]refusal{}},
+		refusals: &refusals{disk: options.Disk, refused: options.Metrics.refusedSnapshots, log: log, groups: map[uint64]refusal{}},
 		groups:   map[uint64]*Replica{}, gone: map[uint64]uint64{}, unremoved: map[uint64]string{},
 	}
+	h.Eraser = eraser{h}
 	if options.Transport != nil {
 		h.mailbox = &mailbox{TransportFactory: options.Transport, intake: newIntake(h), dropped: options.Metrics.undelivered, log: log.Named("raft")}
 		h.registry.named = true
@@ -206,7 +183,7 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	// that shares the node costs an entry, not a sync. Both numbers belong to the
 	// format of the data directory.
 	logDB.Shards = 1
-	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Synced).Journaling(h.options.Journaling)
+	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Disk.Synced).Journaling(h.options.Cluster.Journaling)
 	h.raftLog.host = h
 	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog, applied: h.applied}
 	c := config.NodeHostConfig{
@@ -242,7 +219,7 @@ func (h *Host) LeaderUpdated(info raftio.LeaderInfo) {
 	if g := h.Replica(info.ShardID); g != nil && g.ID == info.ReplicaID {
 		g.leader.observe(info)
 	}
-	h.options.Led(info.ShardID, info.LeaderID)
+	h.options.Listener.Led(info.ShardID, info.LeaderID)
 }
 
 // NodeHost returns dragonboat's host, nil before the node has a cluster.
@@ -334,7 +311,7 @@ func (h *Host) halt(g *Replica) {
 		delete(h.groups, g.GroupID)
 	}
 	h.mu.Unlock()
-	h.options.Ended(g.GroupID)
+	h.options.Listener.Ended(g.GroupID)
 }
 
 // ErrSuspended means that replicas are stopped until the disk has space.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -36,14 +37,12 @@ func openHost(t *testing.T) *Host {
 	if err != nil {
 		t.Fatal(err)
 	}
+	node := quietNode{t, first}
 	h := NewHost(t.Context(), Options{
 		DataDir: dir, NodeID: nodeID, RaftAddress: addresstest.Free(t, addresstest.OwnIP()), RTT: 10 * time.Millisecond, RecordWork: DefaultRecordWork,
 		Engine: engine, Cache: statemachine.NewCache(1 << 20), Clock: clock.New(time.Now, nil, func() bool { return true }),
 		Metrics: NewMetrics(), Registerer: prometheus.NewRegistry(),
-		Room: func() (free, kept uint64) { return 1 << 40, 0 }, Synced: func(time.Duration) {}, Away: func(context.Context) map[uint64]bool { return nil },
-		Duties:   func(*Replica) func(context.Context, uint64) { return nil },
-		Founding: func() *clusterv1.RangeMap { return first }, BeforeFormat: func(uint32) error { return nil },
-		Applied: func(uint64) {}, Led: func(_, _ uint64) {}, Changed: func() {}, Ended: func(uint64) {}, Fail: func(err error) { t.Error(err) },
+		Disk: node, Cluster: node, Listener: node,
 	}, zap.NewNop())
 	h.SetAddress(nodeID, h.options.RaftAddress)
 	if err := h.Open("c"); err != nil {
@@ -55,3 +54,23 @@ func openHost(t *testing.T) *Host {
 	}
 	return h
 }
+
+// quietNode has a large disk, and does nothing for its replicas.
+type quietNode struct {
+	t     testing.TB
+	first *clusterv1.RangeMap
+}
+
+func (quietNode) Room() (free, kept uint64)                     { return 1 << 40, 0 }
+func (quietNode) Synced(time.Duration)                          {}
+func (n quietNode) FirstMap() *clusterv1.RangeMap               { return n.first }
+func (quietNode) Incomplete(context.Context) map[uint64]bool    { return nil }
+func (quietNode) EnterFormat(uint32) error                      { return nil }
+func (quietNode) Journaling() bool                              { return false }
+func (quietNode) Starts(*Replica) func(context.Context, uint64) { return nil }
+func (quietNode) Ended(uint64)                                  {}
+func (quietNode) Applied(uint64)                                {}
+func (quietNode) Led(_, _ uint64)                               {}
+func (quietNode) Changed()                                      {}
+func (quietNode) Quarantine(*metastorev1.BlockMeta, error)      {}
+func (n quietNode) Fail(err error)                              { n.t.Error(err) }

@@ -89,7 +89,7 @@ func (i *intake) fits(chunk raftpb.Chunk) error {
 		return nil
 	}
 	r.next = r.bytes + roomStep
-	free, kept := i.host.options.Room()
+	free, kept := i.host.options.Disk.Room()
 	if rest := roomStep + r.bytes/restoredPart; free < kept || free-kept < rest {
 		return &noRoomError{needs: kept + before + rest, free: free + before, kept: kept}
 	}
@@ -174,7 +174,7 @@ func (i *intake) agrees(message raftpb.Message) bool {
 		return true
 	}
 	if g.doubts.Add(1) == doubtsMax && i.deaf.CompareAndSwap(false, true) {
-		i.host.options.Fail(i.host.lostEnd(g.GroupID, last, message.Commit))
+		i.host.options.Listener.Fail(i.host.lostEnd(g.GroupID, last, message.Commit))
 	}
 	return false
 }

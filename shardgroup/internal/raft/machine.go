@@ -185,7 +185,7 @@ func (r *machine) applied(entries, bytes int) {
 	g.changes.Add(1)
 	g.records.work.Add(work)
 	r.host.records.applied(work)
-	r.host.options.Applied(g.GroupID)
+	r.host.options.Listener.Applied(g.GroupID)
 }
 
 // Lookup answers a query, unless the replica has stopped.
@@ -232,7 +232,7 @@ func (r *machine) RecoverFromSnapshot(reader io.Reader, stop <-chan struct{}) er
 		return dbsm.ErrSnapshotStopped
 	}
 	h, g := r.host, r.replica
-	reader = &fitting{Reader: reader, room: h.options.Room, size: newestSnapshot(h.raftDir(), g.GroupID, g.ID)}
+	reader = &fitting{Reader: reader, room: h.options.Disk.Room, size: newestSnapshot(h.raftDir(), g.GroupID, g.ID)}
 	err := catch(func() error {
 		if err := r.Machine.RecoverFromSnapshot(reader, stop); err != nil {
 			return err

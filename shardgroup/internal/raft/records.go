@@ -96,7 +96,7 @@ func (h *Host) KeepRecords(life context.Context) {
 // RecordRound makes one round.
 func (h *Host) RecordRound(ctx context.Context) {
 	h.records.work.Store(0)
-	incomplete := h.options.Away(ctx)
+	incomplete := h.options.Cluster.Incomplete(ctx)
 	groups, unrecorded := h.Replicas(), int64(0)
 	for _, g := range groups {
 		unrecorded += g.records.work.Load()

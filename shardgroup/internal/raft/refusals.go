@@ -58,7 +58,7 @@ func (e *noRoomError) Error() string {
 // refusals are the groups whose state was given up for the moment.
 type refusals struct {
 	// What the disk has free, and what of it must stay free.
-	room    func() (free, kept uint64)
+	disk    Disk
 	refused prometheus.Counter
 	log     *zap.Logger
 
@@ -123,7 +123,7 @@ func (r *refusals) waits(groupID uint64) error {
 	if !some || time.Now().After(given.until) {
 		return nil
 	}
-	if free, _ := r.room(); given.needs < math.MaxUint64 && free >= given.needs {
+	if free, _ := r.disk.Room(); given.needs < math.MaxUint64 && free >= given.needs {
 		return nil
 	}
 	return given.fault
@@ -144,7 +144,7 @@ func (h *Host) recovered(g *Replica, err error) error {
 	if err := g.host.StopReplica(g.GroupID, g.ID); err != nil {
 		h.log.Debug("the replica was stopped already", zap.Uint64("group", g.GroupID), zap.Error(err))
 	}
-	h.options.Changed()
+	h.options.Listener.Changed()
 	return dbsm.ErrSnapshotStopped
 }
 

@@ -38,9 +38,6 @@ func (h *Host) RemoveReplica(groupID, replicaID uint64) error {
 	if err = errors.Join(err, h.engine.Sync()); err != nil {
 		return err
 	}
-	if err := h.at("marked"); err != nil {
-		return err
-	}
 	return h.finishRemoval(groupID, replicaID)
 }
 
@@ -72,22 +69,10 @@ func (h *Host) finishRemoval(groupID, replicaID uint64) error {
 	if g := h.Replica(groupID); g != nil && g.ID == replicaID {
 		h.halt(g)
 	}
-	ctx, cancel := context.WithTimeout(h.life, removeTimeout)
-	defer cancel()
-	if err := h.raft.SyncRemoveData(ctx, groupID, replicaID); err != nil {
-		return fmt.Errorf("remove the Raft log of group %d: %w", groupID, err)
-	}
-	if err := h.at("log removed"); err != nil {
+	if err := h.Eraser.EraseLog(groupID, replicaID); err != nil {
 		return err
 	}
-	if err := h.engine.Drop(groupID); err != nil {
-		return fmt.Errorf("remove the data of group %d: %w", groupID, err)
-	}
-	// If it came back after a crash, the next replica of the group would be refused.
-	if err := durable.Remove(h.raftDir(), syncedFile(groupID)); err != nil {
-		return err
-	}
-	if err := h.at("store emptied"); err != nil {
+	if err := h.Eraser.EraseStore(groupID); err != nil {
 		return err
 	}
 	local, err := h.engine.DB(nodeNamespace)
@@ -115,10 +100,27 @@ func (h *Host) finishRemoval(groupID, replicaID uint64) error {
 	return nil
 }
 
-// at tells tests how far a removal is; they can end it there.
-func (h *Host) at(step string) error {
-	if h.options.AtRemoval == nil {
-		return nil
+// Eraser deletes the data of a replica that is marked and stopped. Both steps may be repeated.
+type Eraser interface {
+	EraseLog(groupID, replicaID uint64) error
+	EraseStore(groupID uint64) error
+}
+
+type eraser struct{ host *Host }
+
+func (e eraser) EraseLog(groupID, replicaID uint64) error {
+	ctx, cancel := context.WithTimeout(e.host.life, removeTimeout)
+	defer cancel()
+	if err := e.host.raft.SyncRemoveData(ctx, groupID, replicaID); err != nil {
+		return fmt.Errorf("remove the Raft log of group %d: %w", groupID, err)
 	}
-	return h.options.AtRemoval(step)
+	return nil
+}
+
+func (e eraser) EraseStore(groupID uint64) error {
+	if err := e.host.engine.Drop(groupID); err != nil {
+		return fmt.Errorf("remove the data of group %d: %w", groupID, err)
+	}
+	// If this file came back after a crash, the next replica of the group would be refused.
+	return durable.Remove(e.host.raftDir(), syncedFile(groupID))
 }

@@ -136,7 +136,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g.reads = &barrier{ask: g.readIndex}
 	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
 	g.leader = &leadership{replicaID: replicaID, claimTerm: g.claim(h.nodeID), metrics: g.metrics, log: h.log.With(zap.Uint64("group", id))}
-	g.leader.duties, g.leader.led = h.options.Duties(g), g.Clock.Led
+	g.leader.duties, g.leader.led = h.options.Listener.Starts(g), g.Clock.Led
 	return g
 }
 

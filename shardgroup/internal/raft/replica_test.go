@@ -30,13 +30,18 @@ func TestRestartsAreGivenUp(t *testing.T) {
 	})
 }
 
+// noStarts fails the test if a replica starts.
+type noStarts struct{ quietNode }
+
+func (n noStarts) Starts(g *Replica) func(context.Context, uint64) {
+	n.t.Errorf("duties for replica %d of group %d", g.ID, g.GroupID)
+	return nil
+}
+
 // Nobody takes on duties for a replica that may not start.
 func TestRefusedReplicasHaveNoDuties(t *testing.T) {
 	h := openHost(t)
-	h.options.Duties = func(g *Replica) func(context.Context, uint64) {
-		t.Errorf("duties for replica %d of group %d", g.ID, g.GroupID)
-		return nil
-	}
+	h.options.Listener = noStarts{quietNode{t: t}}
 	local, err := h.engine.DB(nodeNamespace)
 	if err == nil {
 		err = recordReplica(h.engine, local, 2, 1)
