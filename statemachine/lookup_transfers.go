@@ -11,6 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
@@ -59,7 +60,7 @@ func (q PendingTransfers) read(v *view) (any, error) {
 	pending, size, looked := &Pending{}, 0, 0
 	for at, err := range table.After(q.After) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
-			err = q.Context.Err()
+			err = turn.Await(q.Context)
 		}
 		if err != nil {
 			return nil, err
@@ -182,7 +183,7 @@ func (q OutboxChains) read(v *view) (any, error) {
 	looked := 0
 	for at, err := range table.After(TransferPosition{}) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
-			err = q.Context.Err()
+			err = turn.Await(q.Context)
 		}
 		if err != nil {
 			return nil, err

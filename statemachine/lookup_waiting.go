@@ -11,6 +11,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
@@ -24,7 +25,7 @@ func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[o
 			}
 			for entry, err := range table.Packed(mark.GetStream(), mark.GetTenant()) {
 				if looked++; err == nil && looked%transfersPerLook == 0 {
-					err = ctx.Err()
+					err = turn.Await(ctx)
 				}
 				if !yield(entry, err) || err != nil {
 					return
@@ -59,7 +60,7 @@ func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 	packed, looked := map[string][]byte{}, 0
 	for entry, err := range outbox.NewView(v.tx).Packed(q.Shard, q.Tenant) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
-			err = q.Context.Err()
+			err = turn.Await(q.Context)
 		}
 		if err != nil {
 			return err
@@ -90,7 +91,7 @@ func (v *view) withWaiting(ctx context.Context, tenants []string, in points.Set)
 	looked := 0
 	for tenant, err := range outbox.NewView(v.tx).Tenants(in) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
-			err = ctx.Err()
+			err = turn.Await(ctx)
 		}
 		if err != nil {
 			return nil, err

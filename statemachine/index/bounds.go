@@ -8,6 +8,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
 // TenantBounds returns the data time bounds of a tenant in the spans, of tenant
@@ -52,7 +53,7 @@ type segmentBounds struct {
 }
 
 func (r *boundsReader) of(ctx context.Context, tenant string) (Bounds, bool, error) {
-	if err := ctx.Err(); err != nil {
+	if err := turn.Await(ctx); err != nil {
 		return Bounds{}, false, err
 	}
 	var rows []timelineRow
@@ -65,7 +66,7 @@ func (r *boundsReader) of(ctx context.Context, tenant string) (Bounds, bool, err
 				rows = append(rows, row)
 			}
 			if len(rows)%contextInterval == 0 {
-				return ctx.Err()
+				return turn.Await(ctx)
 			}
 			return nil
 		})

@@ -7,6 +7,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
 // Loose is blocks of a tenant that wait with a stream, outside of the index. They are few
@@ -32,7 +33,7 @@ func (q *Query) loose(ctx context.Context, asked *askedTenants, cost *nodev1.Que
 	}
 	for l, err := range q.Loose {
 		if err == nil {
-			err = ctx.Err()
+			err = turn.Await(ctx)
 		}
 		if err != nil {
 			return err

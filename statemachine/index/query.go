@@ -11,6 +11,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
 // Query selects datasets by tenant, time and labels.
@@ -78,15 +79,17 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 	rows, segments, spans := 0, map[ShardKey]struct{}{}, points.Of(q.Spans)
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
 		for _, tenant := range q.Tenants {
-			if err := ctx.Err(); err != nil {
+			if err := turn.Await(ctx); err != nil {
 				return nil, err
 			}
 			if !spans.MayHold(keyspace, tenant) {
 				continue
 			}
 			err := owned(r.tx, keyspace, tenant, q.Time, func(key ShardKey) error {
-				if rows++; rows%contextInterval == 0 && ctx.Err() != nil {
-					return ctx.Err()
+				if rows++; rows%contextInterval == 0 {
+					if err := turn.Await(ctx); err != nil {
+						return err
+					}
 				}
 				if !spans.Has(keyspace, key.Point) {
 					return nil
@@ -119,7 +122,7 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 		return err
 	}
 	for _, key := range keys {
-		if err := ctx.Err(); err != nil {
+		if err := turn.Await(ctx); err != nil {
 			return err
 		}
 		shard, err := r.open(key)

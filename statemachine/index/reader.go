@@ -10,6 +10,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -112,8 +113,10 @@ func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]
 	leave := func() {}
 	defer func() { leave() }()
 	for i, id := range ids {
-		if i%contextInterval == 0 && ctx.Err() != nil {
-			return ctx.Err()
+		if i%contextInterval == 0 {
+			if err := turn.Await(ctx); err != nil {
+				return err
+			}
 		}
 		key := keyOf(id)
 		shard, ok := opened[key.Partition]
@@ -218,7 +221,7 @@ func (r Reader) Tenants(ctx context.Context, spans []*clusterv1.RangeRef) ([]str
 				found = append(found, owner)
 			}
 			if len(found)%contextInterval == 0 {
-				return ctx.Err()
+				return turn.Await(ctx)
 			}
 			return nil
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -124,7 +125,7 @@ func (s *search) candidate(number uint32) error {
 
 func (s *search) test(stored []byte) error {
 	if s.cost.BlocksTested++; s.cost.BlocksTested%contextInterval == 0 {
-		if err := s.ctx.Err(); err != nil {
+		if err := turn.Await(s.ctx); err != nil {
 			return err
 		}
 	}

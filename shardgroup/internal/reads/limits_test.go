@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -87,7 +88,7 @@ func TestOwnLimitsOfATenant(t *testing.T) {
 		}
 		_, err := l.within(t.Context(), compaction, func(ctx context.Context, grown growth) (any, error) {
 			time.Sleep(100 * time.Millisecond)
-			return nil, errors.Join(ctx.Err(), grown(1001))
+			return nil, errors.Join(turns.Await(ctx), grown(1001))
 		})
 		if err != nil {
 			t.Errorf("a large and long one: %v", err)
@@ -103,7 +104,7 @@ func TestOwnLimitsOfATenant(t *testing.T) {
 			}
 			_, err = l.within(t.Context(), readKind{tenant, "blocks"}, func(ctx context.Context, _ growth) (any, error) {
 				time.Sleep(100 * time.Millisecond)
-				return nil, ctx.Err()
+				return nil, turns.Await(ctx)
 			})
 			if errors.Is(err, fault.ErrTooSlow) != own || err != nil && !own {
 				t.Errorf("a long read of %q: %v", tenant, err)
@@ -158,7 +159,7 @@ func TestReadsAreBoundedInTime(t *testing.T) {
 		slow := func(ctx context.Context, _ growth) (any, error) {
 			for {
 				time.Sleep(time.Millisecond)
-				if err := ctx.Err(); err != nil {
+				if err := turns.Await(ctx); err != nil {
 					return nil, fmt.Errorf("index: %w", err)
 				}
 			}

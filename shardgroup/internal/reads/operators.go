@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -35,7 +36,7 @@ func (r *Reads) ForOperator(ctx context.Context, groupID uint64, query func(cont
 func (r *Reads) Inspect(ctx context.Context, groupID uint64, fn func(context.Context, statemachine.View) error) error {
 	_, err := r.ForOperator(ctx, groupID, func(ctx context.Context) statemachine.Query {
 		return statemachine.Inspect{Fn: func(v statemachine.View) error {
-			if err := ctx.Err(); err != nil {
+			if err := turns.Await(ctx); err != nil {
 				return err
 			}
 			return fn(ctx, v)

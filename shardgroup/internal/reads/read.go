@@ -23,9 +23,8 @@ type reading struct {
 }
 
 // read runs a query on a group within the node's limits and returns its answer,
-// or a status error. The query is made for a
-// context that ends, also if the caller's does not. Where it looks at that it lets others work,
-// so it should do so now and then. It should tell how its answer grows.
+// or a status error. The query gets the read's turn as its context. It should await its turn
+// now and then, and report how its answer grows.
 func read[T any](ctx context.Context, r *Reads, what reading, query func(context.Context, growth) statemachine.Query) (T, error) {
 	began := time.Now()
 	answer, err := r.read(ctx, what, query)

@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -181,7 +182,7 @@ func (v patientView) Rows(after retention.Place) iter.Seq2[retention.Row, error]
 	return func(yield func(retention.Row, error) bool) {
 		for row, err := range v.View.Rows(after) {
 			if err == nil {
-				err = v.ctx.Err()
+				err = turns.Await(v.ctx)
 			}
 			if !yield(row, err) || err != nil {
 				return

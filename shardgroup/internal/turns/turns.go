@@ -22,8 +22,7 @@
 //
 // Each eighth turn goes to whoever came first, so that nobody waits for ever.
 //
-// A read asks for its next turn by looking at its context, which it does every few
-// rows.
+// A read asks for its next turn by calling AwaitTurn, which it does every few rows.
 package turns
 
 import (
@@ -128,7 +127,7 @@ func (t *Turns) mayBegin(k kind) bool {
 }
 
 // Read is the context of one read. Whoever works for the read, and only that one
-// goroutine, must call Err now and then: it returns when the read may go on.
+// goroutine, must call AwaitTurn now and then: it returns when the read may go on.
 type Read struct {
 	context.Context
 	turns   *Turns
@@ -186,8 +185,31 @@ func (r *Read) Spent() time.Duration {
 	return r.spent + r.turns.now().Sub(r.begun)
 }
 
-// Err is that of the context, or ErrSpent. It waits for the next turn if this one is over.
+// The state machine asserts this interface, which it cannot import.
+var _ interface{ AwaitTurn() error } = (*Read)(nil)
+
+// Err is the context's error, or ErrSpent. It never waits.
 func (r *Read) Err() error {
+	if err := r.Context.Err(); err != nil {
+		return err
+	}
+	if r.working && r.Spent() > r.allowed {
+		return ErrSpent
+	}
+	return nil
+}
+
+// Await is AwaitTurn if the context is a Read, and the context's Err otherwise.
+func Await(ctx context.Context) error {
+	if r, ok := ctx.(*Read); ok {
+		return r.AwaitTurn()
+	}
+	return ctx.Err()
+}
+
+// AwaitTurn waits for the next turn if this one is over. It returns the context's error, or ErrSpent. The state machine
+// finds this method by its name, so it must get the Read itself, and not a context derived from it.
+func (r *Read) AwaitTurn() error {
 	if err := r.Context.Err(); err != nil {
 		return err
 	}

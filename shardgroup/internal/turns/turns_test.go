@@ -57,7 +57,7 @@ func (m *machine) read(tenant, name string, cost time.Duration) {
 			m.mu.Unlock()
 			time.Sleep(step)
 			m.steps.Add(1)
-			if err := r.Err(); err != nil {
+			if err := r.AwaitTurn(); err != nil {
 				m.t.Error(err)
 				return
 			}
@@ -268,7 +268,7 @@ func TestTheTimeOfAReadIsBounded(t *testing.T) {
 					return
 				}
 				defer r.End()
-				for err = r.Err(); err == nil; err = r.Err() {
+				for err = r.AwaitTurn(); err == nil; err = r.AwaitTurn() {
 					time.Sleep(step)
 				}
 				if !errors.Is(err, ErrSpent) || r.Spent() < allowed || r.Spent() > allowed+2*step {
@@ -296,7 +296,7 @@ func TestPlacesOfWhoLeavesAreGivenAway(t *testing.T) {
 						return
 					}
 					defer r.End()
-					for done := time.Duration(0); done < cost && r.Err() == nil; done += step {
+					for done := time.Duration(0); done < cost && r.AwaitTurn() == nil; done += step {
 						time.Sleep(step)
 					}
 				})
