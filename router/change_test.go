@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
 )
@@ -28,6 +29,7 @@ func (c *fakeCluster) change(t testing.TB, edit func(*clusterv1.RangeMap)) {
 
 // A node is replaced by another one while requests run: none of them fails.
 func TestNodeIsReplaced(t *testing.T) {
+	slowtest.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 3)
 		c.watch("n1", "n2", "n3")

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/stats"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -66,6 +67,7 @@ func TestCompressedCalls(t *testing.T) {
 
 // A message that is small only as long as it is compressed is refused before it is unpacked.
 func TestCompressedBombs(t *testing.T) {
+	slowtest.Skip(t)
 	const limit = 8 << 20
 	public, err := ServerOptions(Options{MaxRequestBytes: limit}, nil, nil)
 	if err != nil {

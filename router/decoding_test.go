@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -159,6 +160,7 @@ func TestCostlyRequestIsRefusedUndecoded(t *testing.T) {
 
 // What is not the codec's keeps the code that gRPC gave it.
 func TestOtherErrorsOfReceivingStay(t *testing.T) {
+	slowtest.Skip(t)
 	c := newFakeCluster(t, 1, 1, 1)
 	registry := prometheus.NewRegistry()
 	r, err := New(Options{}, c, c.seeds, nil, registry)

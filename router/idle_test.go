@@ -9,11 +9,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // Clients keep one connection for hours and often say nothing for long. Closing it under them
 // costs no call, also if one begins at that very moment.
 func TestIdleConnectionsCloseUnnoticed(t *testing.T) {
+	slowtest.Skip(t)
 	const idle = 4 * time.Millisecond
 	c := newFakeCluster(t, 1, 1, 1)
 	options := Options{MaxConnectionIdle: idle}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -85,6 +86,7 @@ func workUntil(t *testing.T, r *Router, end time.Time) {
 // A job cannot cost less than a quarter of an entry here, since a poll has four slots. On top of that come about two
 // entries whenever a worker changes groups, which happens a little more often among more groups.
 func TestJobsCostAboutTheSameInMoreGroups(t *testing.T) {
+	slowtest.Skip(t)
 	for _, cluster := range []struct {
 		groups, routers int
 		most            float64

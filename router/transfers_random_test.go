@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -173,6 +174,7 @@ func (u *turmoil) step(t testing.TB) {
 // Every query finds each datum once, whatever happens between its reads: ranges of
 // streams, tenants and parts of them split and move, too.
 func TestQueriesFindAllDataOnce(t *testing.T) {
+	slowtest.Skip(t)
 	again, spent := 0.0, 0
 	for seed := range uint64(60) {
 		u := newTurmoil(t, seed)

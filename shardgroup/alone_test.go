@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zaptest"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/transport"
@@ -16,6 +17,7 @@ import (
 // A cluster of one node serves without waiting for elections, here of 15 s at least:
 // when it is new, and when it starts again with a log to replay.
 func TestAloneDoesNotWaitForElections(t *testing.T) {
+	slowtest.Skip(t)
 	dir := t.TempDir()
 	for start := range uint64(3) {
 		log := zaptest.NewLogger(t)

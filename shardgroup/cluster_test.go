@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -36,6 +37,7 @@ func found(t testing.TB, size, groups int, rtt time.Duration) *Cluster {
 // foundWith is found with options changed on each node.
 func foundWith(t testing.TB, size, groups int, rtt time.Duration, change func(*shardgroup.Options)) *Cluster {
 	t.Helper()
+	slowtest.Skip(t)
 	layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: groups, CreatedAt: time.Now().UnixNano()}
 	for range size {
 		layout.Nodes = append(layout.Nodes, &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: freeAddress(t), State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat})

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -64,6 +65,7 @@ func quick() schedule.Config {
 // leaders: each source is replaced once, queries find it once at any moment, no
 // token is handed out twice, and all replicas end in the same state.
 func TestFleet(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // it waits, most of its time
 	seed := *fleetSeed
 	if seed == 0 {

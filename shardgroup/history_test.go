@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -112,6 +113,7 @@ const unknown = -1
 // A read on any replica sees every write that was acknowledged before it began,
 // while leadership moves and nodes stop and come back.
 func TestReadsAreLinearizable(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // it waits, most of its time
 	c := found(t, 3, 1, 10*time.Millisecond)
 	m := rangeMapSoon(t, c.node(0))

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -317,6 +318,7 @@ func TestNodeAnswersBadRequests(t *testing.T) {
 }
 
 func TestNodeRefusesForeignData(t *testing.T) {
+	slowtest.Skip(t)
 	ours, theirs := t.TempDir(), t.TempDir()
 	closeNode(t, open(t, ours))
 	closeNode(t, open(t, theirs))

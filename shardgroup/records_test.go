@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zaptest"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -68,6 +69,7 @@ func (r *recorded) add() uint64 {
 // The log's part that a start reads, and the part behind it that it keeps for others, are
 // bounded by bytes.
 func TestRecordsAreMadeInRounds(t *testing.T) {
+	slowtest.Skip(t)
 	const every, rounds = 64 << 10, 12
 	r := newRecorded(t, every)
 	var records []uint64
@@ -93,6 +95,7 @@ func TestRecordsAreMadeInRounds(t *testing.T) {
 
 // A round that fails is made up for by the next one.
 func TestFailedRoundIsRepeated(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // it waits, most of its time
 	const every = 64 << 20
 	r := newRecorded(t, every)
@@ -120,6 +123,7 @@ func TestFailedRoundIsRepeated(t *testing.T) {
 
 // However short a node lives each time, what a start reads and what it stores of the log stay bounded.
 func TestRestartsLeaveNoLogBehind(t *testing.T) {
+	slowtest.Skip(t)
 	const every, lives = 64 << 10, 8
 	r := newRecorded(t, every)
 	for range lives {

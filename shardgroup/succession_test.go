@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -88,6 +89,7 @@ func (b *recordReads) Get(ctx context.Context, name string, limit int64) ([]byte
 }
 
 func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	node, m, clock := openAt(t, nil)
 	bucket, service := &recordReads{Bucket: openBucket(t)}, node.Service()

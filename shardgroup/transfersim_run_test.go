@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -60,6 +61,7 @@ func simulate(t testing.TB, store *simStore, seed uint64, ablation string) (stat
 // Whatever is lost, late, repeated, crashed or split: each query finds each datum
 // once, and in the end all that was issued is accepted and finished.
 func TestTransfersSimulated(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	var mu sync.Mutex
 	var total simStats
@@ -140,6 +142,7 @@ func TestTransfersRegressions(t *testing.T) {
 
 // Each rule is needed: without it some seed fails, and says so.
 func TestTransfersNeedEachRule(t *testing.T) {
+	slowtest.Skip(t)
 	for _, rule := range []struct{ ablation, want string }{
 		{"no lower bound", "found"}, {"no upper bound", "found"}, {"hide nothing", "found"}, {"ack what was sent", ""},
 		{"read before the fence", "found 0 times"},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
@@ -183,6 +184,7 @@ func indexed(t *testing.T, r *replica) []string {
 // beside adds and repeats: each is applied as a whole or changes nothing, and the
 // tables, the views and the index are at any time what the model says.
 func TestCompactionAgainstModel(t *testing.T) {
+	slowtest.Skip(t)
 	seeds := uint64(8)
 	if testing.Short() {
 		seeds = 2

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -156,6 +157,7 @@ func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
 
 // A deletion of many shards takes several commands, and each is short.
 func TestDeletionInParts(t *testing.T) {
+	slowtest.Skip(t)
 	r := newReplica(t)
 	r.apply(initCommand())
 	for n := range 1200 {

@@ -16,6 +16,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -69,6 +70,7 @@ func claim(node string, term uint64) *raftlogv1.Command {
 }
 
 func TestDeterministic(t *testing.T) {
+	slowtest.Skip(t)
 	t.Run("adds", func(t *testing.T) { testDeterministic(t, statemachine.NewData, history(t)) })
 	t.Run("ranges", func(t *testing.T) { testDeterministic(t, statemachine.NewData, rangeChanges(t)) })
 	t.Run("transfers", func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
@@ -247,6 +248,7 @@ func TestDeletedTenantsStayUnknown(t *testing.T) {
 
 // What waits leaves the queue, of however many partitions at once.
 func TestDeletionOfALongQueue(t *testing.T) {
+	slowtest.Skip(t)
 	r := newReplica(t)
 	r.apply(initCommand())
 	var entry raftlogv1.Entry

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -319,6 +320,7 @@ func small(bytes int) func(*kv.DB, *statemachine.Cache) *statemachine.Machine {
 // caches of any size, readers beside the writer, crashes, and snapshots that
 // leap ahead.
 func TestMixedHistories(t *testing.T) {
+	slowtest.Skip(t)
 	steps := 250
 	if testing.Short() {
 		steps = 80

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/selector"
@@ -284,6 +285,7 @@ func randomRequest(random *rand.Rand) request {
 // The machine agrees with the model on every question, also after a crash and
 // a snapshot.
 func TestAgainstModel(t *testing.T) {
+	slowtest.Skip(t)
 	seeds := uint64(12)
 	if testing.Short() {
 		seeds = 3

@@ -3,6 +3,7 @@ package statemachine_test
 import (
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
@@ -11,6 +12,7 @@ import (
 // A copy that begins after another one may find all of its rows out of date. They go in several
 // commands, and none is passed over.
 func TestOldCopiesGoInPieces(t *testing.T) {
+	slowtest.Skip(t)
 	e := newExchange(t, 1, layouts["two groups"])
 	for range 1000 {
 		e.add(1)

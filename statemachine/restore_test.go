@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -109,6 +110,7 @@ func (r *replica) meaning() (lines []string) {
 
 // States of all kinds come back, those in the middle of jobs, transfers, deletions and moves among them.
 func TestGroupsAreRestored(t *testing.T) {
+	slowtest.Skip(t)
 	kinds := map[string]bool{}
 	for _, log := range [][]*raftlogv1.Entry{history(t), decisions(t, inTurn...), transfers(t, inTurn...), moved(t)} {
 		source := newReplica(t)
@@ -188,6 +190,7 @@ func TestYieldingTombstonesAreNotSaved(t *testing.T) {
 
 // However entries are batched, replicas meet the same state at a mark.
 func TestDigestsAtAMark(t *testing.T) {
+	slowtest.Skip(t)
 	mark := []byte(strings.Repeat("m", 16))
 	for _, log := range [][]*raftlogv1.Entry{history(t), decisions(t, inTurn...), transfers(t, inTurn...), moved(t), restores(t)} {
 		at := len(log) * 3 / 4

@@ -12,6 +12,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -75,6 +76,7 @@ func withTransfers(t *testing.T, fn func(*kv.Tx) error) {
 // Each row of a transfer that is lost, or wrong, is reported, by the invariant
 // that it breaks.
 func TestCheckTransfers(t *testing.T) {
+	slowtest.Skip(t)
 	faults := func(tx *kv.Tx) string {
 		var found []string
 		if err := Check(t.Context(), tx, func(fault error) { found = append(found, fault.Error()) }); err != nil {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -313,6 +314,7 @@ func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 // A transfer that comes before a deletion of many shards waits until all are gone: each
 // attempt is short.
 func TestDelayedDeletionInParts(t *testing.T) {
+	slowtest.Skip(t)
 	const until = 5000 * partitionMillis
 	b := claimed(t)
 	for n := range deletionShards + 100 {

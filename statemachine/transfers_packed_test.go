@@ -7,12 +7,14 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Blocks that wait are found like all others: by tenant, time and labels, wherever they wait.
 func TestWaitingBlocksAgainstModel(t *testing.T) {
+	slowtest.Skip(t)
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 11))
@@ -44,6 +46,7 @@ func TestWaitingBlocksAgainstModel(t *testing.T) {
 // A deletion changes so many packed transfers in a command, and takes the others in the next
 // ones. Younger blocks stay, and so do all transfers.
 func TestDeletionOfManyPackedTransfers(t *testing.T) {
+	slowtest.Skip(t)
 	const count, until = deletionShards + 100, 20*partitionMillis + 500
 	r := claimed(t, packing...)
 	var young []string

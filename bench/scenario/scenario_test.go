@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var small = generate.Settings{Seed: 3, Blocks: 400, Days: 0.5}
@@ -70,6 +71,7 @@ func TestRightAnswers(t *testing.T) {
 }
 
 func TestWrongAnswers(t *testing.T) {
+	slowtest.Skip(t)
 	for b, want := range map[bug]string{lose: "lost, as [", twice: "1 too many, as [", stray: "1 too many, as [01M80E7JAR10CSPS1GYJMT6K45]", other: "1 different, as [", noLabels: "digest"} {
 		t.Run(string(b), func(t *testing.T) {
 			session, g := loaded(t, b, small)
@@ -92,6 +94,7 @@ func TestWrongAnswers(t *testing.T) {
 
 // Questions while others write: what was acknowledged before must be there.
 func TestMixed(t *testing.T) {
+	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, flaky: false, restless: true, twice: true, lastTwice: true, lastOther: true} {
 		t.Run(string(b), func(t *testing.T) {
 			session, g := loaded(t, b, small)
@@ -125,6 +128,7 @@ func TestMixed(t *testing.T) {
 
 // Each time the blocks that are there when it begins are the base of all checks.
 func TestMixedAgain(t *testing.T) {
+	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, twice: true} {
 		t.Run(string(b), func(t *testing.T) {
 			session, g := loaded(t, b, small)
@@ -156,6 +160,7 @@ func TestMixedAgain(t *testing.T) {
 }
 
 func TestCompaction(t *testing.T) {
+	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, cleanup: false, forget: true, keep: true} {
 		for _, shape := range []generate.Shape{generate.Standard, generate.Real} {
 			t.Run(string(b)+" "+string(shape), func(t *testing.T) {

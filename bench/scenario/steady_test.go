@@ -9,10 +9,12 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // Small queries notice data that compaction lost or doubled, and accept what it only joined.
 func TestSmallQueriesCheckCompactedData(t *testing.T) {
+	slowtest.Skip(t)
 	for b, wrong := range map[bug]bool{none: false, forget: true, keep: true} {
 		session, _ := newSession(t, b, generate.Settings{Seed: 3, Blocks: 400, Days: 0.04})
 		session.Track()

@@ -8,6 +8,7 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/internal/engine"
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func generator(t *testing.T, blocks uint64) *generate.Generator {
@@ -22,6 +23,7 @@ func generator(t *testing.T, blocks uint64) *generate.Generator {
 
 // TestEngines measures a little over each engine: all answers are right, and all are asked the same.
 func TestEngines(t *testing.T) {
+	slowtest.Skip(t)
 	const blocks = 400
 	digests := map[string]string{}
 	for _, name := range engine.Names() {

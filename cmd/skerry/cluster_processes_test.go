@@ -20,6 +20,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // process is a server command as a process of its own, with addresses that are
@@ -54,6 +55,7 @@ func (b *lockedBuffer) String() string {
 
 // newNode prepares a node on an address of its own.
 func newNode(t *testing.T, dir string, host int, more ...string) *process {
+	slowtest.Skip(t)
 	ip := hostIP(host)
 	p := &process{t: t, node: addresstest.Free(t, ip), grpc: addresstest.Free(t, ip), http: addresstest.Free(t, ip)}
 	p.args = append([]string{"node", "-data-dir", dir, "-node.address", p.node, "-grpc.address", p.grpc, "-http.address", p.http,

@@ -16,12 +16,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // benchResult runs a command that measures, and returns what it writes and keeps.
 func benchResult(t *testing.T, args ...string) (string, *result.File) {
 	t.Helper()
+	slowtest.Skip(t)
 	path := filepath.Join(t.TempDir(), "result.json")
 	out, err := exec.Command("skerry", append(append([]string{"bench"}, args...), "-out", path)...).CombinedOutput()
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // ownNetworkVariable is set for a test process that runs in a network namespace of its own.
@@ -27,6 +29,7 @@ func hostIP(host int) string {
 // differently there: a router's public port does not serve operators. The test is run by a second process, in a network
 // namespace that has no connection to anything. If there can be none, the test runs on loopback, and counts as skipped.
 func offLoopback(t *testing.T, test func(*testing.T)) {
+	slowtest.Skip(t)
 	if os.Getenv(ownNetworkVariable) != "" {
 		if err := configureNetwork(); err != nil {
 			t.Skip(noNetwork, err)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/commands/routertest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func TestMain(m *testing.M) {
@@ -19,6 +20,7 @@ func TestMain(m *testing.M) {
 // $OLD one that knows no commands about the cluster, $WELL one without findings,
 // $HOSTILE one whose tenants have names that shells might obey.
 func TestScripts(t *testing.T) {
+	slowtest.Skip(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -60,6 +61,7 @@ func serveArgs(t *testing.T, dir string) []string {
 // startServe returns when the server says that it is ready.
 func startServe(t *testing.T, dir string, more ...string) *serverProcess {
 	t.Helper()
+	slowtest.Skip(t)
 	s := &serverProcess{t: t, exited: make(chan error, 1), command: exec.Command("skerry", append(serveArgs(t, dir), more...)...)}
 	s.command.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=10")
 	s.command.Stderr = &s.stderr

@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // TestAblations: the simulation notices a planner without one of its rules.
 func TestAblations(t *testing.T) {
+	slowtest.Skip(t)
 	without := func(drop func(placement.Action) bool) planFunc {
 		return func(p placement.Picture, c placement.Config) ([]placement.Action, []string) {
 			actions, notes := placement.Plan(p, c)
@@ -128,6 +130,7 @@ func restless(p placement.Picture, c placement.Config) ([]placement.Action, []st
 
 // TestSimulationMeetsEverything: every kind of action is taken in the runs.
 func TestSimulationMeetsEverything(t *testing.T) {
+	slowtest.Skip(t)
 	done := map[placement.Kind]int{}
 	for seed := range uint64(30) {
 		s, err := run(seed, placement.Plan)

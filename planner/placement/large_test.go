@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/placement"
 	"github.com/skerrydb/skerry/planner/placement/drawing"
 )
@@ -30,6 +31,7 @@ func large(t testing.TB, nodes, groups int, words func(node int) string) placeme
 // A plan is made every second, for up to 4,096 groups on 1,000 nodes: it must not look at each node
 // for each group. What it allocates is a measure of its steps.
 func TestPlansOfLargeClusters(t *testing.T) {
+	slowtest.Skip(t)
 	const groups = 400
 	for name, words := range map[string]func(int) string{
 		"rest": func(int) string { return "" },

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -236,6 +237,7 @@ func (s *cluster) describe() string {
 }
 
 func TestSimulation(t *testing.T) {
+	slowtest.Skip(t)
 	if *seed != 0 {
 		if _, err := run(*seed, placement.Plan); err != nil {
 			t.Fatal(err)

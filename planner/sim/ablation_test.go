@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
@@ -15,6 +16,7 @@ import (
 // TestInvariantsCanFail breaks the planner in one way after the other. Each must be
 // noticed, by the invariant that is there for it.
 func TestInvariantsCanFail(t *testing.T) {
+	slowtest.Skip(t)
 	for _, c := range []struct {
 		name string
 		// How a violation begins.

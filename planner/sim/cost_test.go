@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
@@ -70,6 +71,7 @@ func queued(n int, s shape) (*Tables, schedule.Config, planner.Time) {
 // with 1,000, whatever they are; and for each job no more than its blocks, the next
 // one, its key, and its tombstones.
 func TestCost(t *testing.T) {
+	slowtest.Skip(t)
 	counts := []int{1_000, 100_000, 1_000_000}
 	if testing.Short() {
 		counts = counts[:2]
@@ -115,6 +117,7 @@ func costOf(t *testing.T, tables *Tables, config schedule.Config, now planner.Ti
 // TestCostOfBlockedStreams demands that streams with a full outbox, many as they
 // may be, are passed over within a bound.
 func TestCostOfBlockedStreams(t *testing.T) {
+	slowtest.Skip(t)
 	config := schedule.Defaults()
 	tables := NewTables(config.Compaction.Levels)
 	for i := range 3 * config.Compaction.SkipsMax {

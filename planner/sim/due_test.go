@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
 )
@@ -11,6 +12,7 @@ import (
 // Routers offer slots only to groups that count due work. Work that the count misses would never be done, and work that
 // it invents would draw empty offers. So the count must agree with a poll in every state that a fleet reaches.
 func TestDueWorkIsWhatAPollWouldDo(t *testing.T) {
+	slowtest.Skip(t)
 	const limit = 4
 	check := func(view schedule.View, config schedule.Config, now planner.Time) error {
 		due, err := schedule.CountDue(view, config, now, limit)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
@@ -53,6 +54,7 @@ func day(segmentsPerSecond float64) (made map[uint32]int, err error) {
 
 // docs/sizing.md calculates with these blocks a day, for a tenant in each shard.
 func TestBlocksOfADay(t *testing.T) {
+	slowtest.Skip(t)
 	final := uint32(len(compaction.Defaults().Levels))
 	for segmentsPerSecond, page := range map[float64]struct{ stay, made int }{
 		0.5: {24, 2_670},

@@ -6,12 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/retention"
 )
 
 // TestRetentionUnderWrongClocks has the clocks of all nodes step ahead and back between
 // sweeps, by seconds to years. Nothing goes more than a leap before its time.
 func TestRetentionUnderWrongClocks(t *testing.T) {
+	slowtest.Skip(t)
 	removed, asked := 0, 0
 	for s := range *seeds {
 		r, a, err := sweepsByWrongClocks(s+1, true)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 )
@@ -24,6 +25,7 @@ func TestRetentionSweeps(t *testing.T) {
 
 // TestRetentionRulesCanFail breaks what a sweep sees. Each must be noticed.
 func TestRetentionRulesCanFail(t *testing.T) {
+	slowtest.Skip(t)
 	for _, c := range []struct {
 		want string
 		view func(*shards) retention.View

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
 )
@@ -21,6 +22,7 @@ func options(seed uint64) Options {
 
 // TestFleet runs the planner through many bad days.
 func TestFleet(t *testing.T) {
+	slowtest.Skip(t)
 	if *seed != 0 {
 		if err := Run(options(*seed)); err != nil {
 			t.Fatal(err)
@@ -67,6 +69,7 @@ func TestFleetRepeats(t *testing.T) {
 // TestFleetMeetsEverything demands that the simulation is worth something: that all
 // kinds of decisions and refusals occur.
 func TestFleetMeetsEverything(t *testing.T) {
+	slowtest.Skip(t)
 	met := map[planner.Code]int{}
 	stale := 0
 	for s := range uint64(100) {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
@@ -55,6 +56,7 @@ func realBlocks(t testing.TB, file string) (blocks [][]byte) {
 
 // The largest messages that servers accept, full of real blocks.
 func TestOrdinaryMessagesPass(t *testing.T) {
+	slowtest.Skip(t)
 	for _, file := range []string{"L0.pb", "L2.pb"} {
 		var blocks []byte
 		big := &metastorev1.BlockMeta{}
@@ -90,6 +92,7 @@ func TestOrdinaryMessagesPass(t *testing.T) {
 
 // Small on the wire, large in memory: refused before anything is allocated.
 func TestCostlyMessagesAreRefused(t *testing.T) {
+	slowtest.Skip(t)
 	for name, test := range map[string]struct {
 		data    []byte
 		message proto.Message
@@ -122,6 +125,7 @@ func TestCostlyMessagesAreRefused(t *testing.T) {
 // The estimate is what a decoded message takes: never much less, and no more
 // than growing slices explain.
 func TestEstimateIsTheCost(t *testing.T) {
+	slowtest.Skip(t)
 	inBlock := func(b []byte) []byte { return record(1, b) }
 	whole := func(b []byte) []byte { return b }
 	for name, test := range map[string]struct {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/stats"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -71,6 +72,7 @@ func (s sends) HandleRPC(_ context.Context, event stats.RPCStats) {
 }
 
 func TestMemoryIsHeldUntilTheAnswerWasSent(t *testing.T) {
+	slowtest.Skip(t)
 	memory := NewMemory(1 << 30)
 	sent := make(sends, 1)
 	server := grpc.NewServer(grpc.ForceServerCodecV2(Codec{}), grpc.ChainUnaryInterceptor(memory.Unary),

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/shardgroup/dlq"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -78,6 +79,7 @@ func TestShow(t *testing.T) {
 }
 
 func TestRetryAndPurge(t *testing.T) {
+	slowtest.Skip(t)
 	b := newBench(t)
 	f := dlq.Folders{Bucket: b.bucket}
 	var keys []string

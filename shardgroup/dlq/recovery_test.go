@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup/dlq"
@@ -584,6 +585,7 @@ func TestBytesAreBounded(t *testing.T) {
 // Whatever fails and whoever leads, each good entry is added and goes, and none is
 // lost on the way.
 func TestNothingIsLost(t *testing.T) {
+	slowtest.Skip(t)
 	b := newBench(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	b.bucket.set(func(_ context.Context, _, name string) error {

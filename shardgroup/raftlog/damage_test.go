@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
@@ -231,6 +232,7 @@ func (r *reuse) tear(size int) {
 
 // A header lies on two pages, of which any may reach the disk: a new mark must not get the rest of an old record.
 func TestTornRecordsReviveNoOldOnes(t *testing.T) {
+	slowtest.Skip(t)
 	for before := range headerBytes + 1 {
 		t.Run(fmt.Sprint(before), func(t *testing.T) {
 			newReuse(t, pageBytes-before, false).tear(2 * pageBytes)

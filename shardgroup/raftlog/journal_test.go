@@ -20,6 +20,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var smallSizes = journalSizes{first: 16 << 10, segment: 64 << 10, all: 200 << 10}
@@ -74,6 +76,7 @@ func (e *expected) clone() *expected {
 // The power fails at any operation on a file: of a save, of making a segment, of emptying one. Each replica is then as
 // before the step or as after it, and the log goes on from there.
 func TestPowerFailsAnywhere(t *testing.T) {
+	slowtest.Skip(t)
 	seeds := uint64(6)
 	if testing.Short() {
 		seeds = 1

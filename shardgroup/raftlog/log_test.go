@@ -16,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 const noLimit = 1 << 40
@@ -136,6 +138,7 @@ func differs(l *Log, of id, want *expected) error {
 // What was saved is there: after a clean end all of it, after a loss of power all
 // but commit indexes, which may be older ones.
 func TestSavedStays(t *testing.T) {
+	slowtest.Skip(t)
 	seeds := uint64(9)
 	if testing.Short() {
 		seeds = 3

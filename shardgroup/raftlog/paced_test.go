@@ -14,11 +14,14 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // A disk on which no table can be made is tried again, less and less often, and saves
 // go on as far as memory allows.
 func TestFailingFlushesArePaced(t *testing.T) {
+	slowtest.Skip(t)
 	const tries = 6 // pauses of 10, 20, 40, 80 and 160 ms
 	var mu sync.Mutex
 	var first, last time.Time

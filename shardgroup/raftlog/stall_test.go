@@ -10,11 +10,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // Dragonboat starts and removes replicas under a lock that its callback takes, too: a
 // save that has to wait for flushes must not wait for that lock as well.
 func TestStallsTakeNoLocks(t *testing.T) {
+	slowtest.Skip(t)
 	var mu sync.Mutex
 	callback := func(config.LogDBInfo) {
 		mu.Lock()

@@ -22,6 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // commandLog is a state machine that keeps all commands. To dragonboat it is on disk, so
@@ -204,6 +205,7 @@ func (m *member) has(command string) bool {
 // TestCluster runs a group of three over the transport and streams its state to a
 // fourth replica.
 func TestCluster(t *testing.T) {
+	slowtest.Skip(t)
 	ca := newAuthority(t)
 	for name, optionsOf := range map[string]func(id uint64) Options{
 		"plain": func(id uint64) Options {
@@ -260,6 +262,7 @@ func TestCluster(t *testing.T) {
 
 // TestPartition: a leader that a fault cuts off is replaced, and comes back.
 func TestPartition(t *testing.T) {
+	slowtest.Skip(t)
 	members := startMembers(t, 3, func(uint64) Options { return Options{} })
 	members[0].propose(t, []byte("before"))
 	var leader *member

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -337,6 +338,7 @@ func TestReadersBesideTheWriter(t *testing.T) {
 
 // A stream's label sets take some 45 bytes each. While they fit, no add reads them again.
 func TestLabelSetsOfStreamsStayInMemory(t *testing.T) {
+	slowtest.Skip(t)
 	const segments, sets = 100, 400
 	for limit, stay := range map[int]bool{60 * segments * sets: true, 20 * segments * sets: false} {
 		cache := index.NewCache(limit)

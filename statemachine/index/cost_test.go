@@ -5,12 +5,14 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
 // Many tenants with a block or two each are the dearest for the bytes that they hold: the cache must
 // say what they take, since its bound is part of what a node's memory is divided into.
 func TestCacheKnowsItsSize(t *testing.T) {
+	slowtest.Skip(t)
 	const tenants = 3000
 	for _, blocks := range []int{1, 3} {
 		s := newStore(t, 1<<30)

@@ -13,6 +13,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/proto/selector"
@@ -255,6 +256,7 @@ func (s *store) change(t testing.TB, fn func(*index.Writer) error) {
 // snapshots; and the index stays consistent in itself. Writers that remember
 // nothing from one transaction to the next leave the same rows.
 func TestAgainstModel(t *testing.T) {
+	slowtest.Skip(t)
 	rounds := 36
 	if testing.Short() {
 		rounds = 5

@@ -12,6 +12,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // crashCommit makes commit number n: some puts, a delete, and now and then a bucket dropped and
@@ -64,6 +66,7 @@ func crashStates(t *testing.T, commits int) []string {
 // TestCrashLeavesPrefix crashes at random moments, with random parts of what was not synced: each
 // namespace must be at the state after some commit, not before the last one synced.
 func TestCrashLeavesPrefix(t *testing.T) {
+	slowtest.Skip(t)
 	const namespaces, commits = 3, 120
 	states := crashStates(t, commits)
 	for _, mode := range []Durability{NoWAL, WALNoSync, WALSync} {

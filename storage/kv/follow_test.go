@@ -6,11 +6,14 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // A follower that keeps books has the same rows as the store, whatever a transaction did, and may
 // read it meanwhile.
 func TestFollow(t *testing.T) {
+	slowtest.Skip(t)
 	for seed := range uint64(4) {
 		db := testDB(t)
 		random := rand.New(rand.NewPCG(seed, 1))

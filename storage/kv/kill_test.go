@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var killRounds = flag.Int("kv.kills", 5, "how often TestKill kills a process, for each durability")
@@ -67,6 +69,7 @@ func killedMain() {
 // with WALSync every commit that returned is there, in all modes each namespace is at the state
 // after some commit, not before the last one known to be durable, and the next round goes on from there.
 func TestKill(t *testing.T) {
+	slowtest.Skip(t)
 	states := crashStates(t, killCommitsMax)
 	// A kill can come before anything reached the disk; not always.
 	found := false

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // plant writes a small tree: nested buckets, odd names, sequences, an empty value.
@@ -42,6 +44,7 @@ func streamOf(t testing.TB, db *DB) []byte {
 }
 
 func TestRestoreRoundTrip(t *testing.T) {
+	slowtest.Skip(t)
 	for _, mode := range []Durability{NoWAL, WALNoSync, WALSync} {
 		for _, dirty := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s dirty %t", mode, dirty), func(t *testing.T) {
@@ -176,6 +179,7 @@ func (r *failingReader) Read(p []byte) (int, error) {
 
 // TestRestoreAmongWriters restores one namespace while others commit, and takes streams meanwhile.
 func TestRestoreAmongWriters(t *testing.T) {
+	slowtest.Skip(t)
 	e := testEngine(t, vfs.NewMem(), EngineOptions{MemTableBytes: 256 << 10})
 	src := namespaceDB(t, e, 100)
 	fill(t, src, "data", 2000, 100)

@@ -3,6 +3,7 @@ package kv
 import (
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/storage/kv/boltrows"
 )
 
@@ -24,6 +25,7 @@ func openTestEngine(dir string, real func() string, opts EngineOptions) (*Engine
 // TestOverBolt repeats over bbolt the tests that are about buckets, cursors and transactions, and not about
 // Pebble's files. Rows there have keys of 32 KB at most, with their whole path: TestLargeValues has longer ones.
 func TestOverBolt(t *testing.T) {
+	slowtest.Skip(t)
 	overBolt = true
 	defer func() { overBolt = false }()
 	for name, test := range map[string]func(*testing.T){

@@ -13,6 +13,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func TestZeroDB(t *testing.T) {
@@ -29,6 +31,7 @@ func TestZeroDB(t *testing.T) {
 }
 
 func TestOpenManyAtOnce(t *testing.T) {
+	slowtest.Skip(t)
 	path := filepath.Join(t.TempDir(), "db")
 	var wg sync.WaitGroup
 	for range 30 {

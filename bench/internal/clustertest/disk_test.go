@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func newDisk(t *testing.T) *Disk {
@@ -36,6 +38,7 @@ func must(t *testing.T, errs ...error) {
 }
 
 func TestDiskFull(t *testing.T) {
+	slowtest.Skip(t)
 	d := newDisk(t)
 	must(t, d.Fill(1<<20))
 	if free, err := d.Free(); err != nil || free > 2<<20 {
@@ -53,6 +56,7 @@ func TestDiskFull(t *testing.T) {
 
 // Loss of power: what was synced is there, what was not is not.
 func TestDiskLosesPower(t *testing.T) {
+	slowtest.Skip(t)
 	d := newDisk(t)
 	file, err := os.Create(filepath.Join(d.Path, "synced"))
 	must(t, err)
@@ -71,6 +75,7 @@ func TestDiskLosesPower(t *testing.T) {
 
 // A disk that fails refuses everything, and has what it said it had synced.
 func TestDiskFails(t *testing.T) {
+	slowtest.Skip(t)
 	d := newDisk(t)
 	for round := range 20 {
 		file, err := os.Create(filepath.Join(d.Path, "synced"))
@@ -109,6 +114,7 @@ func TestDiskFails(t *testing.T) {
 const fallocKeepSize = 1 // FALLOC_FL_KEEP_SIZE
 
 func TestDiskIsSlow(t *testing.T) {
+	slowtest.Skip(t)
 	d := newDisk(t)
 	const by = 40 * time.Millisecond
 	file, err := os.Create(filepath.Join(d.Path, "file"))
@@ -130,6 +136,7 @@ func TestDiskIsSlow(t *testing.T) {
 }
 
 func TestDiskFreezes(t *testing.T) {
+	slowtest.Skip(t)
 	d := newDisk(t)
 	must(t, d.Freeze(), d.Freeze())
 	written := make(chan error)

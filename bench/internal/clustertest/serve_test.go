@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest/workload"
 	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var (
@@ -24,6 +25,7 @@ var (
 // binary is the command, built once.
 func binary(t *testing.T) string {
 	t.Helper()
+	slowtest.Skip(t)
 	path, err := built()
 	if err != nil {
 		t.Fatal(err)

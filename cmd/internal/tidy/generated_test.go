@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // All files of the generator end so: *_grpc.pb.go and *_vtproto.pb.go, too.
@@ -44,6 +46,7 @@ func current(fresh fs.FS) rule {
 }
 
 func TestGeneratedCodeIsCurrent(t *testing.T) {
+	slowtest.Skip(t)
 	dir, out := root(t), t.TempDir()
 	generate := exec.CommandContext(t.Context(), "go", "run", "./proto/internal/generate", "-out", out, "proto")
 	generate.Dir = dir

@@ -6,6 +6,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/internal/rebalance"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -14,6 +15,7 @@ var seeds = flag.Uint64("seeds", 100, "random clusters")
 
 // Invariant ExcessFalls: whatever the cluster, a plan that was carried out leaves what it foretold, and nothing to plan.
 func TestNothingIsLeftAfterAPlan(t *testing.T) {
+	slowtest.Skip(t)
 	planned := uint64(0)
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

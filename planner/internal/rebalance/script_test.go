@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/internal/rebalance"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -21,6 +22,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 
 // TestScripts runs testdata/*.txt: paragraphs of commands, "----", and what they print. See script.do for the commands.
 func TestScripts(t *testing.T) {
+	slowtest.Skip(t)
 	names, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(names) == 0 {
 		t.Fatal("no scripts", err)

@@ -23,6 +23,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
@@ -165,6 +166,7 @@ func until(t *testing.T, what string, met func(context.Context) bool) {
 // A group's snapshot cannot be sent, again and again. Another group needs the same two
 // nodes for each write: none of its messages is held back.
 func TestFailedSnapshotsHoldUpNoOtherGroup(t *testing.T) {
+	slowtest.Skip(t)
 	sites := startSites(t, 2)
 	from, to := sites[0], sites[1]
 	for i, s := range sites {

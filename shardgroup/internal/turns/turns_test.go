@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // machine has reads that take time, and writes if it is busy.
@@ -96,6 +98,7 @@ func TestLongReadsLeaveProcessorsToWrites(t *testing.T) {
 }
 
 func TestShortReadsPassLongOnes(t *testing.T) {
+	slowtest.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 2, true)
 		for i := range 100 {
@@ -158,6 +161,7 @@ func TestLongReadsYield(t *testing.T) {
 }
 
 func TestTenantsShareAlike(t *testing.T) {
+	slowtest.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 2, true)
 		for i := range 60 {
@@ -198,6 +202,7 @@ func TestReadsMayWaitForTheDiskTogether(t *testing.T) {
 
 // Who takes little while there is room for all is not owed all of it later.
 func TestNobodySavesUpTime(t *testing.T) {
+	slowtest.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 16, true)
 		for i := range 10 {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var (
@@ -42,6 +44,7 @@ func (m *model) fault(s *modelState) string {
 // Whatever is lost, late, repeated or out of order, and whoever stops: one group at most takes
 // writes, reads find the last write, and the range can be used again.
 func TestMovesHold(t *testing.T) {
+	slowtest.Skip(t)
 	models := []*model{
 		{moves: 1, copies: 2, writes: 2},
 		{moves: 2, copies: 2},
@@ -65,6 +68,7 @@ func TestMovesHold(t *testing.T) {
 
 // What happens without each rule, and when senders break the protocol.
 func TestMovesNeedEachRule(t *testing.T) {
+	slowtest.Skip(t)
 	seen := map[Rule]bool{noRule: true}
 	for name, test := range map[string]struct {
 		without Rule

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 const (
@@ -29,10 +31,11 @@ var errNotThere = errors.New("the S3 server's source cannot be had")
 
 // Binary returns the path of an S3 server's binary. It is built once for each
 // version and kept in the user's cache folder, as build artefacts are. The test
-// is skipped where the source cannot be had, and in short mode where there is no
-// binary yet.
+// is skipped where the source cannot be had, and in short mode; with the race
+// detector short mode skips it only where there is no binary yet.
 func Binary(t testing.TB) string {
 	t.Helper()
+	slowtest.Skip(t)
 	path, err := binary(testing.Short())
 	switch {
 	case errors.Is(err, errNotThere):

@@ -8,6 +8,8 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	"pgregory.net/rapid"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func rules(v Violations) []string {
@@ -132,6 +134,7 @@ func (m *moments) interval() (begin, end int64) {
 
 // The linear checker and the general one agree about any history.
 func TestDataAgreesWithPorcupine(t *testing.T) {
+	slowtest.Skip(t) // under -short rapid draws too few histories
 	good, bad := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		calls := rapid.IntRange(1, 8).Draw(t, "calls")
@@ -169,6 +172,7 @@ func TestDataAgreesWithPorcupine(t *testing.T) {
 }
 
 func TestJobsAgreeWithPorcupine(t *testing.T) {
+	slowtest.Skip(t) // under -short rapid draws too few histories
 	good, bad := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		grants := rapid.IntRange(1, 4).Draw(t, "grants")
@@ -207,6 +211,7 @@ func TestJobsAgreeWithPorcupine(t *testing.T) {
 // A history of a million events is judged in seconds, and one wrong answer in
 // it is found.
 func TestLongHistory(t *testing.T) {
+	slowtest.Skip(t)
 	const data, window = 200_000, 64
 	random := rand.New(rand.NewPCG(1, 2))
 	d := &Data{}

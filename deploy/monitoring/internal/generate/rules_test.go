@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // Each alert has a case.
@@ -26,6 +28,7 @@ func TestCases(t *testing.T) {
 // promtool evaluates the rules as they are shipped. In each case the alerts named fire, and no others at any time. Cases
 // are clusters side by side, so none may raise or hide an alert of another.
 func TestRules(t *testing.T) {
+	slowtest.Skip(t)
 	if _, err := exec.LookPath("promtool"); err != nil {
 		t.Skip("promtool is not installed")
 	}
