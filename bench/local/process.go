@@ -7,13 +7,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
-	"os/exec"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/subprocess"
 )
 
 const (
@@ -25,7 +23,7 @@ const (
 // StopLimit is how long a process may take to stop.
 const StopLimit = time.Minute
 
-// process is one that is started again and again.
+// process is a server that is started again and again. Its errors quote the end of its standard error.
 type process struct {
 	executable string
 	args       []string
@@ -34,93 +32,62 @@ type process struct {
 	// Of its HTTP server, which says whether it is ready.
 	http string
 
-	command *exec.Cmd
-	exited  chan struct{} // closed once it ended
-	end     error
-	stderr  *tailBuffer
+	// It is nil before the start, and after stop or kill. It stays if the server ends by itself, so that stop reports why.
+	child  *subprocess.Process
+	stderr *tailBuffer
 }
 
 // start does not wait until the process is ready.
 func (p *process) start() error {
-	command := exec.Command(p.executable, p.args...)
-	command.Env = append(os.Environ(), p.env...)
 	p.stderr = &tailBuffer{}
-	command.Stderr = p.stderr
-	if err := command.Start(); err != nil {
-		return fmt.Errorf("start %s: %w", p.executable, err)
+	child := &subprocess.Process{
+		Name: p.executable, Path: p.executable, Args: p.args, Env: p.env, Stderr: p.stderr,
+		ReadyURL: "http://" + p.http + "/readyz", ReadyPoll: readyPoll,
 	}
-	exited := make(chan struct{})
-	p.command, p.exited, p.end = command, exited, nil
-	go func() {
-		p.end = command.Wait()
-		close(exited)
-	}()
+	if err := child.Start(); err != nil {
+		return err
+	}
+	p.child = child
 	return nil
 }
 
-func (p *process) running() bool { return p.command != nil }
+func (p *process) running() bool { return p.child != nil }
 
-func (p *process) pid() int { return p.command.Process.Pid }
+func (p *process) pid() int { return p.child.PID() }
 
 // ready waits until the process says that it is.
 func (p *process) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("not ready within %s", startLimit))
 	defer cancel()
-	for last := "no answer"; ; {
-		ok, said := p.readyNow(ctx)
-		if ok {
-			return nil
-		}
-		if said != "" {
-			last = said
-		}
-		select {
-		case <-p.exited:
-			p.command = nil
-			return fmt.Errorf("it ended before it was ready: %w: %s", errors.Join(p.end, errEarly), p.stderr.text())
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %s: %s", context.Cause(ctx), last, p.stderr.text())
-		case <-time.After(readyPoll):
-		}
+	child := p.child
+	err := child.AwaitReady(ctx)
+	switch {
+	case err == nil:
+		return nil
+	case child.Running():
+		return fmt.Errorf("%w: %s", err, p.stderr.text())
 	}
+	p.child = nil
+	return fmt.Errorf("it ended before it was ready: %w: %s", errors.Join(child.End(), errEarly), p.stderr.text())
 }
 
 var errEarly = errors.New("nobody asked it to")
-
-func (p *process) readyNow(ctx context.Context) (ok bool, said string) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.http+"/readyz", nil)
-	if err != nil {
-		return false, err.Error()
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return false, ""
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, 1<<10))
-	return err == nil && response.StatusCode == http.StatusOK, string(body)
-}
 
 // stop asks the process to stop; it is killed if it does not.
 func (p *process) stop() error {
 	if !p.running() {
 		return nil
 	}
-	if err := p.command.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	child := p.child
+	if err := child.Terminate(StopLimit); child.Running() && !errors.Is(err, os.ErrProcessDone) {
 		return errors.Join(err, p.kill())
 	}
-	select {
-	case <-p.exited:
-		p.command = nil
-		if p.end != nil {
-			return fmt.Errorf("it ended with %w: %s", p.end, p.stderr.text())
-		}
-		return nil
-	case <-time.After(StopLimit):
-		return errors.Join(fmt.Errorf("it did not stop within %s", StopLimit), p.kill())
+	<-child.Exited()
+	p.child = nil
+	if err := child.End(); err != nil {
+		return fmt.Errorf("it ended with %w: %s", err, p.stderr.text())
 	}
+	return nil
 }
 
 // kill ends the process as kill -9 does.
@@ -128,12 +95,8 @@ func (p *process) kill() error {
 	if !p.running() {
 		return nil
 	}
-	err := p.command.Process.Kill()
-	if err == nil || errors.Is(err, os.ErrProcessDone) {
-		<-p.exited
-		err = nil
-	}
-	p.command = nil
+	err := p.child.Kill()
+	p.child = nil
 	return err
 }
 

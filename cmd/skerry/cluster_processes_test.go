@@ -14,26 +14,25 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/internal/subprocess"
 )
 
 // process is a server command as a process of its own, with addresses that are
 // chosen beforehand, so that it can start again where it was.
 type process struct {
-	t       *testing.T
-	args    []string
-	node    string // node API; empty for a router
-	grpc    string // public API; empty for none
-	http    string
-	command *exec.Cmd
-	exited  chan error
-	output  lockedBuffer
+	t      *testing.T
+	args   []string
+	node   string // node API; empty for a router
+	grpc   string // public API; empty for none
+	http   string
+	child  *subprocess.Process
+	output lockedBuffer
 }
 
 type lockedBuffer struct {
@@ -71,16 +70,19 @@ func newRouter(t *testing.T, host int, join ...string) *process {
 	return p
 }
 
+// startSkerry starts the command as a process of its own.
+func startSkerry(t *testing.T, args []string, stdout, stderr io.Writer) *subprocess.Process {
+	t.Helper()
+	child := &subprocess.Process{Name: args[0], Path: "skerry", Args: args, Env: []string{"GORACE=atexit_sleep_ms=10"}, Stdout: stdout, Stderr: stderr}
+	if err := child.Start(); err != nil {
+		t.Fatal(err)
+	}
+	return child
+}
+
 func (p *process) start() {
 	p.t.Helper()
-	p.command, p.exited = exec.Command("skerry", p.args...), make(chan error, 1)
-	p.command.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=10")
-	p.command.Stdout, p.command.Stderr = &p.output, &p.output
-	if err := p.command.Start(); err != nil {
-		p.t.Fatal(err)
-	}
-	command, exited := p.command, p.exited
-	go func() { exited <- command.Wait() }()
+	p.child = startSkerry(p.t, p.args, &p.output, &p.output)
 	p.t.Cleanup(func() {
 		p.kill()
 		if p.t.Failed() {
@@ -90,25 +92,15 @@ func (p *process) start() {
 }
 
 func (p *process) kill() {
-	if err := p.command.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.child.Kill(); err != nil {
 		p.t.Error(err)
 	}
-	p.exited <- <-p.exited
 }
 
 func (p *process) stop() {
 	p.t.Helper()
-	if err := p.command.Process.Signal(syscall.SIGTERM); err != nil {
-		p.t.Fatal(err)
-	}
-	select {
-	case err := <-p.exited:
-		if err != nil {
-			p.t.Errorf("stopped with %v", err)
-		}
-		p.exited <- err
-	case <-time.After(20 * time.Second):
-		p.t.Fatal("did not stop within 20 s")
+	if err := p.child.Terminate(20 * time.Second); err != nil {
+		p.t.Fatalf("stop: %v", err)
 	}
 }
 

@@ -26,9 +26,8 @@ func TestRemovedNodeJoinsAgain(t *testing.T) {
 	ends := func(what string) {
 		t.Helper()
 		select {
-		case err := <-second.exited:
-			second.exited <- err
-			if err != nil {
+		case <-second.child.Exited():
+			if err := second.child.End(); err != nil {
 				t.Fatalf("%s it ends with %v", what, err)
 			}
 		case <-time.After(time.Minute):

@@ -22,7 +22,7 @@ import (
 // residentPeak returns the most memory that the server ever had, in bytes.
 func (s *serverProcess) residentPeak() uint64 {
 	s.t.Helper()
-	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.command.Process.Pid))
+	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.child.PID()))
 	if err != nil {
 		s.t.Skipf("no /proc here: %v", err)
 	}

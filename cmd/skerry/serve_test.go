@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -13,7 +12,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -25,6 +23,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/internal/subprocess"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -38,12 +37,11 @@ type serverProcess struct {
 	metastorev1.CompactionServiceClient
 	admin adminv1.AdminServiceClient
 
-	t       *testing.T
-	command *exec.Cmd
-	stderr  bytes.Buffer
-	http    string
-	exited  chan error
-	conn    *grpc.ClientConn
+	t      *testing.T
+	child  *subprocess.Process
+	stderr lockedBuffer
+	http   string
+	conn   *grpc.ClientConn
 }
 
 var (
@@ -62,29 +60,15 @@ func serveArgs(t *testing.T, dir string) []string {
 func startServe(t *testing.T, dir string, more ...string) *serverProcess {
 	t.Helper()
 	slowtest.Skip(t)
-	s := &serverProcess{t: t, exited: make(chan error, 1), command: exec.Command("skerry", append(serveArgs(t, dir), more...)...)}
-	s.command.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=10")
-	s.command.Stderr = &s.stderr
-	stdout, err := s.command.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
+	s := &serverProcess{t: t}
+	var banner lockedBuffer
+	s.child = startSkerry(t, append(serveArgs(t, dir), more...), &banner, &s.stderr)
+	for s.child.Running() && !strings.Contains(banner.String(), "Stop with Ctrl-C") {
+		time.Sleep(time.Millisecond)
 	}
-	if err := s.command.Start(); err != nil {
-		t.Fatal(err)
-	}
-	var banner strings.Builder
-	lines := bufio.NewScanner(stdout)
-	for lines.Scan() && !strings.Contains(lines.Text(), "Stop with Ctrl-C") {
-		banner.WriteString(lines.Text() + "\n")
-	}
-	go func() {
-		io.Copy(io.Discard, stdout) //nolint:errcheck // ends with the process
-		s.exited <- s.command.Wait()
-	}()
 	api, web := grpcLine.FindStringSubmatch(banner.String()), httpLine.FindStringSubmatch(banner.String())
 	if api == nil || web == nil {
-		err := <-s.exited
-		t.Fatalf("serve did not start: %v\n%s\n%s", err, banner.String(), s.stderr.String())
+		t.Fatalf("serve did not start: %v\n%s\n%s", errors.Join(s.child.Kill(), s.child.End()), banner.String(), s.stderr.String())
 	}
 	s.http = web[1]
 	if err := s.dial(api[1]); err != nil {
@@ -118,27 +102,16 @@ func (s *serverProcess) stop() {
 // terminate stops the server while its clients are still connected.
 func (s *serverProcess) terminate() {
 	s.t.Helper()
-	if err := s.command.Process.Signal(syscall.SIGTERM); err != nil {
-		s.t.Fatal(err)
-	}
-	select {
-	case err := <-s.exited:
-		if err != nil {
-			s.t.Errorf("stopped with %v\n%s", err, s.stderr.String())
-		}
-		s.exited <- nil // for kill
-	case <-time.After(10 * time.Second):
-		s.t.Errorf("did not stop within 10 s\n%s", s.stderr.String())
+	if err := s.child.Terminate(10 * time.Second); err != nil {
+		s.t.Errorf("stop: %v\n%s", err, s.stderr.String())
 	}
 }
 
 func (s *serverProcess) kill() {
 	s.conn.Close()
-	if err := s.command.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := s.child.Kill(); err != nil {
 		s.t.Error(err)
 	}
-	<-s.exited
-	s.exited <- nil // for a second call
 }
 
 func (s *serverProcess) add(block *metastorev1.BlockMeta) error {

@@ -22,7 +22,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/skerrydb/skerry/internal/subprocess"
 )
+
+// Process is a node, a router or another command that a test runs.
+type Process = subprocess.Process
 
 // faultsTag makes the command read faults of its clock from a file; see
 // ClockFileVariable.

@@ -48,8 +48,8 @@ func NewMemory(bytes int64) (*Memory, error) {
 	return nil, fmt.Errorf("%w: %w", ErrNoMemory, fault)
 }
 
-// command runs a command in the group from its first moment on.
-func (m *Memory) command(path string, args []string) *exec.Cmd {
+// Command runs a command in the group from its first moment on.
+func (m *Memory) Command(path string, args []string) *exec.Cmd {
 	const enter = `echo $$ >"$0" && exec "$@"`
 	return exec.Command("/bin/sh", append([]string{"-c", enter, filepath.Join(m.folder, "cgroup.procs"), path}, args...)...)
 }

@@ -27,9 +27,10 @@ func newMemory(t *testing.T, bytes int64) *Memory {
 // Whoever needs more than the limit is killed: else limits of tests would mean nothing.
 func TestMemoryIsLimited(t *testing.T) {
 	m := newMemory(t, 32<<20)
-	p := shell(t, "cat /dev/zero | tail -c 256m; exit $?") // keeps what it reads, without end
-	p.Memory = m
-	p.wantStart(t)
+	const hog = "cat /dev/zero | tail -c 256m; exit $?" // keeps what it reads, without end
+	p := &Process{Name: "script", Path: "/bin/sh", Args: []string{"-c", hog}, Memory: m}
+	t.Cleanup(func() { must(t, p.Kill()) })
+	must(t, p.Start())
 	soon(t, "it is killed", func() bool { return !p.Running() })
 	if err := p.End(); err == nil || !strings.Contains(err.Error(), "137") {
 		t.Errorf("it ended with %v", err)
@@ -53,7 +54,7 @@ func TestServeFindsItsLimit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, p.Start(), p.AwaitReady(ctx))
-	p.wantLog(t, "memory is limited, and divided")
+	soon(t, "the log names the limit", func() bool { return strings.Contains(p.Tail(100), "memory is limited, and divided") })
 	response, err := http.Get("http://" + addresses[1] + "/metrics")
 	must(t, err)
 	defer response.Body.Close()

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 )
 
@@ -35,6 +36,12 @@ const FixedGroups = "5bc69330e65ddcad49584c9814bbc9575ae664df"
 
 // releases are those that tests run beside today's build.
 var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups}
+
+// runsToday tells whether a process lives, and its binary is none of BuildRelease.
+func runsToday(p *Process) bool {
+	old := func(release string) bool { return strings.Contains(filepath.Base(p.Binary()), release) }
+	return p.Running() && !slices.ContainsFunc(releases, old)
+}
 
 // ErrNoRelease is wrapped by errors of BuildRelease where there is nothing to build
 // from.

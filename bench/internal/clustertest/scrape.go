@@ -59,7 +59,7 @@ func (s *scrapes) follow(ctx context.Context, p *Process) {
 			return
 		case <-ticker.C:
 		}
-		if !p.runsToday() {
+		if !runsToday(p) {
 			continue
 		}
 		lives := p.Lives()

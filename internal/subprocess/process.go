@@ -1,7 +1,10 @@
-package clustertest
+// Package subprocess starts, signals and watches the server processes of tests and of skerry bench. It knows nothing
+// of their arguments.
+package subprocess
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,8 +20,8 @@ import (
 	"time"
 )
 
-// Process is a command that is started again and again. Its standard error of all
-// its lives is in one file. Methods may be called concurrently, but for starts.
+// Process is a command that is started again and again. The output of all
+// its lives goes to one place. Methods may be called concurrently, but for starts.
 type Process struct {
 	Name string
 	// The binary, arguments, and variables added to the environment.
@@ -28,12 +30,15 @@ type Process struct {
 	Env  []string
 	// Its limit of open files; 0 for that of the test.
 	OpenFiles int
-	// Where standard output and error go.
-	LogPath string
+	// The file to which standard output and error go. If it is empty they go to Stdout and Stderr, which may be nil.
+	LogPath        string
+	Stdout, Stderr io.Writer
 	// Bounds its memory from the next start on; nil for no limit.
-	Memory *Memory
+	Memory MemoryLimit
 	// Answers 200 once the process is ready; empty if it never says.
 	ReadyURL string
+	// The time between two requests to ReadyURL; 0 for 20 ms.
+	ReadyPoll time.Duration
 
 	mu      sync.Mutex
 	command *exec.Cmd
@@ -43,6 +48,11 @@ type Process struct {
 	binary  string // of the current life, or the last
 }
 
+// MemoryLimit makes commands whose memory is limited.
+type MemoryLimit interface {
+	Command(path string, args []string) *exec.Cmd
+}
+
 // Start begins a life. It does not wait until the process is ready.
 func (p *Process) Start() error {
 	p.mu.Lock()
@@ -50,29 +60,31 @@ func (p *Process) Start() error {
 	if p.running() {
 		return fmt.Errorf("%s runs already", p.Name)
 	}
-	if err := os.MkdirAll(filepath.Dir(p.LogPath), 0o755); err != nil {
-		return err
+	stdout, stderr := p.Stdout, p.Stderr
+	if p.LogPath != "" {
+		if err := os.MkdirAll(filepath.Dir(p.LogPath), 0o755); err != nil {
+			return err
+		}
+		log, err := os.OpenFile(p.LogPath, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+		if err != nil {
+			return err
+		}
+		defer log.Close()
+		fmt.Fprintf(log, "=== %s, life %d, %s: %s\n", p.Name, p.lives+1, time.Now().UTC().Format(time.RFC3339Nano), strings.Join(p.Args, " "))
+		stdout, stderr = log, log
 	}
-	log, err := os.OpenFile(p.LogPath, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
 	p.lives++
-	fmt.Fprintf(log, "=== %s, life %d, %s: %s\n", p.Name, p.lives, time.Now().UTC().Format(time.RFC3339Nano), strings.Join(p.Args, " "))
 	path, args := p.Path, p.Args
 	if p.OpenFiles > 0 {
 		path, args = "/bin/sh", append([]string{"-c", `ulimit -n "$0" && exec "$@"`, strconv.Itoa(p.OpenFiles), path}, args...)
 	}
 	command := exec.Command(path, args...)
 	if p.Memory != nil {
-		command = p.Memory.command(path, args)
+		command = p.Memory.Command(path, args)
 	}
 	command.Env = append(os.Environ(), p.Env...)
-	command.Stdout, command.Stderr = log, log
-	// It must not outlive whoever started it, however that ends.
-	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := startPinned(command); err != nil {
+	command.Stdout, command.Stderr = stdout, stderr
+	if err := startChild(command); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	exited := make(chan struct{})
@@ -124,12 +136,11 @@ func (p *Process) Lives() int {
 	return p.lives
 }
 
-// runsToday tells whether the process lives, and its binary is none of BuildRelease.
-func (p *Process) runsToday() bool {
+// Binary is the path of the current life's binary, or of the last one's.
+func (p *Process) Binary() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	old := func(release string) bool { return strings.Contains(filepath.Base(p.binary), release) }
-	return p.running() && !slices.ContainsFunc(releases, old)
+	return p.binary
 }
 
 // signal sends a signal, if the process lives.
@@ -149,25 +160,13 @@ func (p *Process) signal(s syscall.Signal) (<-chan struct{}, error) {
 // already is no error.
 func (p *Process) Kill() error {
 	exited, err := p.signal(syscall.SIGKILL)
-	if errors.Is(err, os.ErrProcessDone) {
-		return nil
+	if err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return err
 	}
-	if err == nil {
+	if exited != nil {
 		<-exited
 	}
-	return err
-}
-
-// Stop suspends the process, by SIGSTOP.
-func (p *Process) Stop() error {
-	_, err := p.signal(syscall.SIGSTOP)
-	return err
-}
-
-// Continue resumes a stopped process.
-func (p *Process) Continue() error {
-	_, err := p.signal(syscall.SIGCONT)
-	return err
+	return nil
 }
 
 // Terminate asks the process to end, by SIGTERM, and returns how it did.
@@ -220,8 +219,8 @@ func (p *Process) AwaitReady(ctx context.Context) error {
 		case <-p.Exited():
 			return fmt.Errorf("%s ended before it was ready: %w\n%s", p.Name, p.End(), p.Tail(20))
 		case <-ctx.Done():
-			return fmt.Errorf("%s is not ready: %w (%s)", p.Name, ctx.Err(), last)
-		case <-time.After(readyPoll):
+			return fmt.Errorf("%s is not ready: %w (%s)", p.Name, context.Cause(ctx), last)
+		case <-time.After(cmp.Or(p.ReadyPoll, readyPoll)):
 		}
 	}
 }
@@ -246,8 +245,11 @@ func (p *Process) ready(ctx context.Context) (string, error) {
 	return fmt.Sprintf("%d: %s", response.StatusCode, body), nil
 }
 
-// Tail is the last lines of the log.
+// Tail is the last lines of the log file, if there is one.
 func (p *Process) Tail(lines int) string {
+	if p.LogPath == "" {
+		return ""
+	}
 	content, err := os.ReadFile(p.LogPath)
 	if err != nil {
 		return err.Error()

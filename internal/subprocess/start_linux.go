@@ -1,9 +1,10 @@
-package clustertest
+package subprocess
 
 import (
 	"os/exec"
 	"runtime"
 	"sync"
+	"syscall"
 )
 
 // Linux kills children with a death signal when the thread that made them ends,
@@ -24,7 +25,9 @@ type start struct {
 	done    chan error
 }
 
-func startPinned(command *exec.Cmd) error {
+// startChild starts a command that does not outlive this process, however this process ends.
+func startChild(command *exec.Cmd) error {
+	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	done := make(chan error)
 	pinned() <- start{command, done}
 	return <-done

@@ -1,4 +1,4 @@
-package clustertest
+package subprocess
 
 import (
 	"context"
@@ -153,7 +153,7 @@ func TestCrashes(t *testing.T) {
 // Processes end with the test, whatever becomes of it; not with the thread that
 // happened to start them.
 func TestProcessesDieWithTheirParent(t *testing.T) {
-	if dir := os.Getenv("CLUSTERTEST_PARENT"); dir != "" {
+	if dir := os.Getenv("SUBPROCESS_PARENT"); dir != "" {
 		p := &Process{Name: "child", Path: "/bin/sh", Args: []string{"-c", "echo $$ > " + dir + "/pid; sleep 100"}, LogPath: dir + "/log"}
 		p.wantStart(t)
 		soon(t, "the child runs", func() bool { content, _ := os.ReadFile(dir + "/pid"); return len(content) > 1 })
@@ -161,7 +161,7 @@ func TestProcessesDieWithTheirParent(t *testing.T) {
 	}
 	dir := t.TempDir()
 	parent := exec.Command(os.Args[0], "-test.run", "^TestProcessesDieWithTheirParent$")
-	parent.Env = append(os.Environ(), "CLUSTERTEST_PARENT="+dir)
+	parent.Env = append(os.Environ(), "SUBPROCESS_PARENT="+dir)
 	if err := parent.Run(); err == nil {
 		t.Fatal("the parent was not killed")
 	}
