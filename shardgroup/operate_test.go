@@ -99,7 +99,9 @@ func TestListsAreBounded(t *testing.T) {
 	if err != nil || len(limited.GetKeys()) != 3 || !limited.GetTruncated() {
 		t.Errorf("got %v, %v", limited, err)
 	}
-	clock.advance(40 * 24 * time.Hour)
+	// The first pass asks about data that has been due for over an hour, so the clock stops short of that.
+	due := blockTime.Truncate(retention.PartitionDuration).Add(retention.PartitionDuration + retention.Defaults().Grace + 31*24*time.Hour)
+	clock.advance(due.Sub(clock.now()) + 30*time.Minute)
 	plan := planRetention(t, node, 0)
 	if len(plan.GetRemove()) != 10 || plan.GetTruncated() || plan.GetRemove()[0].GetBlocks() != 1 || !strings.Contains(plan.GetRemove()[0].GetReason(), "all data before") {
 		t.Errorf("got %v", plan)
