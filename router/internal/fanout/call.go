@@ -9,14 +9,12 @@ type Call struct {
 	once bool
 }
 
-// target says which replica of a group gets a call.
+// target says which replica of a group gets a call. Without a target it goes to any replica, one at a time.
 type target int
 
 const (
-	// anyReplica calls go to one replica at a time.
-	anyReplica target = iota
 	// hedgedReplica calls also go to a second replica if the first is slow. Only reads may be hedged.
-	hedgedReplica
+	hedgedReplica target = iota + 1
 	// preferLeader calls go to the leader if the router knows it. Followers may answer them too.
 	preferLeader
 	// onlyLeader calls are answered by the leader alone, so a response shows who leads.
