@@ -21,6 +21,12 @@ import (
 // openHost returns the host of a cluster of one node, with a replica of the directory.
 func openHost(t *testing.T) *Host {
 	t.Helper()
+	return openHostWith(t, quietNode{t: t})
+}
+
+// openHostWith is openHost with another listener, which cannot be changed once replicas run.
+func openHostWith(t *testing.T, listener Listener) *Host {
+	t.Helper()
 	dir, nodeID := filepath.Join(t.TempDir(), "node"), uuid.NewString()
 	engine, err := kv.OpenEngine(filepath.Join(dir, "store"), kv.EngineOptions{Durability: kv.NoWAL, CompactAfter: time.Minute})
 	if err != nil {
@@ -42,7 +48,7 @@ func openHost(t *testing.T) *Host {
 		DataDir: dir, NodeID: nodeID, RaftAddress: addresstest.Free(t, addresstest.OwnIP()), RTT: 10 * time.Millisecond, RecordWork: DefaultRecordWork,
 		Engine: engine, Cache: statemachine.NewCache(1 << 20), Clock: clock.New(time.Now, nil, func() bool { return true }),
 		Metrics: NewMetrics(), Registerer: prometheus.NewRegistry(),
-		Disk: node, Cluster: node, Listener: node,
+		Disk: node, Cluster: node, Listener: listener,
 	}, zap.NewNop())
 	h.SetAddress(nodeID, h.options.RaftAddress)
 	if err := h.Open("c"); err != nil {

@@ -30,18 +30,19 @@ func TestRestartsAreGivenUp(t *testing.T) {
 	})
 }
 
-// noStarts fails the test if a replica starts.
+// noStarts fails the test if a replica of a data group starts.
 type noStarts struct{ quietNode }
 
 func (n noStarts) Starts(g *Replica) func(context.Context, uint64) {
-	n.t.Errorf("duties for replica %d of group %d", g.ID, g.GroupID)
-	return nil
+	if g.GroupID != clusterv1.DirectoryGroup {
+		n.t.Errorf("duties for replica %d of group %d", g.ID, g.GroupID)
+	}
+	return n.quietNode.Starts(g)
 }
 
 // Nobody takes on duties for a replica that may not start.
 func TestRefusedReplicasHaveNoDuties(t *testing.T) {
-	h := openHost(t)
-	h.options.Listener = noStarts{quietNode{t: t}}
+	h := openHostWith(t, noStarts{quietNode{t: t}})
 	local, err := h.engine.DB(nodeNamespace)
 	if err == nil {
 		err = recordReplica(h.engine, local, 2, 1)
