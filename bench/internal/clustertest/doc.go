@@ -18,7 +18,6 @@ package clustertest
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -38,7 +37,6 @@ const faultsTag = "skerry_faults"
 func Build(ctx context.Context, dir string, tags ...string) (string, error) {
 	binary := filepath.Join(dir, "skerry")
 	command := exec.CommandContext(ctx, "go", "build", "-tags", strings.Join(append(tags, faultsTag), ","), "-o", binary, "github.com/skerrydb/skerry/cmd/skerry")
-	command.Env = append(os.Environ(), "GOFLAGS=")
 	if output, err := command.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the command: %w: %s", err, output)
 	}

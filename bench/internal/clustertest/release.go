@@ -104,7 +104,9 @@ func in(ctx context.Context, folder, name string, args ...string) (string, error
 	command := exec.CommandContext(ctx, name, args...)
 	command.Dir = folder
 	// No workspace, no vendoring: the release's module says what is built. GOGC speeds the compiler up.
-	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly -buildvcs=false", "GOGC=800", "GOMEMLIMIT=2GiB")
+	// The caller's other flags stay, so that libraries that it has compiled are taken from the build cache.
+	flags := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=readonly -buildvcs=false"
+	command.Env = append(os.Environ(), "GOWORK=off", flags, "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.Output()
 	if err != nil {
 		var exit *exec.ExitError
