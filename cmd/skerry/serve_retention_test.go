@@ -56,6 +56,8 @@ func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	if left := s.blocksHeld(); before == 0 || left != before {
 		t.Fatalf("%d blocks of %d are left", left, before)
 	}
+	// The cluster takes over its bucket some time after a client's add, and only that survives the restart.
+	eventuallySaid(t, "WARNING: objects: objects-unset", "doctor", "-addr", address)
 	s.stop()
 
 	s = startServe(t, dir, append(args, "3d")...)
