@@ -616,7 +616,9 @@ func TestFanOutIsBounded(t *testing.T) {
 		c := newFakeCluster(t, 20, 1, 1)
 		r := c.start(t, Options{FanOut: 3})
 		var running, most atomic.Int32
-		err := r.fanout.Run(t.Context(), fanout.Call{Name: "test"}, time.Minute, []fanout.Span{fanout.AllTenants()}, func(ctx context.Context, _ nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
+		err := r.fanout.Run(t.Context(), fanout.Call{Name: "test"}, time.Minute, []fanout.Span{fanout.AllTenants()}, func(
+			ctx context.Context, _ nodev1.NodeServiceClient, p fanout.Part,
+		) (fanout.Take, error) {
 			if n := running.Add(1); n > most.Load() {
 				most.Store(n)
 			}

@@ -42,7 +42,8 @@ func TestBenchMixed(t *testing.T) {
 	target := "-target=a=" + s.conn.Target()
 	workload := []string{"-blocks=200", "-days=1", "-tenants=1"}
 	benchResult(t, slices.Concat([]string{"load", target}, workload)...)
-	out, file := benchResult(t, slices.Concat([]string{"mixed", target, "-kind=tenant-24h", "-callers=2", "-writers=3", "-small=1", "-slow=2", "-slow-rate=500000", "-duration=300ms", "-alone=200ms", "-pid=a=" + strconv.Itoa(s.child.PID())}, workload)...)
+	out, file := benchResult(t, slices.Concat([]string{"mixed", target, "-kind=tenant-24h", "-callers=2", "-writers=3", "-small=1", "-slow=2",
+		"-slow-rate=500000", "-duration=300ms", "-alone=200ms", "-pid=a=" + strconv.Itoa(s.child.PID())}, workload)...)
 	if len(file.Steps) != 2 || min(file.Steps[0].PeakMemoryBytes, file.Steps[1].PeakMemoryBytes) < 10<<20 {
 		t.Errorf("%+v", file.Steps)
 	}

@@ -1,4 +1,4 @@
-// Package slowtest keeps slow tests out of go test -short, which must finish within two minutes on two cores.
+// Package slowtest keeps slow tests out of go test -short, which is meant to be run after every edit.
 package slowtest
 
 import "testing"

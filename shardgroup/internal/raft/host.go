@@ -183,7 +183,8 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	// that shares the node costs an entry, not a sync. Both numbers belong to the
 	// format of the data directory.
 	logDB.Shards = 1
-	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).Telling(h.options.Disk.Synced).Journaling(h.options.Cluster.Journaling)
+	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).
+		Telling(h.options.Disk.Synced).Journaling(h.options.Cluster.Journaling)
 	h.raftLog.host = h
 	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog, applied: h.applied}
 	c := config.NodeHostConfig{

@@ -132,7 +132,8 @@ func TestAnswersAreBoundedInBytes(t *testing.T) {
 		}
 		refused := func() {
 			begun := time.Now()
-			if err := answer(MaxAnswerBytes/2, func() {}); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "narrow the time range") || time.Since(begun) > 2*time.Second {
+			if err := answer(MaxAnswerBytes/2, func() {}); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "narrow the time range") ||
+				time.Since(begun) > 2*time.Second {
 				t.Errorf("the third large one: %v after %s", err, time.Since(begun))
 			}
 			if err := answer(10<<10, func() {}); err != nil {
