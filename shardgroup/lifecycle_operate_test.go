@@ -134,7 +134,11 @@ func TestLeadersSpreadAndDrain(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	settled := func() bool {
 		state := f.state()
-		return state != nil && len(state.GetPlan()) == 0 && leads(f.node("a")) > 0 && leads(f.node("b")) > 0 && leads(f.node("c")) > 0 &&
+		// The plan is also empty while a new group has a leader but no identity yet. Its activation then changes the map.
+		creating := slices.ContainsFunc(state.GetMap().GetGroups(), func(g *clusterv1.Group) bool {
+			return g.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING
+		})
+		return state != nil && !creating && len(state.GetPlan()) == 0 && leads(f.node("a")) > 0 && leads(f.node("b")) > 0 && leads(f.node("c")) > 0 &&
 			leads(f.node("a"))+leads(f.node("b"))+leads(f.node("c")) == 7
 	}
 	await(t, "the leaders to be spread", settled)
