@@ -1,5 +1,5 @@
-// Package bucket has the commands about the object store: the index is compared with it and rebuilt from it, dead letters are
-// recovered, and what retention removed comes back.
+// Package bucket has the commands about the object store: the index is compared with it and rebuilt from it, and dead letters are
+// recovered.
 package bucket
 
 import (
@@ -54,7 +54,7 @@ in time are compared by the ids of their profiles. The report names the blocks t
 
 // Commands are all of them.
 func Commands() []cli.Command {
-	return slices.Concat(dlqCommands(), scanCommands(), []cli.Command{checkBucketCommand(), retentionUndoCommand(), placementCommand()})
+	return slices.Concat(dlqCommands(), scanCommands(), []cli.Command{checkBucketCommand(), placementCommand()})
 }
 
 func scanCommands() []cli.Command {
@@ -118,8 +118,8 @@ func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
 	return append(verdicts, rebuild.Quarantined)
 }
 
-// objectScan holds the flags that both commands have.
-type objectScan struct {
+// Scan holds the flags of a command that goes through the objects of the bucket.
+type Scan struct {
 	client      *client.Client
 	store       func() (objects.Options, error)
 	admin       string
@@ -131,8 +131,9 @@ type objectScan struct {
 	limit       uint
 }
 
-func objectScanFlags(set *flag.FlagSet) *objectScan {
-	s := &objectScan{client: client.Flags(set), store: config.ObjectFlags(set)}
+// ScanFlags declares the flags of a scan.
+func ScanFlags(set *flag.FlagSet) *Scan {
+	s := &Scan{client: client.Flags(set), store: config.ObjectFlags(set)}
 	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the operators' API; not needed where -addr leads to it")
 	set.StringVar(&s.since, "since", "", "`TIME` leave out blocks made before, such as -24h or 2026-01-31T00:00:00Z")
 	set.StringVar(&s.tenant, "tenant", "", "`TENANT` only its blocks, and segments with data of it")
@@ -143,8 +144,38 @@ func objectScanFlags(set *flag.FlagSet) *objectScan {
 	return s
 }
 
+// Since returns the text of -since.
+func (s *Scan) Since() string { return s.since }
+
+// CheckSettings checks the settings of the bucket, without opening it.
+func (s *Scan) CheckSettings() error {
+	_, err := s.store()
+	return err
+}
+
+// OperatorClient returns the client of the operators' API.
+func (s *Scan) OperatorClient() *client.Client {
+	operator := *s.client
+	if s.admin != "" {
+		operator.Addr = s.admin
+	}
+	return &operator
+}
+
+// Rebuild adds the blocks that the index lacks, and writes the report. It starts at the given time, whatever -since says.
+func (s *Scan) Rebuild(ctx context.Context, std cli.Streams, since time.Time) error {
+	return s.start(ctx, std, nil, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
+		options.Since = since
+		var err error
+		if report.Counts, err = rebuild.Run(ctx, bucket, index, options); err != nil {
+			return err
+		}
+		return report.failure(index.notRebuilt()...)
+	})
+}
+
 // start opens what the command works with.
-func (s *objectScan) start(ctx context.Context, std cli.Streams, args []string, do func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error) error {
+func (s *Scan) start(ctx context.Context, std cli.Streams, args []string, do func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error) error {
 	if len(args) > 0 {
 		return flags.Usagef("unexpected argument %q", args[0])
 	}
@@ -178,14 +209,13 @@ func (s *objectScan) start(ctx context.Context, std cli.Streams, args []string, 
 	defer conn.Close()
 	index := newClusterIndex(s.client, conn, s.tenant)
 	if s.admin != "" {
-		other := *s.client
-		other.Addr = s.admin
+		other := s.OperatorClient()
 		admin, err := other.Dial()
 		if err != nil {
 			return err
 		}
 		defer admin.Close()
-		index.operatedBy(&other, admin)
+		index.operatedBy(other, admin)
 	}
 	report := newScanReport(std, bucket.String(), int(s.limit), now)
 	options.Found, options.Progress = report.found, report.progress
@@ -201,7 +231,7 @@ func (s *objectScan) start(ctx context.Context, std cli.Streams, args []string, 
 }
 
 func setUpRebuild(set *flag.FlagSet) cli.Action {
-	s := objectScanFlags(set)
+	s := ScanFlags(set)
 	dryRun := set.Bool("dry-run", false, "only say what would be added")
 	doubtful := set.Bool("doubtful", false, "add also what is compacted, unfinished, repeated or overlapping: data may count twice")
 	dropAbsent := set.Bool("drop-absent", false, "after a restore: take out all blocks whose objects are gone, such as those that expired")
@@ -246,7 +276,7 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 }
 
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
-	s := objectScanFlags(set)
+	s := ScanFlags(set)
 	repair := set.Bool("repair", false, "remove doubled blocks from the index")
 	leftovers := set.Bool("delete-leftovers", false, "have objects deleted that the index lacks, if all their profiles are in indexed blocks")
 	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only say what would be removed")

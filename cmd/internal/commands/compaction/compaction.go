@@ -1,4 +1,4 @@
-// Package compaction has the commands about what goes on by itself: compaction, transfers, tombstones and retention.
+// Package compaction has the commands about what goes on by itself: compaction, transfers and tombstones.
 package compaction
 
 import (
@@ -19,7 +19,7 @@ import (
 
 // Commands are all of them.
 func Commands() []cli.Command {
-	return slices.Concat(queueCommands(), []cli.Command{transfersCommand(), tombstonesCommand()}, retentionCommands())
+	return slices.Concat(queueCommands(), []cli.Command{transfersCommand(), tombstonesCommand()})
 }
 
 func queueCommands() []cli.Command {

@@ -1,4 +1,4 @@
-package bucket
+package retention
 
 import (
 	"context"
@@ -13,12 +13,11 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/timearg"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bucket"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
-	"github.com/skerrydb/skerry/storage/objects"
 )
 
-func retentionUndoCommand() cli.Command {
+func undoCommand() cli.Command {
 	return cli.Command{
 		Name: "retention undo", Summary: "bring back what retention removed in the last 24 hours",
 		Detail: `For 24 hours the objects of what retention removed are kept. This keeps them for good, and
@@ -34,24 +33,20 @@ period still goes again once that is approved; see: skerry retention plan
 }
 
 func setUpUndo(set *flag.FlagSet) cli.Action {
-	s := objectScanFlags(set)
+	scan := bucket.ScanFlags(set)
 	set.Lookup("since").Usage = "`TIME` undo what was removed from then on, such as -2h or 2026-01-31T00:00:00Z"
 	set.Lookup("tenant").Usage = "`TENANT` read back only its blocks, and segments with data of it; objects are kept of all"
 	dryRun := set.Bool("dry-run", false, "only tell what is kept that long")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		now := time.Now()
-		since, err := timearg.Parse(s.since, now)
+		since, err := timearg.Parse(scan.Since(), now)
 		if err != nil || !since.Before(now) {
 			return flags.Usagef("give -since, the time from which on removals are to be undone, such as -since -2h")
 		}
-		if _, err := s.store(); err != nil {
+		if err := scan.CheckSettings(); err != nil {
 			return err
 		}
-		operator := *s.client
-		if s.admin != "" {
-			operator.Addr = s.admin
-		}
-		answer, err := client.AskOperator(ctx, &operator, &client.GroupFlags{Limit: 1}, args, adminv1.AdminServiceClient.UndoRetention, func([]uint64) *adminv1.UndoRetentionRequest {
+		answer, err := client.AskOperator(ctx, scan.OperatorClient(), &client.GroupFlags{Limit: 1}, args, adminv1.AdminServiceClient.UndoRetention, func([]uint64) *adminv1.UndoRetentionRequest {
 			return &adminv1.UndoRetentionRequest{Since: since.UnixNano(), DryRun: *dryRun}
 		})
 		if err != nil {
@@ -61,16 +56,7 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		if err != nil || *dryRun {
 			return errors.Join(err, silent)
 		}
-		s.since = "" // blocks are older than their removal
-		oldest := oldestUndone(answer)
-		return errors.Join(silent, s.start(ctx, std, nil, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
-			options.Since = oldest
-			var err error
-			if report.Counts, err = rebuild.Run(ctx, bucket, index, options); err != nil {
-				return err
-			}
-			return report.failure(index.notRebuilt()...)
-		}))
+		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // blocks are older than their removal
 	}
 }
 

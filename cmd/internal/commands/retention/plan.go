@@ -1,4 +1,4 @@
-package compaction
+package retention
 
 import (
 	"cmp"
@@ -20,11 +20,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-func retentionCommands() []cli.Command {
-	return []cli.Command{retentionPlanCommand(), retentionApproveCommand()}
-}
-
-func retentionPlanCommand() cli.Command {
+func planCommand() cli.Command {
 	return cli.Command{
 		Name: "retention plan", Summary: "show what retention would remove now, and why the rest stays",
 		Detail: `Nothing is changed. Retention removes all blocks that one shard of a tenant has in
@@ -100,17 +96,17 @@ func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanReten
 func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, silent *client.Silence, limit uint) error {
 	var truncated client.Cut
 	var blocks, bytes uint64
-	removed, kept := []listed[*nodev1.RetentionVerdict]{}, []listed[*nodev1.RetentionVerdict]{}
+	removed, kept := []groupVerdict{}, []groupVerdict{}
 	stops := output.NewGrid("GROUP", "WHY")
 	for _, group := range answer.GetGroups() {
 		plan := group.GetPlan()
 		truncated.Note(group.GetGroupId(), plan.GetTruncated())
 		for _, v := range plan.GetRemove() {
-			removed = append(removed, listed[*nodev1.RetentionVerdict]{group.GetGroupId(), plan.GetNow(), v})
+			removed = append(removed, groupVerdict{group.GetGroupId(), plan.GetNow(), v})
 			blocks, bytes = blocks+v.GetBlocks(), bytes+v.GetObjectBytes()
 		}
 		for _, v := range plan.GetKeep() {
-			kept = append(kept, listed[*nodev1.RetentionVerdict]{group.GetGroupId(), plan.GetNow(), v})
+			kept = append(kept, groupVerdict{group.GetGroupId(), plan.GetNow(), v})
 		}
 		if plan.GetStopped() != "" {
 			stops.Row(group.GetGroupId(), output.OneLine(plan.GetStopped()))
@@ -132,20 +128,27 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 		func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
 }
 
-func verdictTable(rows []listed[*nodev1.RetentionVerdict]) *output.Grid {
-	slices.SortStableFunc(rows, func(a, b listed[*nodev1.RetentionVerdict]) int {
-		return cmp.Compare(a.row.GetPartition(), b.row.GetPartition())
+// groupVerdict is a verdict with its group, and the time in that group.
+type groupVerdict struct {
+	group   uint64
+	now     int64
+	verdict *nodev1.RetentionVerdict
+}
+
+func verdictTable(rows []groupVerdict) *output.Grid {
+	slices.SortStableFunc(rows, func(a, b groupVerdict) int {
+		return cmp.Compare(a.verdict.GetPartition(), b.verdict.GetPartition())
 	})
 	table := output.NewGrid("PARTITION", "AGE", "TENANT", "SHARD", "BLOCKS", "SIZE", "GROUP", "WHY")
 	for _, r := range rows {
-		start := time.Unix(int64(r.row.GetPartition()), 0)
-		table.Row(start.UTC().Format("2006-01-02 15:04"), output.Age(r.now, start.UnixNano()), r.row.GetTenant(), r.row.GetShard(),
-			output.Thousands(r.row.GetBlocks()), output.Size(r.row.GetObjectBytes()), r.group, output.OneLine(r.row.GetReason()))
+		start := time.Unix(int64(r.verdict.GetPartition()), 0)
+		table.Row(start.UTC().Format("2006-01-02 15:04"), output.Age(r.now, start.UnixNano()), r.verdict.GetTenant(), r.verdict.GetShard(),
+			output.Thousands(r.verdict.GetBlocks()), output.Size(r.verdict.GetObjectBytes()), r.group, output.OneLine(r.verdict.GetReason()))
 	}
 	return table
 }
 
-func retentionApproveCommand() cli.Command {
+func approveCommand() cli.Command {
 	return cli.Command{
 		Name: "retention approve", Summary: "let retention remove what it asks about",
 		Detail: `Retention asks before it removes data that was imported or rebuilt past its period, after
