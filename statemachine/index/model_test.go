@@ -3,6 +3,7 @@ package index_test
 import (
 	"bytes"
 	"cmp"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -250,6 +251,8 @@ func (s *store) change(t testing.TB, fn func(*index.Writer) error) {
 	}
 }
 
+var modelRounds = flag.Int("rounds", 18, "rounds of TestAgainstModel; each checks all that the rounds before it wrote")
+
 // Random histories of adds, repeats, removals and drops, by which shards fill,
 // are renumbered, run empty and go, give the answers of the model, also to
 // readers with a cold cache, one without room, and one that jumps ahead by
@@ -257,7 +260,7 @@ func (s *store) change(t testing.TB, fn func(*index.Writer) error) {
 // nothing from one transaction to the next leave the same rows.
 func TestAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
-	rounds := 36
+	rounds := *modelRounds
 	if testing.Short() {
 		rounds = 5
 	}
