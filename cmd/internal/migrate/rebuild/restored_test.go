@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -139,6 +140,7 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 
 // The stream and each tenant are set back to a moment of their own, as after the loss of a majority.
 func TestRestoredIndexCatchesUp(t *testing.T) {
+	slowtest.Skip(t)
 	seeds := []uint64{1023, 1391, 1712, 3287} // failed jobs whose sources are gone, or went on in part
 	for seed := range *restoredSeeds {
 		seeds = append(seeds, seed)
