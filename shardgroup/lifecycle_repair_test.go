@@ -99,14 +99,20 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	f.start("d", nil)
 	f.awaitOn(f.node("a").ID(), f.node("b").ID(), f.node("d").ID())
 	f.settings(&clusterv1.Settings{})
+	var content []byte
+	await(t, "d to store a map without the replicas of c", func() bool {
+		var err error
+		content, err = os.ReadFile(filepath.Join(f.dir, "d", "map.pb"))
+		stored := &clusterv1.RangeMap{}
+		if err != nil || stored.UnmarshalVT(content) != nil {
+			return false
+		}
+		return !slices.ContainsFunc(stored.GetGroups(), func(g *clusterv1.Group) bool { return g.Replica(old[g.GetGroupId()]) != nil })
+	})
 	f.stop("a")
 	f.stop("b")
 	// Only d is left: nobody can confirm that replicas may go. The node knows that
 	// they ought to.
-	content, err := os.ReadFile(filepath.Join(f.dir, "d", "map.pb"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	writeFile(t, filepath.Join(f.dir, "c", "map.pb"), string(content))
 	var questions atomic.Int64
 	c, err := f.open("c", func(o *shardgroup.Options) {
