@@ -19,7 +19,7 @@ func newFanoutMetrics() *fanoutMetrics {
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_overloaded_requests_total",
-			Help: "Questions refused because no replica, or the router itself, had room for their answers; repeats within a second are refused without asking.",
+			Help: "Queries refused because no replica, or the router itself, had room for their responses. Repeats within 3 s are refused at once.",
 		}, []string{"call"}),
 		received: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_answer_bytes_total",
