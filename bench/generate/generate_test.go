@@ -258,6 +258,26 @@ func TestLargeTenant(t *testing.T) {
 	}
 }
 
+func TestTenantShards(t *testing.T) {
+	g := generator(t, generate.Settings{Blocks: 4_000, Tenants: 30, Shards: 16, TenantShards: 3})
+	shardsOf := map[string]map[uint32]bool{}
+	for i := range uint64(4_000) {
+		b := g.Block(i)
+		for _, d := range b.Datasets {
+			tenant := b.StringAt(d.Tenant)
+			if shardsOf[tenant] == nil {
+				shardsOf[tenant] = map[uint32]bool{}
+			}
+			shardsOf[tenant][b.Shard] = true
+		}
+	}
+	for _, tenant := range g.Tenants() {
+		if len(shardsOf[tenant]) != 3 {
+			t.Errorf("%s writes to the shards %v, want 3", tenant, shardsOf[tenant])
+		}
+	}
+}
+
 func TestExpectationsAreComplete(t *testing.T) {
 	const hour = int64(3600_000)
 	for _, shape := range []generate.Shape{generate.Standard, generate.Real} {
@@ -296,6 +316,8 @@ func TestSettingsAreChecked(t *testing.T) {
 	for name, s := range map[string]generate.Settings{
 		"shape": {Shape: "x", Blocks: 1}, "no blocks": {}, "days": {Blocks: 1, Days: 1000}, "shards": {Blocks: 1, Shards: -1},
 		"tenants": {Blocks: 1, Tenants: 1 << 30}, "end": {Blocks: 1, End: 5}, "large share": {Blocks: 1, LargeTenant: 1.1}, "large and alone": {Blocks: 1, LargeTenant: 0.5, Tenants: 1},
+		"more than all shards": {Blocks: 1, TenantShards: 17}, "empty shards": {Blocks: 1, Tenants: 3, TenantShards: 5},
+		"large on few shards": {Blocks: 1, LargeTenant: 0.5, TenantShards: 2},
 	} {
 		if _, err := generate.New(s.WithDefaults(time.UnixMilli(end))); err == nil {
 			t.Errorf("%s: accepted", name)

@@ -68,16 +68,23 @@ const writers = 8
 // assign gives datasets to tenants, each a service that the tenant has once.
 func (g *Generator) assign(p *plan, d *draw) {
 	var members [datasetsMax]int
+	candidates := g.tenants
+	if g.residents != nil {
+		candidates = g.residents[p.shard-1].weights
+	}
 	tenants := 1
 	if p.level == 0 {
-		tenants = min(1+g.members.pick(d), p.count, len(g.names))
+		tenants = min(1+g.members.pick(d), p.count, len(candidates.limits))
 	}
 	if large := g.settings.LargeTenant; large > 0 && float64(d.below(1<<32)) < large*(1<<32) {
 		tenants = 1 // members[0] is the first
 	} else {
 		for k := range tenants {
-			members[k] = g.another(d, members[:k])
+			members[k] = candidates.another(d, members[:k])
 		}
+	}
+	for k := 0; g.residents != nil && k < tenants; k++ {
+		members[k] = g.residents[p.shard-1].tenants[members[k]]
 	}
 	all := p.datasets[:p.count]
 	for k := range all {
@@ -107,13 +114,13 @@ func (g *Generator) assign(p *plan, d *draw) {
 }
 
 // another draws a tenant that is not among those there are.
-func (g *Generator) another(d *draw, taken []int) int {
-	tenant := g.tenants.pick(d)
+func (w weights) another(d *draw, taken []int) int {
+	tenant := w.pick(d)
 	for tries := 0; slices.Contains(taken, tenant); tries++ {
 		if tries < 8 {
-			tenant = g.tenants.pick(d)
+			tenant = w.pick(d)
 		} else {
-			tenant = (tenant + 1) % len(g.names)
+			tenant = (tenant + 1) % len(w.limits)
 		}
 	}
 	return tenant

@@ -30,6 +30,8 @@ type Settings struct {
 	Shards  int `json:"shards"`
 	// The share of blocks that are the first tenant's alone, beside those that it has as others do: 0 to 1.
 	LargeTenant float64 `json:"large_tenant,omitempty"`
+	// TenantShards is the number of shards that each tenant writes to, or 0 for all.
+	TenantShards int `json:"tenant_shards,omitempty"`
 }
 
 // DefaultEnd is the begin of the present day: it stays the same for a day, and
@@ -37,10 +39,11 @@ type Settings struct {
 func DefaultEnd(now time.Time) int64 { return now.UTC().Truncate(24 * time.Hour).UnixMilli() }
 
 const (
-	blocksMax  = 1_000_000_000
-	daysMax    = 200
-	tenantsMax = 100_000
-	shardsMax  = 10_000
+	blocksMax       = 1_000_000_000
+	daysMax         = 200
+	tenantsMax      = 100_000
+	shardsMax       = 10_000
+	tenantShardsMax = 64
 )
 
 // WithDefaults fills in what is zero.
@@ -83,6 +86,11 @@ func (s Settings) Validate() error {
 	demand(s.LargeTenant >= 0 && s.LargeTenant <= 1, "the large tenant's share is %g: want 0 to 1", s.LargeTenant)
 	demand(s.LargeTenant == 0 || s.Tenants > 1, "the large tenant is the only one: want another, or no share")
 	demand(s.Shards >= 1 && s.Shards <= shardsMax, "shards is %d: want 1 to %d", s.Shards, shardsMax)
+	demand(s.TenantShards >= 0 && s.TenantShards <= min(s.Shards, tenantShardsMax), "tenant-shards is %d: want 0 to %d",
+		s.TenantShards, min(s.Shards, tenantShardsMax))
+	demand(s.TenantShards <= 0 || s.Tenants*s.TenantShards >= s.Shards, "%d tenants on %d shards each leave some of the %d shards empty: use fewer shards",
+		s.Tenants, s.TenantShards, s.Shards)
+	demand(s.TenantShards == 0 || s.LargeTenant == 0, "the large tenant writes to all shards: leave out large-tenant or tenant-shards")
 	demand(s.End >= daysMax*24*3600*1000 && s.End < 1<<47, "end is %d: want Unix milliseconds", s.End)
 	return errors.Join(faults...)
 }
@@ -97,6 +105,28 @@ type Generator struct {
 
 	tenants, serviceOf, levels, members weights
 	datasets                            [3]weights
+	// residents has the tenants of each shard, unless every tenant writes to all shards.
+	residents []residents
+}
+
+// residents are the tenants that write to a shard, the most frequent first.
+type residents struct {
+	tenants []int
+	weights weights
+}
+
+// placeTenants gives each tenant TenantShards consecutive shards. Within a shard, tenants keep their relative frequencies.
+func placeTenants(s Settings, skew float64) []residents {
+	shards, frequencies := make([]residents, s.Shards), make([][]float64, s.Shards)
+	for place := range s.Tenants * s.TenantShards {
+		shard, tenant := place%s.Shards, place/s.TenantShards
+		shards[shard].tenants = append(shards[shard].tenants, tenant)
+		frequencies[shard] = append(frequencies[shard], math.Pow(float64(tenant+1), -skew))
+	}
+	for shard := range shards {
+		shards[shard].weights = newWeights(frequencies[shard])
+	}
+	return shards
 }
 
 // New demands settings that are valid.
@@ -109,6 +139,9 @@ func New(settings Settings) (*Generator, error) {
 		settings: settings, form: f, span: uint64(math.Round(settings.Days * 24 * 3600 * 1000)),
 		tenants: zipf(settings.Tenants, f.tenantSkew), serviceOf: zipf(f.services, f.serviceSkew),
 		levels: newWeights(f.levels), members: newWeights(f.members),
+	}
+	if settings.TenantShards > 0 {
+		g.residents = placeTenants(settings, f.tenantSkew)
 	}
 	for level := range f.levels {
 		g.datasets[level] = newWeights(f.datasets[level])

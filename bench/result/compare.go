@@ -122,6 +122,10 @@ func Compare(sides []Side) ([]Row, error) {
 			return nil, fmt.Errorf("%s has %s blocks of %d tenants in %d shards, %s %s ones of %d in %d: they are not comparable",
 				sides[0].Name, a.Shape, a.Tenants, a.Shards, s.Name, b.Shape, b.Tenants, b.Shards)
 		}
+		if a.TenantShards != b.TenantShards {
+			return nil, fmt.Errorf("%s was run with -tenant-shards %d, %s with %d: they are not comparable",
+				sides[0].Name, a.TenantShards, s.Name, b.TenantShards)
+		}
 		if a.LargeTenant != b.LargeTenant {
 			return nil, fmt.Errorf("a tenant has %g of all blocks of %s alone, and %g of those of %s: they are not comparable", a.LargeTenant, sides[0].Name, b.LargeTenant, s.Name)
 		}

@@ -96,6 +96,7 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` tenants; 0 for 20 of standard and 100 of real blocks")
 	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0, "`SHARE` of blocks that are one tenant's alone, 0 to 1: tenant-24h then asks for this tenant, other kinds for others")
 	set.IntVar(&f.workload.Shards, "shards", 0, "`N` data shards; 0 for 16")
+	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0, "`N` shards that each tenant writes to; 0 for all")
 	set.StringVar(&f.out, "out", "", "`FILE` the results, as JSON: for -data and for skerry bench compare")
 	set.Var(f.format, "o", "`FORMAT` output: table, json")
 	f.security.Declare(set)
