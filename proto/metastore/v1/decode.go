@@ -1,6 +1,9 @@
 package metastorev1
 
-import "sync"
+import (
+	"strings"
+	"sync"
+)
 
 // DecodeBlock is UnmarshalVT into a new block with a tenth of its allocations: datasets,
 // lists and strings lie in one piece of memory each. Who keeps one string keeps all of
@@ -19,6 +22,9 @@ func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: dat
 // few MiB at most between calls, and is not safe for concurrent use.
 type BlockDecoder struct {
 	memory blockMemory
+	// ShareStrings makes the strings of each block of DecodeMore parts of one copy of the block, which saves an allocation
+	// for each. A string that is kept then keeps the whole copy: call CloneStrings first.
+	ShareStrings bool
 	// Of DecodeMore.
 	borrowed []*blockMemory
 }
@@ -38,7 +44,18 @@ func (d *BlockDecoder) DecodeMore(data []byte) (*BlockMeta, error) {
 	}
 	memory := spareMemory.Get().(*blockMemory)
 	d.borrowed = append(d.borrowed, memory)
+	memory.whole = ""
+	if d.ShareStrings {
+		memory.whole = string(data)
+	}
 	return memory.decode(data)
+}
+
+// CloneStrings gives each string of the block's table memory of its own.
+func (b *BlockMeta) CloneStrings() {
+	for i, text := range b.GetStringTable() {
+		b.StringTable[i] = strings.Clone(text)
+	}
 }
 
 // Release lets any decoder use the memory of the blocks that DecodeMore returned.

@@ -1,6 +1,8 @@
 package raftlogv1
 
 import (
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/skerrydb/skerry/proto/internal/apart"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -13,6 +15,9 @@ const (
 	completionBlocks = 4
 	transferPacked   = 6
 )
+
+// Further fields of Transfer.
+const transferPrevious, transferIDs, transferBytes = 1, 2, 4
 
 // DecodeTransfers is UnmarshalVT into a new message, whose blocks the decoder makes. They are valid
 // until its Release.
@@ -61,4 +66,44 @@ func DecodeUnpacked(data []byte) (transfer *Transfer, packed int, err error) {
 	err = transfer.UnmarshalVT(data)
 	packed, transfer.Packed = len(transfer.Packed), nil
 	return transfer, packed, err
+}
+
+// DecodeSharing is UnmarshalVT into a new transfer whose packed blocks are parts of the data.
+func DecodeSharing(data []byte) (*Transfer, error) {
+	transfer := &Transfer{}
+	if apart.Decode(data, transfer, transferPacked, func(block []byte) bool {
+		transfer.Packed = append(transfer.Packed, block[:len(block):len(block)])
+		return true
+	}) {
+		return transfer, nil
+	}
+	transfer = &Transfer{}
+	return transfer, transfer.UnmarshalVT(data)
+}
+
+// TransferSummary is what an ack needs of a transfer.
+type TransferSummary struct{ Previous, Blocks, Bytes uint64 }
+
+// SummarizeTransfer reads an encoded Transfer without allocating.
+func SummarizeTransfer(data []byte) (sum TransferSummary, err error) {
+	for len(data) > 0 {
+		number, kind, tag := protowire.ConsumeTag(data)
+		if tag < 0 {
+			return sum, protowire.ParseError(tag)
+		}
+		size := protowire.ConsumeFieldValue(number, kind, data[tag:])
+		if size < 0 {
+			return sum, protowire.ParseError(size)
+		}
+		switch number {
+		case transferPrevious:
+			sum.Previous, _ = protowire.ConsumeVarint(data[tag:])
+		case transferIDs:
+			sum.Blocks++
+		case transferBytes:
+			sum.Bytes, _ = protowire.ConsumeVarint(data[tag:])
+		}
+		data = data[tag+size:]
+	}
+	return sum, nil
 }
