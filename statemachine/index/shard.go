@@ -43,6 +43,8 @@ type writing struct {
 	// Bounds of the tenants met so far, and those whose rows do not say them yet.
 	tenants   map[string]Bounds
 	unsettled map[string]struct{}
+	// allTenants is true if the writer created the shard, so that tenants lacks none.
+	allTenants bool
 	// Blocks that are not below a node of the postings yet, by number; nil if
 	// they are not known. They are read when they become a node.
 	tail []child

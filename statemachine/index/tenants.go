@@ -77,8 +77,9 @@ func (s *openShard) widen(tenant string, bounds Bounds) error {
 
 // boundsOf returns the bounds of a tenant, of all blocks.
 func (s *openShard) boundsOf(tenant string) (Bounds, bool, error) {
-	if bounds, known := s.writing.tenants[tenant]; known {
-		return bounds, true, nil
+	bounds, known := s.writing.tenants[tenant]
+	if known || s.writing.allTenants {
+		return bounds, known, nil
 	}
 	stored := s.bucket.Get(tenantKey(tenant))
 	if stored == nil {

@@ -183,6 +183,7 @@ func (w *Writer) open(key ShardKey, entry uint64) (*openShard, error) {
 			return nil, err
 		}
 		shard.begin(entry)
+		shard.writing.allTenants = true
 	} else if err = shard.load(w.cache); err != nil {
 		return nil, shard.wrap(err)
 	}
