@@ -65,6 +65,13 @@ type Outbox interface {
 	Load(Row) ([]*metastorev1.BlockMeta, error)
 }
 
+// Finder is an Outbox that can read single transfers. A loop then reads only the transfers that it sends.
+type Finder interface {
+	Outbox
+	// Find returns the transfer at a position, or nil if none waits there.
+	Find(Position) (*raftlogv1.Transfer, error)
+}
+
 // Route tells the group and range of a tenant's blocks of a shard; false if it is
 // not known.
 type Route func(Pair) (group uint64, ref *clusterv1.RangeRef, known bool)
@@ -137,14 +144,32 @@ func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
 type chain struct {
 	// As the destination said last.
 	accepted Mark
+	// The last ack that was applied.
+	acked Mark
 	// The last transfer that was found in the outbox; nothing once it was forgotten there.
 	last Mark
+	// The numbers of the transfers that were found in the incarnation of last, and are not known to be accepted.
+	unsent []uint64
 	// One of its transfers is on its way.
 	inFlight bool
 	// The destination refused a batch with it as invalid: it is sent alone.
 	alone bool
 	trouble
 	queued bool
+}
+
+// found notes a transfer that was found in the outbox. It may have been found before, if its stream went away and came back.
+func (c *chain) found(at Mark) {
+	if at.Compare(c.last) <= 0 || at.Incarnation != c.last.Incarnation {
+		c.unsent = c.unsent[:0]
+	}
+	c.last, c.unsent = at, append(c.unsent, at.Number)
+}
+
+// unacked reports whether the destination has accepted a waiting transfer that no ack has named yet.
+func (c *chain) unacked(incarnation uint64) bool {
+	current := c.accepted.Incarnation == incarnation && c.last.Incarnation == incarnation
+	return current && c.accepted.Number > 0 && c.accepted.Number <= c.last.Number && c.accepted.Compare(c.acked) > 0
 }
 
 // destination is what the loop remembers of a group.

@@ -110,6 +110,9 @@ func (l *Loop) AckEnded(acks []*raftlogv1.TransferAck, err error) {
 	for _, ack := range acks {
 		pair, gone := Pair{ack.GetStream(), ack.GetTenant()}, Mark{ack.GetIncarnation(), ack.GetNumber()}
 		c := l.pairs[pair]
+		if c != nil {
+			c.acked = gone
+		}
 		if c != nil && c.last.Compare(gone) <= 0 {
 			c.last = Mark{}
 		}

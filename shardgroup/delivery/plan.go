@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"errors"
+	"iter"
 	"slices"
 	"time"
 
@@ -79,7 +80,7 @@ func (p *planner) discover() (bool, error) {
 					p.found[s.Stream] = at
 					return false, nil
 				}
-				p.wait(next.pair()).last = Mark{s.Incarnation, next.Number}
+				p.wait(next.pair()).found(Mark{s.Incarnation, next.Number})
 				p.gathered(next.pair())
 				at.Position = next
 			}
@@ -149,8 +150,11 @@ func (p *planner) look(pair Pair) (waiting bool, lacking lack, err error) {
 		p.ack(pair, c.last)
 		return true, nothing, nil
 	}
-	if c.accepted == (Mark{}) || p.acking {
-		// Nothing to forget; reading what cannot be sent is spared.
+	if c.failures == 0 && c.unacked(p.found[pair.Stream].incarnation) {
+		p.ack(pair, c.accepted)
+	}
+	if c.accepted == (Mark{}) || c.failures == 0 && c.accepted.Compare(c.last) <= 0 || p.acking {
+		// The ack needed no read, and transfers that cannot be sent need none either.
 		if waits {
 			return true, nothing, nil
 		}
@@ -163,9 +167,14 @@ func (p *planner) look(pair Pair) (waiting bool, lacking lack, err error) {
 			}
 		}
 	}
+	return p.lookAtChain(pair, c, waits)
+}
+
+// lookAtChain is the part of look that reads the outbox.
+func (p *planner) lookAtChain(pair Pair, c *chain, waits bool) (waiting bool, lacking lack, err error) {
 	var batch *Batch
 	waiting = c.inFlight
-	for row, err := range p.outbox.Chain(pair) {
+	for row, err := range p.transfersOf(pair, c) {
 		if err != nil {
 			return true, nothing, err
 		}
@@ -190,6 +199,28 @@ func (p *planner) look(pair Pair) (waiting bool, lacking lack, err error) {
 	return waiting, nothing, nil
 }
 
+// transfersOf lists a pair's waiting transfers. While all goes well it leaves out the accepted ones, whose ack needs no read.
+func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
+	finder, finds := p.outbox.(Finder)
+	incarnation := p.found[pair.Stream].incarnation
+	if !finds || c.failures > 0 || c.last.Incarnation != incarnation || c.accepted.Compare(c.last) >= 0 {
+		return p.outbox.Chain(pair)
+	}
+	c.unsent = slices.DeleteFunc(c.unsent, func(number uint64) bool { return c.accepted.Compare(Mark{incarnation, number}) >= 0 })
+	return func(yield func(Row, error) bool) {
+		for _, number := range c.unsent {
+			at := Position{pair.Stream, number, pair.Tenant}
+			transfer, err := finder.Find(at)
+			if transfer == nil && err == nil {
+				continue // another relay has delivered it
+			}
+			if !yield(Row{at, incarnation, transfer}, err) {
+				return
+			}
+		}
+	}
+}
+
 // accepted puts a row that was accepted into the acks, and reports whether it was.
 func (p *planner) accepted(c *chain, row Row) bool {
 	if c.accepted.Incarnation != row.Incarnation || c.accepted.Number < row.Number {
@@ -205,7 +236,7 @@ func (p *planner) ack(pair Pair, upTo Mark) {
 	switch last := len(acks) - 1; {
 	case p.acking:
 	case last >= 0 && acks[last].GetStream() == pair.Stream && acks[last].GetTenant() == pair.Tenant:
-		acks[last].Number = upTo.Number
+		acks[last].Number = max(acks[last].Number, upTo.Number)
 	case len(acks) < p.config.Acks:
 		p.plan.Acks = append(acks, &raftlogv1.TransferAck{Stream: pair.Stream, Tenant: pair.Tenant, Incarnation: upTo.Incarnation, Number: upTo.Number})
 	}

@@ -35,12 +35,13 @@ func (h *Hints) Learn(ranges []*clusterv1.Range) {
 }
 
 // Route returns the routes of a map and the hints that are younger; hints that the
-// map has caught up with are forgotten.
+// map has caught up with are forgotten. The route is for one goroutine, which must not change the ranges that it returns.
 func (h *Hints) Route(m *clusterv1.Map) Route {
 	h.ranges = slices.DeleteFunc(h.ranges, func(r *clusterv1.Range) bool {
 		known := m.Lookup(r.GetKeyspace(), r.GetLo())
 		return known.GetEpoch() >= r.GetEpoch()
 	})
+	refs := map[*clusterv1.Range]*clusterv1.RangeRef{}
 	return func(pair Pair) (uint64, *clusterv1.RangeRef, bool) {
 		point := clusterv1.TenantPoint(pair.Tenant, pair.Stream)
 		r := m.Lookup(clusterv1.Keyspace_KEYSPACE_TENANT, point)
@@ -52,7 +53,10 @@ func (h *Hints) Route(m *clusterv1.Map) Route {
 		if r == nil {
 			return 0, nil, false
 		}
-		return r.GetGroupId(), refOf(r), true
+		if refs[r] == nil {
+			refs[r] = refOf(r)
+		}
+		return r.GetGroupId(), refs[r], true
 	}
 }
 
