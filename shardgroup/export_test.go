@@ -245,3 +245,8 @@ func (n *Node) RunningTimeStands(pass func()) bool {
 	pass()
 	return n.clock.Report().GetRunning() == before
 }
+
+// Settings returns the cluster's settings as the node knows them.
+func (n *Node) Settings() *clusterv1.Settings {
+	return n.cluster.Map().Proto().GetCluster().GetSettings()
+}

@@ -56,6 +56,7 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 		t.Errorf("in a cluster of format 1 the directory has format %d, want 13", got)
 	}
 	const indexed, packed, remembering = "decide_compaction", "decide_packed_compaction", "decide_remembering_compaction"
+	const bundling = "decide_bundling_compaction"
 	// decides has the node hand out jobs, by decisions of a kind.
 	decides := func(kind string) {
 		t.Helper()
@@ -72,7 +73,7 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 	})
 	for format := uint32(clusterv1.SecondFormat); format <= clusterv1.MaxFormat; format++ {
 		f.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: format}}})
-		if got, want := directoryFormat(t, dir), []int{2: 16, 3: 19, 4: 22, 5: 25, 6: 28, 31, 34}[format]; got != want {
+		if got, want := directoryFormat(t, dir), []int{2: 16, 3: 19, 4: 22, 5: 25, 6: 28, 31, 34, 37}[format]; got != want {
 			t.Errorf("in a cluster of format %d the directory has format %d, want %d", format, got, want)
 		}
 		if format < clusterv1.ThirdFormat {
@@ -87,8 +88,14 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 				t.Errorf("format %d is active, and a command of format 8 was proposed", format)
 			}
 		}
+		if format == clusterv1.EighthFormat {
+			decides(remembering)
+			if node.Proposed(bundling)+node.Proposed("accept_unindexed_transfers") > 0 {
+				t.Errorf("format %d is active, and a command of format 9 was proposed", format)
+			}
+		}
 	}
-	decides(remembering)
+	decides(bundling)
 	f.stop("a")
 	if node, err = f.open("a", nil); err != nil {
 		t.Fatal(err)

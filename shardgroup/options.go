@@ -102,7 +102,7 @@ type Options struct {
 	// Gets spans of reads and proposals. Default none.
 	Tracing trace.TracerProvider
 	// What compaction follows. Blocks of a job, by level, must be those that the
-	// queue keeps order for (queue.Full). The zero value is replaced by
+	// queue keeps order for (queue.Full); the cluster's settings can raise it for segments. The zero value is replaced by
 	// schedule.Defaults as a whole: begin with these to change some.
 	Compaction schedule.Config
 	// What retention follows; Periods are those of tenants without overrides, unless

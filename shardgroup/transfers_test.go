@@ -143,12 +143,12 @@ func TestManyTransfersGoInParts(t *testing.T) {
 	}
 	t.Cleanup(func() { closeNode(t, node) })
 	m := rangeMap(t, node)
-	tenants := make([]string, 300)
+	tenants := make([]string, 4200)
 	for n := range tenants {
 		tenants[n] = fmt.Sprint("tenant-", n)
 	}
 	for serial := range 20 {
-		add(t, node, m, testBlock(serial, "", 1, 0, tenants[15*serial:15*serial+15]...))
+		add(t, node, m, testBlock(serial, "", 1, 0, tenants[210*serial:210*serial+210]...))
 	}
 	poll(t, node, 1)
 	answer := poll(t, node, 1).GetPoll()

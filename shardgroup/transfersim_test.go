@@ -44,6 +44,8 @@ type transferSim struct {
 	config  schedule.Config
 	// Completed jobs after which the cluster uses data format 3.
 	upgradeAfter int
+	// The number of completed jobs after which data format 9 is in use.
+	bundleAfter int
 	// Breaks one rule on purpose, empty for none.
 	ablation string
 
@@ -150,9 +152,11 @@ func newTransferSim(ctx context.Context, store *simStore, seed uint64, ablation 
 	}
 	switch seed % 4 {
 	case 0:
-		s.upgradeAfter = math.MaxInt
+		s.upgradeAfter, s.bundleAfter = math.MaxInt, math.MaxInt
 	case 1:
-		s.upgradeAfter = 5
+		s.upgradeAfter, s.bundleAfter = 5, 15
+	case 2:
+		s.bundleAfter = 10
 	}
 	s.clocks = newSimClocks(rand.New(rand.NewPCG(seed, 1)), func() time.Time { return s.now })
 	s.real = simDurations{leases: map[string]time.Time{}, tombstones: map[string]time.Time{}}
@@ -437,6 +441,9 @@ func (s *transferSim) work() {
 	if s.stats.jobs < s.upgradeAfter {
 		kind = raftlogv1.Kind_KIND_DECIDE_COMPACTION
 	}
+	if s.stats.jobs >= s.bundleAfter {
+		kind = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
+	}
 	s.expect(s.propose(g, &raftlogv1.Command{Kind: kind, Payload: payload}))
 	s.stats.jobs += len(decision.GetComplete())
 	if len(decision.GetComplete()) > 0 {
@@ -532,7 +539,11 @@ func (s *transferSim) owner(command *raftlogv1.Command) *simGroup {
 func (s *transferSim) hand(batch *delivery.Batch) ([]*raftlogv1.AcceptOutcome, error) {
 	payload, err := (&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}).MarshalVT()
 	must(err)
-	result := s.propose(s.groups[batch.Group], &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, Range: batch.Range, Payload: payload})
+	kind := raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
+	if s.stats.jobs >= s.bundleAfter {
+		kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+	}
+	result := s.propose(s.groups[batch.Group], &raftlogv1.Command{Kind: kind, Range: batch.Range, Payload: payload})
 	if result.GetStatus() == raftlogv1.Result_STATUS_ROUTE {
 		refusal := &statemachine.RouteRefusal{Detail: result.GetRoute()}
 		return nil, shardgroup.ToStatus(refusal, batch.Group)

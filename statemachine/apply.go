@@ -11,6 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/directory"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
@@ -70,6 +71,11 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {clusterv1.FeatureReplacedBlocks.Format(), decidePackedCompaction},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), removeBlocks},
 	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), confirmDeletions},
+
+	// The first of these commands switches a group to the layout of their data format, also for later commands of older kinds.
+	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decidePackedCompaction},
+	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS: {clusterv1.FeatureUnindexedBlocks.Format(), acceptTransfers},
+	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]since{
@@ -89,6 +95,7 @@ type update struct {
 	beforeFormat func(uint32) error
 	*groupState
 	index *index.Writer
+	heads *heads.Writer
 	cache *index.GroupCache
 	// Decodes the blocks of commands; the index keeps nothing of one but strings.
 	blocks *metastorev1.BlockDecoder
@@ -98,6 +105,8 @@ type update struct {
 	position int
 	// Tombstones that deletions of this command left.
 	graves int
+	// Unindexed blocks that this command has indexed.
+	indexed int
 	// The mark that somebody waits for, and whether it has come.
 	mark   []byte
 	marked bool
@@ -107,6 +116,7 @@ func (m *Machine) newUpdate(tx *kv.Tx, known *groupState) *update {
 	u := &update{
 		tx: tx, handlers: m.handlers, beforeFormat: m.beforeFormat, mark: m.awaited.mark,
 		groupState: known, index: index.NewWriter(tx, m.memory.index), cache: m.memory.index, blocks: m.memory.blocks,
+		heads: heads.NewWriter(tx),
 	}
 	u.index.Hide(u.deleted.Hidden())
 	return u
@@ -125,7 +135,7 @@ func (u *update) entry(raw sm.Entry) ([]byte, error) {
 	u.header.logTime = max(u.header.logTime, int64(entry.GetProposedAt()))
 	results := &raftlogv1.Results{Results: make([]*raftlogv1.Result, len(entry.GetCommands()))}
 	for i, command := range entry.GetCommands() {
-		u.position, u.graves = i, 0
+		u.position, u.graves, u.indexed = i, 0, 0
 		result, err := u.command(entry, command)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", command.GetKind(), err)
@@ -201,7 +211,7 @@ func (u *update) finish() error {
 
 // flush writes what the tables collected.
 func (u *update) flush() error {
-	if err := u.index.Flush(); err != nil {
+	if err := errors.Join(u.index.Flush(), u.heads.Flush()); err != nil {
 		return err
 	}
 	if u.tables != nil {
@@ -255,6 +265,7 @@ func (u *update) openCompaction() (*compaction, error) {
 		return nil, err
 	}
 	c.outbox, err = outbox.NewWriter(u.tx)
+	c.outbox.Use(u.knownIssued)
 	return c, err
 }
 

@@ -9,6 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -73,11 +74,29 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if level >= queue.Levels {
 		return results.OK(), nil
 	}
-	return results.OK(), tables.queue.Push(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
+	return results.OK(), u.enqueue(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
 }
 
-// removeBlock takes a block out of the index and the sums.
+// headOf returns the head whose blocks belong to an index shard, or nil.
+func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
+	if key.Keyspace != clusterv1.Keyspace_KEYSPACE_TENANT {
+		return nil, nil
+	}
+	return u.startedHead(key.Tenant, key.Shard)
+}
+
+// removeBlock takes a block out of its head or the index, and out of the sums.
 func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
+	head, err := u.headOf(key)
+	if err != nil {
+		return false, err
+	}
+	if head != nil && head.Has(id) {
+		entry, err := head.Remove(id)
+		u.header.blocks--
+		u.header.objectBytes -= entry.ObjectBytes
+		return true, err
+	}
 	objectBytes, existed, err := u.index.Remove(key, id, u.header.applied)
 	if existed && err == nil {
 		u.header.blocks--
@@ -89,6 +108,13 @@ func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 // fileBlock puts a block into the index and the sums. It reports false if it is
 // there already.
 func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
+	head, err := u.headOf(key)
+	if err != nil || head != nil && head.Has(id) {
+		return false, err
+	}
+	if head != nil {
+		head.Raise(id)
+	}
 	size := block.GetSize()
 	added, err := u.index.Add(key, id, block, u.header.applied)
 	if added && err == nil {

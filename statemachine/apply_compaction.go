@@ -7,6 +7,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
@@ -49,8 +50,11 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 	if err != nil {
 		return nil, err
 	}
-	d := &decided{update: u, compaction: tables, packs: packs, seen: map[string]*raftlogv1.JobState{}}
-	d.remembers = command.GetKind() == raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
+	d := &decided{update: u, compaction: tables, seen: map[string]*raftlogv1.JobState{}}
+	d.bundles = clusterv1.FeatureBundledTransfers.In(u.header.format)
+	d.packs = packs || d.bundles
+	kind := command.GetKind()
+	d.remembers = kind == raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION || kind == raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
 	d.awaitsConfirmation = d.remembers && decision.GetAwaitConfirmation()
 	if refused, err := d.check(decision); refused != nil || err != nil {
 		return refused, err
@@ -74,6 +78,8 @@ type decided struct {
 	*compaction
 	// Whether transfers hold their blocks.
 	packs bool
+	// Whether streams store the transfers of a job together.
+	bundles bool
 	// Whether the ids of replaced blocks are remembered beyond their tombstone.
 	remembers bool
 	// Whether tombstones of deleted tenants outlast their jobs.
@@ -296,7 +302,7 @@ func (d *decided) waiting(key queue.Key, ids []ulid.ULID, job *raftlogv1.Compact
 		batch, err := d.queue.Batch(key, ids[0])
 		return slices.Equal(batch.GetBlocks(), job.GetSources()), err
 	}
-	return d.queue.HasAll(key, ids)
+	return d.allQueued(key, ids)
 }
 
 func keyOf(job *raftlogv1.CompactionJob) queue.Key {
@@ -376,7 +382,7 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 	if job.GetAttempts() > 0 {
 		err = d.queue.TakeBatch(keyOf(job), ids[0])
 	} else {
-		err = d.queue.Take(keyOf(job), ids)
+		err = d.dequeue(keyOf(job), ids)
 	}
 	if err != nil {
 		return err

@@ -14,6 +14,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
+	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
@@ -122,7 +124,11 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 	if _, err := d.openCompaction(); err != nil {
 		return err
 	}
-	err := d.index.Owned(span, d.tenant, func(key index.ShardKey) (bool, error) {
+	err := d.indexOld(span)
+	if err != nil || d.outcome.More {
+		return err
+	}
+	err = d.index.Owned(span, d.tenant, func(key index.ShardKey) (bool, error) {
 		if key.Partition*1000 > d.until {
 			return true, nil // all of it is younger
 		}
@@ -160,6 +166,45 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 	}
 	for _, shard := range slices.Sorted(maps.Keys(d.withheld)) {
 		if err := d.tables.outbox.Forget(shard, d.tenant, d.withheld[shard]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// blocksPerShard is the number of blocks that take as long to index as an index shard takes to delete.
+const blocksPerShard = 8
+
+// indexOld indexes the blocks of the tenant's heads that have something to delete, as far as the budget goes.
+func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
+	if !d.usesHeads() {
+		return nil
+	}
+	err := d.heads.Flush()
+	if err != nil {
+		return err
+	}
+	var pairs []heads.Pair
+	for head, err := range heads.NewView(d.tx).Of(points.Of([]*clusterv1.RangeRef{span}), d.tenant) {
+		if err != nil {
+			return err
+		}
+		if head.Mark.DeletedUntil < d.until && head.HasUpTo(d.until) {
+			pairs = append(pairs, head.Pair)
+		}
+	}
+	for _, pair := range pairs {
+		if *d.budget <= 0 {
+			d.outcome.More = true
+			return nil
+		}
+		head, err := d.heads.Open(pair)
+		if err != nil {
+			return err
+		}
+		*d.budget -= 1 + len(head.Blocks)/blocksPerShard
+		err = d.indexBlocksOf(head)
+		if err != nil {
 			return err
 		}
 	}
@@ -208,11 +253,11 @@ func (d *deletion) isSettled(key index.ShardKey) (bool, error) {
 	}
 	settled, known := d.settled[key.Shard]
 	if !known {
-		mark, err := accepted.Get(d.tx, key.Shard, d.tenant)
+		head, err := d.heads.Open(heads.Pair{Tenant: d.tenant, Shard: key.Shard})
 		if err != nil {
 			return false, err
 		}
-		settled = mark.DeletedUntil >= d.until
+		settled = head.Mark.DeletedUntil >= d.until
 		d.settled[key.Shard] = settled
 	}
 	return settled, nil
@@ -327,5 +372,5 @@ func (d *deletion) tombstone(t *raftlogv1.Tombstone) error {
 	t.Name = fmt.Sprintf(tombstones.Deleted+"%d.%d.%d: T%s-S%d", d.header.applied, d.position, d.graves, t.GetTenant(), t.GetShard())
 	t.Since = d.header.logTime
 	d.graves++
-	return d.tables.tombstones.Add(t)
+	return d.addTombstone(t)
 }

@@ -92,7 +92,7 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 	if live, err := standsForLive(u, t); live || err != nil {
 		return raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE, err
 	}
-	return raftlogv1.ImportOutcome_IMPORT_OUTCOME_ADDED, u.tables.tombstones.Add(&raftlogv1.Tombstone{
+	return raftlogv1.ImportOutcome_IMPORT_OUTCOME_ADDED, u.addTombstone(&raftlogv1.Tombstone{
 		Name: t.GetName(), Tenant: t.GetTenant(), Shard: t.GetShard(), Level: t.GetLevel(),
 		Blocks: t.GetBlocks(), Partition: t.GetPartition(), Since: u.header.logTime, Yields: yield,
 	})
@@ -102,6 +102,10 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 // block in the index. One of a partition takes all that is older, too.
 func standsForLive(u *update, t *raftlogv1.Tombstone) (bool, error) {
 	if len(t.GetBlocks()) == 0 {
+		head, err := u.startedHead(t.GetTenant(), t.GetShard())
+		if err != nil || head != nil && head.HasUpTo(endOfPartition(t.GetPartition())) {
+			return err == nil, err
+		}
 		oldest, found, err := u.index.OldestLive(t.GetTenant(), t.GetShard())
 		return found && oldest <= t.GetPartition(), err
 	}
@@ -110,8 +114,9 @@ func standsForLive(u *update, t *raftlogv1.Tombstone) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if u.index.Has(index.KeyOf(id, t.GetTenant(), t.GetShard()), id) {
-			return true, nil
+		live, err := u.hasBlock(t.GetTenant(), t.GetShard(), id)
+		if live || err != nil {
+			return live, err
 		}
 	}
 	return false, nil

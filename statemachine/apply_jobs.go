@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
@@ -41,7 +42,11 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	}
 	left := make([]ulid.ULID, 0, len(sources))
 	for _, id := range sources {
-		present, err := d.index.Present(index.KeyOf(id, job.GetTenant(), job.GetShard()), id, d.header.applied)
+		head, err := d.holder(job.GetTenant(), job.GetShard(), id)
+		present := head != nil
+		if !present && err == nil {
+			present, err = d.index.Present(index.KeyOf(id, job.GetTenant(), job.GetShard()), id, d.header.applied)
+		}
 		if err != nil {
 			return err
 		}
@@ -93,7 +98,7 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 			return err
 		}
 	}
-	return d.tombstones.Add(&raftlogv1.Tombstone{
+	return d.addTombstone(&raftlogv1.Tombstone{
 		Name: job.GetName(), Tenant: job.GetTenant(), Shard: job.GetShard(), Level: job.GetLevel(),
 		Blocks: completion.GetSources(), Since: d.header.logTime, Token: completion.GetToken(),
 	})
@@ -111,6 +116,9 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 		id, err := metastorev1.ParseID(block.GetId())
 		if err != nil {
 			return err
+		}
+		if !d.packs || block.TenantName() == job.GetTenant() {
+			block.CloneStrings() // the block is indexed, and caches keep its strings
 		}
 		tenant, level := block.TenantName(), block.GetCompactionLevel()
 		deletion, err := d.deletion(clusterv1.Keyspace_KEYSPACE_STREAM, tenant)
@@ -131,7 +139,7 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 			if kept, err := d.keep(transfer, id, block); err != nil {
 				return err
 			} else if kept {
-				transfers[tenant] = transfer
+				transfers[strings.Clone(tenant)] = transfer // the outbox's cache keeps the name
 			}
 			continue
 		}
@@ -143,7 +151,7 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 			return err
 		}
 		if added && level < queue.Levels {
-			if err := d.queue.Push(queue.Key{Tenant: tenant, Shard: job.GetShard(), Level: level}, id, d.header.logTime); err != nil {
+			if err := d.enqueue(queue.Key{Tenant: tenant, Shard: job.GetShard(), Level: level}, id, d.header.logTime); err != nil {
 				return err
 			}
 		}
@@ -183,6 +191,12 @@ func (d *decided) issue(shard uint32, transfers map[string]*raftlogv1.Transfer) 
 	if len(transfers) == 0 {
 		return nil
 	}
+	if d.bundles {
+		err := d.outbox.Bundle(shard)
+		if err != nil {
+			return err
+		}
+	}
 	x, err := d.outbox.Next(shard)
 	if err != nil {
 		return err
@@ -200,7 +214,7 @@ func (d *decided) issue(shard uint32, transfers map[string]*raftlogv1.Transfer) 
 // one.
 func (d *decided) discard(job *raftlogv1.CompactionJob, left []ulid.ULID, blocks []*metastorev1.BlockMeta) error {
 	for _, id := range left {
-		if err := d.queue.Push(keyOf(job), id, d.header.logTime); err != nil {
+		if err := d.enqueue(keyOf(job), id, d.header.logTime); err != nil {
 			return err
 		}
 	}
@@ -219,7 +233,7 @@ func (d *decided) discard(job *raftlogv1.CompactionJob, left []ulid.ULID, blocks
 // tooLate leaves a tombstone for the objects of blocks that are not filed.
 func (u *update) tooLate(tenant string, shard, level uint32, ids []string) error {
 	ids = slices.Sorted(slices.Values(ids))
-	return u.tables.tombstones.Add(&raftlogv1.Tombstone{
+	return u.addTombstone(&raftlogv1.Tombstone{
 		Name:   tombstones.Late + metastorev1.JobName(ids, tenant, shard, level),
 		Tenant: tenant, Shard: shard, Level: level, Blocks: ids, Since: u.header.logTime,
 	})
@@ -275,7 +289,14 @@ func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.Block
 			return err
 		}
 		left := &raftlogv1.BlockBatch{Attempts: batch.GetAttempts(), NotBefore: batch.GetNotBefore()}
+		head, err := u.startedHead(job.GetTenant(), job.GetShard())
+		if err != nil {
+			return err
+		}
 		ids = slices.DeleteFunc(ids, func(id ulid.ULID) bool {
+			if head != nil && head.Has(id) {
+				return head.Queues(id)
+			}
 			return !u.index.Has(index.KeyOf(id, job.GetTenant(), job.GetShard()), id) || tables.queue.Has(keyOf(job), id)
 		})
 		if len(ids) == 0 {

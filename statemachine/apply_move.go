@@ -10,9 +10,11 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
+	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
 	"github.com/skerrydb/skerry/statemachine/tombstones"
@@ -207,10 +209,11 @@ func (u *update) takeApart(state *raftlogv1.JobState) error {
 		return err
 	}
 	for _, id := range ids {
-		if !u.index.Has(index.KeyOf(id, job.GetTenant(), job.GetShard()), id) {
-			continue
+		present, err := u.hasBlock(job.GetTenant(), job.GetShard(), id)
+		if present {
+			err = u.enqueue(keyOf(job), id, u.header.logTime)
 		}
-		if err := u.tables.queue.Push(keyOf(job), id, u.header.logTime); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -267,6 +270,7 @@ func (u *update) exchange(lost, gained *clusterv1.Range) error {
 		}
 	}
 	u.knownQueue, u.knownTombstones, u.knownReplaced = queue.NewKnown(), tombstones.NewKnown(), replaced.NewKnown()
+	u.knownIssued = outbox.NewIssued()
 	var err error
 	u.ranges, err = ranges.Load(u.tx)
 	return err
@@ -277,7 +281,7 @@ func (u *update) settle() error {
 	if err := u.flush(); err != nil {
 		return err
 	}
-	u.tables, u.index = nil, index.NewWriter(u.tx, u.cache)
+	u.tables, u.index, u.heads = nil, index.NewWriter(u.tx, u.cache), heads.NewWriter(u.tx)
 	u.index.Hide(u.deleted.Hidden())
 	return nil
 }
@@ -293,7 +297,7 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 	}
 	w := &moves.Writer{
 		Tx: u.tx, Of: step.GetBefore(), Operation: step.GetOperationId(), Entry: u.header.applied, Now: u.header.logTime,
-		Queue: tables.queue, Jobs: tables.jobs, Tombstones: tables.tombstones, Replaced: tables.replaced,
+		Queue: tables.queue, Jobs: tables.jobs, Tombstones: tables.tombstones, Replaced: tables.replaced, Heads: u.heads,
 	}
 	if err := change(w); err != nil {
 		return err

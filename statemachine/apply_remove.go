@@ -48,6 +48,13 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
 	}
+	head, err := u.startedHead(request.GetTenant(), request.GetShard())
+	if head != nil && slices.ContainsFunc(ids, head.Has) {
+		err = u.indexBlocksOf(head)
+	}
+	if err != nil {
+		return nil, err
+	}
 	buries := command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS
 	if !buries {
 		if err := u.endJobsWith(request, ids); err != nil {
@@ -59,6 +66,9 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 		return nil, err
 	}
 	if command.GetKind() == raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS {
+		if head != nil {
+			head.Raise(ids[len(ids)-1])
+		}
 		gone := slices.DeleteFunc(ids, func(id ulid.ULID) bool { return slices.Contains(outcome.GetBusy(), id.String()) })
 		if err := u.tables.replaced.Remember(replaced.Owner{Tenant: request.GetTenant(), Shard: request.GetShard()}, gone, u.header.logTime); err != nil {
 			return nil, err

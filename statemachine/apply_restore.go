@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -119,6 +120,10 @@ func checkSaved(item *raftlogv1.Saved) (err error) {
 	case *raftlogv1.Saved_Replaced:
 		fits = fits && (tenant == "") == (item.GetKeyspace() == ofStreams)
 		err = replaced.Row{IDs: item.GetReplaced().GetIds()}.Check()
+	case *raftlogv1.Saved_Unindexed:
+		block := item.GetUnindexed()
+		fits = fits && item.GetKeyspace() == ofTenants && tenant != "" && block.TenantName() == tenant && block.GetShard() == item.GetShard()
+		err = metastorev1.ValidateBlock(block)
 	default:
 		fits = false
 	}
@@ -173,12 +178,34 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 		if item.GetKeyspace() == ofStreams {
 			return u.tables.outbox.Reincarnate(shard, tenant, is.Mark.GetIncarnation())
 		}
-		return accepted.Put(u.tx, shard, tenant, accepted.Mark{Incarnation: is.Mark.GetIncarnation(), Number: is.Mark.GetNumber(), DeletedUntil: is.Mark.GetDeletedUntil()})
+		head, err := u.heads.Open(heads.Pair{Tenant: tenant, Shard: shard})
+		if err != nil {
+			return err
+		}
+		head.Mark = accepted.Mark{Incarnation: is.Mark.GetIncarnation(), Number: is.Mark.GetNumber(), DeletedUntil: is.Mark.GetDeletedUntil()}
+		head.Changed()
+		return nil
+	case *raftlogv1.Saved_Unindexed:
+		return u.restoreUnindexed(is.Unindexed)
 	}
 	var sums index.Sums
 	err := index.Restore(u.tx, item, u.header.applied, &sums)
 	u.header.blocks += sums.Blocks
 	u.header.objectBytes += sums.ObjectBytes
+	return err
+}
+
+// restoreUnindexed indexes a block. The pair's index shards and timeline rows come before it in a backup.
+func (u *update) restoreUnindexed(block *metastorev1.BlockMeta) error {
+	err := u.enter(clusterv1.FeatureUnindexedBlocks.Format())
+	if err != nil {
+		return err
+	}
+	id, err := metastorev1.ParseID(block.GetId())
+	if err != nil {
+		return err
+	}
+	_, err = u.fileBlock(index.KeyOf(id, block.TenantName(), block.GetShard()), id, block)
 	return err
 }
 

@@ -62,21 +62,27 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 	outcome := &raftlogv1.RetentionOutcome{}
 	gone := map[dataShard]map[uint64]bool{}
 	var order []dataShard
+	unseen := map[dataShard]bool{}
 	for _, expired := range decision.GetShards() {
 		key := index.ShardKey{Partition: expired.GetPartition(), Shard: expired.GetShard(), Tenant: expired.GetTenant()}
 		key.Keyspace, key.Point = clusterv1.BlockPoint(key.Tenant, key.Shard)
+		indexed, err := u.indexUpTo(key)
+		if err != nil {
+			return nil, err
+		}
+		of := dataShard{key.Tenant, key.Shard}
+		unseen[of] = unseen[of] || indexed
 		revision, exists, err := u.index.Revision(key)
 		if err != nil {
 			return nil, err
 		}
-		if !exists || spared.spares(expired, revision != expired.GetRevision()) || u.decides(key.Tenant, key.Shard) != nil {
+		if !exists || spared.spares(expired, unseen[of] || revision != expired.GetRevision()) || u.decides(key.Tenant, key.Shard) != nil {
 			outcome.Skipped++
 			continue
 		}
 		if err := expireShard(u, expired, key, kept, outcome); err != nil {
 			return nil, err
 		}
-		of := dataShard{key.Tenant, key.Shard}
 		if gone[of] == nil {
 			gone[of], order = map[uint64]bool{}, append(order, of)
 		}
@@ -91,6 +97,16 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 	return outcome, nil
 }
 
+// indexUpTo indexes a pair's blocks if the tombstone of an index shard would delete the object of an unindexed one. It
+// reports whether it did, in which case the sweep has not seen all blocks.
+func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
+	head, err := u.headOf(key)
+	if head == nil || !head.HasUpTo(endOfPartition(key.Partition)) {
+		return false, err
+	}
+	return true, u.indexBlocksOf(head)
+}
+
 // expireShard removes one index shard. A tombstone that is kept for long yields: what comes back
 // meanwhile, by an import or a rebuild, needs its object.
 func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, kept time.Duration, outcome *raftlogv1.RetentionOutcome) error {
@@ -103,7 +119,7 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 	outcome.Shards++
 	outcome.Blocks += blocks
 	outcome.ObjectBytes += objectBytes
-	return u.tables.tombstones.Add(&raftlogv1.Tombstone{
+	return u.addTombstone(&raftlogv1.Tombstone{
 		Name: expired.GetTombstone(), Tenant: key.Tenant, Shard: key.Shard, Partition: key.Partition, Since: u.header.logTime + int64(kept), Yields: kept > 0,
 	})
 }

@@ -13,6 +13,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -86,10 +87,11 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 // first, as far as the budget goes; a transfer that is left for that will be sent again.
 func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int) (accepted.Mark, error) {
 	stream, tenant, incarnation := transfer.GetStream(), transfer.GetTenant(), transfer.GetIncarnation()
-	mark, err := accepted.Get(u.tx, stream, tenant)
+	head, err := u.heads.Open(heads.Pair{Tenant: tenant, Shard: stream})
 	if err != nil {
-		return mark, err
+		return accepted.Mark{}, err
 	}
+	mark := head.Mark
 	next := accepted.Mark{Incarnation: incarnation, Number: transfer.GetNumber()}
 	if next.Compare(mark) <= 0 {
 		return mark, nil // again
@@ -106,6 +108,12 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 	if err != nil {
 		return mark, err
 	}
+	if u.usesHeads() {
+		err = u.prepareHead(head)
+		if err != nil {
+			return mark, err
+		}
+	}
 	late := map[uint32][]string{}
 	for _, block := range transfer.GetBlocks() {
 		id, err := metastorev1.ParseID(block.GetId())
@@ -114,6 +122,14 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 		}
 		// What the stream's group knew to be deleted is not in the block.
 		deleted := deletion.GetUntil() > transfer.GetDeletedUntil() && id.Time() <= deletion.GetUntil()
+		if !deleted && head.Started && id.Compare(head.Floor) > 0 {
+			// No other table knows a block above the floor.
+			err = takeBlock(u, head, id, block)
+			if err != nil {
+				return mark, err
+			}
+			continue
+		}
 		if !deleted {
 			if err := u.spare(tenant, stream, id); err != nil {
 				return mark, err
@@ -130,16 +146,24 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 			late[block.GetCompactionLevel()] = append(late[block.GetCompactionLevel()], block.GetId())
 			continue
 		}
-		if err := takeBlock(u, id, block); err != nil {
+		if head.Started && u.index.Has(index.KeyOf(id, tenant, stream), id) {
+			continue
+		}
+		if err := takeBlock(u, head, id, block); err != nil {
 			return mark, err
 		}
+	}
+	head.Mark = next
+	head.Changed()
+	if len(late) == 0 {
+		return next, nil
 	}
 	for _, level := range slices.Sorted(maps.Keys(late)) {
 		if err := u.tooLate(tenant, stream, level, late[level]); err != nil {
 			return mark, err
 		}
 	}
-	return next, accepted.Put(u.tx, stream, tenant, next)
+	return next, nil
 }
 
 // spare keeps the object of a new block from tombstones that yield: those of another
@@ -151,14 +175,30 @@ func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	return u.tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id))
 }
 
-// takeBlock files a tenant's block, and queues it for compaction.
-func takeBlock(u *update, id ulid.ULID, block *metastorev1.BlockMeta) error {
+// indexedPerAccept is the number of blocks after which a command leaves further long heads to later commands. Under a
+// backlog thousands of heads fill up together, and indexing all of them at once would stall the group for seconds.
+const indexedPerAccept = 2048
+
+// takeBlock stores a tenant's block, and queues it for compaction. It indexes the block only if the head cannot take it.
+func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.BlockMeta) error {
+	if head.Has(id) {
+		return nil
+	}
+	if len(head.Blocks) < heads.UsualBlocks || u.indexed >= indexedPerAccept {
+		listed, err := head.Add(id, block, u.header.logTime)
+		if listed || err != nil {
+			u.header.blocks++
+			u.header.objectBytes += block.GetSize()
+			return err
+		}
+	}
+	block.CloneStrings() // caches keep them
 	tenant, shard, level := block.TenantName(), block.GetShard(), block.GetCompactionLevel()
 	added, err := u.fileBlock(index.KeyOf(id, tenant, shard), id, block)
 	if err != nil || !added || level >= queue.Levels {
 		return err
 	}
-	return u.tables.queue.Push(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
+	return u.enqueue(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
 }
 
 // ackTransfers forgets transfers that were accepted, with their blocks: these are

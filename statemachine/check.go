@@ -9,9 +9,11 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/outbox"
+	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -48,5 +50,28 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 		}
 	}
 	replaced.Check(tx, report)
-	return ctx.Err()
+	reader := index.NewReader(tx, index.NewCache(0).Group())
+	return heads.Check(ctx, tx, func(head *heads.Head) error { return checkHead(reader, queue.NewView(tx), head) }, report)
+}
+
+// checkHead compares a head with the index and the queue table.
+func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
+	newest, err := reader.Newest(head.Tenant, head.Shard)
+	if err != nil {
+		return err
+	}
+	if newest.Compare(head.Floor) > 0 {
+		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is above the floor %s", head.Tenant, head.Shard, newest, head.Floor)
+	}
+	err = reader.Entries(context.Background(), head.Tenant, head.Shard, head.IDs(), nil, func([]byte) error {
+		return fmt.Errorf("heads: tenant %q, shard %d: an unindexed block is in the index too", head.Tenant, head.Shard)
+	})
+	if err != nil {
+		return err
+	}
+	inTable, err := queued.Indexed(queue.Key{Tenant: head.Tenant, Shard: head.Shard, Level: heads.Level})
+	if err == nil && (inTable > 0 && !head.Indexing || head.Indexing && head.Queue().Blocks > 0) {
+		err = fmt.Errorf("heads: tenant %q, shard %d: the queue is not where the head expects it", head.Tenant, head.Shard)
+	}
+	return err
 }

@@ -10,8 +10,8 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
@@ -64,10 +64,8 @@ func DescribeRow(path [][]byte, key, value []byte) (keyText, valueText string, k
 		keyText, valueText, err = describeRecord("cluster", key, value, &clusterv1.Cluster{})
 	case table == "outbox":
 		keyText, valueText, err = outbox.Describe(key, value)
-	case table == "accepted":
-		keyText, valueText, err = accepted.Describe(key, value)
 	default:
-		return "", "", false
+		return heads.Describe(table, key, value)
 	}
 	return keyText, valueText, err == nil
 }

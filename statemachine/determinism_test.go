@@ -369,6 +369,7 @@ func TestRecordedLog(t *testing.T) {
 		"strays-v6":    {statemachine.NewData, strayed},
 		"moves-v4":     {statemachine.NewData, moved},
 		"repeats-v8":   {statemachine.NewData, repeats},
+		"layout-v9":    {statemachine.NewData, switchedLayout},
 	} {
 		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log) })
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/directory"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/jobs"
@@ -46,6 +47,7 @@ type view struct {
 	index  index.Reader
 	// Nil if nothing is remembered.
 	incarnations *incarnations
+	outbox       outbox.View
 }
 
 func newView(tx *kv.Tx, known *memory) (*view, error) {
@@ -57,7 +59,8 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &view{tx, h, table, under, index.NewReader(tx, known.index), known.incarnations.Load()}, nil
+	transfers := outbox.NewView(tx).WithSettled(known.settled.Load(), h.applied)
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), known.incarnations.Load(), transfers}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
@@ -119,6 +122,10 @@ func (q GetBlocks) read(v *view) (any, error) {
 		err := v.waitingEntries(q, take)
 		return found, err
 	}
+	if q.Tenant != "" {
+		err := v.tenantEntries(q, take)
+		return found, err
+	}
 	err := v.index.Entries(q.Context, q.Tenant, q.Shard, q.IDs, hidden, take)
 	return found, err
 }
@@ -147,12 +154,20 @@ func (q BlockQuery) index(v *view) (index.Query, *nodev1.Watermarks, error) {
 			return index.Query{}, nil, err
 		}
 	}
-	marks, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
+	marks, unindexed, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
+	time := index.Bounds{Min: q.Start, Max: q.End}
+	outside := func(search func(index.Encoded) error) error {
+		err := v.searchHeads(unindexed, time, search)
+		if err != nil {
+			return err
+		}
+		return v.searchTransfers(q.Context, marks, time, search)
+	}
 	return index.Query{
-		Spans: q.Ranges, Tenants: q.Tenants, Time: index.Bounds{Min: q.Start, Max: q.End},
+		Spans: q.Ranges, Tenants: q.Tenants, Time: time,
 		Matchers: q.Matchers, Labels: q.Labels, MaxBytes: q.MaxBytes, Grown: q.Grown, Worked: q.Worked, Hidden: hidden,
-		Transfer: (&transferNumbers{outbox.NewView(v.tx), map[chainOf]map[string]uint64{}}).of,
-		Loose:    v.loose(q.Context, marks),
+		Transfer: (&transferNumbers{v.outbox, map[chainOf]map[string]uint64{}}).of,
+		Outside:  outside,
 	}, marks, err
 }
 
@@ -208,6 +223,10 @@ func (q ListTenants) read(v *view) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	found, err = v.withUnindexed(q.Context, found, points.Of(q.Ranges))
+	if err != nil {
+		return nil, err
+	}
 	return v.withWaiting(q.Context, found, points.Of(q.Ranges))
 }
 
@@ -227,11 +246,11 @@ func (q TenantStats) read(v *view) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	marks, err := v.watermarks(points.Of(q.Ranges), q.Tenant)
+	marks, unindexed, err := v.watermarks(points.Of(q.Ranges), q.Tenant)
 	if err != nil {
 		return nil, err
 	}
-	waiting, err := v.waitingBounds(q.Context, marks)
+	waiting, err := v.waitingBounds(q.Context, marks, unindexed)
 	if err != nil {
 		return nil, err
 	}
@@ -256,11 +275,11 @@ func (q ListTenantStats) read(v *view) (any, error) {
 	if err := v.owns(q.Ranges...); err != nil {
 		return nil, err
 	}
-	marks, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
+	marks, unindexed, err := v.watermarks(points.Of(q.Ranges), q.Tenants...)
 	if err != nil {
 		return nil, err
 	}
-	waiting, err := v.waitingBounds(q.Context, marks)
+	waiting, err := v.waitingBounds(q.Context, marks, unindexed)
 	if err != nil {
 		return nil, err
 	}
@@ -371,6 +390,7 @@ type View struct {
 
 	group uint64
 	table ranges.Table
+	heads heads.View
 }
 
 // Owns refuses a point that the group does not own, or takes no writes for; nil if it does.
@@ -397,10 +417,10 @@ func (q Inspect) read(v *view) (any, error) {
 	}
 	return nil, q.Fn(View{
 		Queue: queue.NewView(v.tx), Jobs: jobs.NewView(v.tx), Tombstones: tombstones.NewView(v.tx), Index: v.index,
-		Outbox:  outbox.NewView(v.tx),
+		Outbox:  v.outbox,
 		LogTime: v.header.logTime, LeaderEpoch: v.header.leaderEpoch,
 		LastToken: v.header.lastToken, JobsCount: int(v.header.jobs), Paused: v.header.paused,
 		Ranges: v.ranges.Rows(), Moves: v.moves, Applied: v.header.applied, Retention: retention,
-		group: v.header.groupID, table: v.ranges,
+		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx),
 	})
 }

@@ -9,7 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -56,7 +56,7 @@ type PendingTransfer struct {
 }
 
 func (q PendingTransfers) read(v *view) (any, error) {
-	table := outbox.NewView(v.tx)
+	table := v.outbox
 	pending, size, looked := &Pending{}, 0, 0
 	for at, err := range table.After(q.After) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
@@ -135,7 +135,7 @@ type OutboxTotal struct {
 }
 
 func (OutboxTotals) read(v *view) (any, error) {
-	table := outbox.NewView(v.tx)
+	table := v.outbox
 	var totals []OutboxTotal
 	for s, err := range table.Streams() {
 		if err != nil {
@@ -178,7 +178,7 @@ type OutboxChain struct {
 }
 
 func (q OutboxChains) read(v *view) (any, error) {
-	table, places := outbox.NewView(v.tx), map[chainOf]int{}
+	table, places := v.outbox, map[chainOf]int{}
 	var chains []OutboxChain
 	looked := 0
 	for at, err := range table.After(TransferPosition{}) {
@@ -208,9 +208,10 @@ func (q OutboxChains) read(v *view) (any, error) {
 
 // watermarks tell how far transfers to tenants are, at the points of a request. It takes
 // no spans: there may be as many as tenants, and each mark would be compared with each.
-func (v *view) watermarks(in points.Set, tenants ...string) (*nodev1.Watermarks, error) {
-	marks := &nodev1.Watermarks{}
-	table := outbox.NewView(v.tx)
+// The marks of tenants are in their head rows, so it also returns the heads that have blocks.
+func (v *view) watermarks(in points.Set, tenants ...string) (marks *nodev1.Watermarks, unindexed []*heads.Head, err error) {
+	marks = &nodev1.Watermarks{}
+	table := v.outbox
 	for _, tenant := range slices.Compact(slices.Sorted(slices.Values(tenants))) {
 		if tenant == "" {
 			continue
@@ -220,19 +221,22 @@ func (v *view) watermarks(in points.Set, tenants ...string) (*nodev1.Watermarks,
 				mark.Incarnation, err = v.incarnations.of(table, mark.Stream)
 			}
 			if err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 			marks.Issued = append(marks.Issued, &nodev1.IssuedWatermark{
 				Stream: mark.Stream, Tenant: tenant, Incarnation: mark.Incarnation, Issued: mark.Issued, Finished: mark.Finished,
 			})
 		}
-		for mark, err := range accepted.At(v.tx, in, tenant) {
+		for head, err := range heads.NewView(v.tx).Of(in, tenant) {
 			if err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 			marks.Accepted = append(marks.Accepted, &nodev1.AcceptedWatermark{
-				Stream: mark.Stream, Tenant: tenant, Incarnation: mark.Incarnation, Accepted: mark.Number,
+				Stream: head.Shard, Tenant: tenant, Incarnation: head.Mark.Incarnation, Accepted: head.Mark.Number,
 			})
+			if len(head.Blocks) > 0 {
+				unindexed = append(unindexed, head)
+			}
 		}
 	}
 	slices.SortFunc(marks.Issued, func(a, b *nodev1.IssuedWatermark) int {
@@ -241,7 +245,7 @@ func (v *view) watermarks(in points.Set, tenants ...string) (*nodev1.Watermarks,
 	slices.SortFunc(marks.Accepted, func(a, b *nodev1.AcceptedWatermark) int {
 		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Tenant, b.Tenant))
 	})
-	return marks, nil
+	return marks, unindexed, nil
 }
 
 // transferNumbers finds the transfers that blocks wait in. What was read of a

@@ -2,14 +2,15 @@ package statemachine
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 
 	"github.com/oklog/ulid/v2"
 
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -18,7 +19,7 @@ import (
 // packed lists the packed transfers of chains that something waits in, until the context ends.
 func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[outbox.Entry, error] {
 	return func(yield func(outbox.Entry, error) bool) {
-		table, looked := outbox.NewView(v.tx), 0
+		table, looked := v.outbox, 0
 		for _, mark := range marks.GetIssued() {
 			if mark.GetIssued() == mark.GetFinished() {
 				continue
@@ -35,20 +36,23 @@ func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[o
 	}
 }
 
-// loose shows them to a query.
-func (v *view) loose(ctx context.Context, marks *nodev1.Watermarks) index.LooseBlocks {
-	return func(yield func(index.Loose, error) bool) {
-		for entry, err := range v.packed(ctx, marks) {
-			l := index.Loose{Stream: entry.Stream, Tenant: entry.Tenant, Transfer: entry.Number}
-			if err == nil {
-				l.Bounds = boundsOf(entry)
-				l.Blocks = func() ([]*metastorev1.BlockMeta, error) { return outbox.Unpack(entry.Transfer) }
-			}
-			if !yield(l, err) || err != nil {
-				return
+// searchTransfers shows a query the blocks of the packed transfers that overlap its time.
+func (v *view) searchTransfers(ctx context.Context, marks *nodev1.Watermarks, time index.Bounds, search func(index.Encoded) error) error {
+	for entry, err := range v.packed(ctx, marks) {
+		if err != nil {
+			return err
+		}
+		if entry.GetMinTime() > time.Max || entry.GetMaxTime() < time.Min {
+			continue
+		}
+		for _, block := range entry.GetPacked() {
+			err := search(index.Encoded{Tenant: entry.Tenant, Shard: entry.Stream, Transfer: entry.Number, Block: block})
+			if err != nil {
+				return fmt.Errorf("transfer %d of stream %d to %q: %w", entry.Number, entry.Stream, entry.Tenant, err)
 			}
 		}
 	}
+	return nil
 }
 
 func boundsOf(entry outbox.Entry) index.Bounds {
@@ -58,7 +62,7 @@ func boundsOf(entry outbox.Entry) index.Bounds {
 // waitingEntries is index.Entries for a tenant's blocks that wait with a stream.
 func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 	packed, looked := map[string][]byte{}, 0
-	for entry, err := range outbox.NewView(v.tx).Packed(q.Shard, q.Tenant) {
+	for entry, err := range v.outbox.Packed(q.Shard, q.Tenant) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
 			err = turn.Await(q.Context)
 		}
@@ -89,7 +93,7 @@ func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 // withWaiting adds the tenants that something waits for, and sorts.
 func (v *view) withWaiting(ctx context.Context, tenants []string, in points.Set) ([]string, error) {
 	looked := 0
-	for tenant, err := range outbox.NewView(v.tx).Tenants(in) {
+	for tenant, err := range v.outbox.Tenants(in) {
 		if looked++; err == nil && looked%transfersPerLook == 0 {
 			err = turn.Await(ctx)
 		}
@@ -102,11 +106,18 @@ func (v *view) withWaiting(ctx context.Context, tenants []string, in points.Set)
 	return slices.Compact(tenants), nil
 }
 
-// waitingBounds is the data time of blocks that wait in packed transfers, by tenant.
+// waitingBounds is the data time of blocks that are in packed transfers or unindexed, by tenant.
 type waitingBounds map[string]index.Bounds
 
-func (v *view) waitingBounds(ctx context.Context, marks *nodev1.Watermarks) (waitingBounds, error) {
+func (v *view) waitingBounds(ctx context.Context, marks *nodev1.Watermarks, unindexed []*heads.Head) (waitingBounds, error) {
 	w := waitingBounds{}
+	for _, head := range unindexed {
+		bounds := index.Bounds{Min: head.Blocks[0].MinTime, Max: head.Blocks[0].MaxTime}
+		for _, block := range head.Blocks {
+			bounds = index.Bounds{Min: min(bounds.Min, block.MinTime), Max: max(bounds.Max, block.MaxTime)}
+		}
+		w[head.Tenant], _ = w.join(head.Tenant, bounds, true)
+	}
 	for entry, err := range v.packed(ctx, marks) {
 		if err != nil {
 			return nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
+	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/statemachine/ranges"
 	"github.com/skerrydb/skerry/statemachine/tombstones"
@@ -23,6 +24,7 @@ import (
 //	what the last update left (group)     the next update           some thousand keys of each table
 //	its ranges (left)                     readers of that state     all of them
 //	incarnations of streams               all states                1,024 streams
+//	finished transfers of streams         that state and later ones 1,024 streams
 //	what was read of index shards         all states, by version    the node's Cache
 //	the store's own: where queues begin,  all states, by version    the store
 //	buckets that are there
@@ -38,6 +40,7 @@ type memory struct {
 	// What readers need of it.
 	left         atomic.Pointer[leftRanges]
 	incarnations atomic.Pointer[incarnations]
+	settled      atomic.Pointer[outbox.Settled]
 }
 
 // leftRanges are the ranges that an update left. Updates replace a table, and never change one.
@@ -63,17 +66,20 @@ type groupState struct {
 	knownQueue      *queue.Known
 	knownTombstones *tombstones.Known
 	knownReplaced   *replaced.Known
+	knownIssued     *outbox.Issued
 }
 
 func newMemory(db *kv.DB, cache *Cache) *memory {
-	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
+	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{ShareStrings: true}}
 	m.incarnations.Store(&incarnations{})
+	m.settled.Store(&outbox.Settled{})
 	return m
 }
 
 // turnOff lets nothing be remembered from here on.
 func (m *memory) turnOff() {
 	m.incarnations.Store(nil)
+	m.settled.Store(nil)
 	m.forget()
 	m.index, m.off, m.db.NoMemory = index.NewCache(0).Group(), true, true
 }
@@ -83,6 +89,7 @@ func (m *memory) forget() {
 	m.left.Store(nil)
 	if m.incarnations.Load() != nil {
 		m.incarnations.Store(&incarnations{})
+		m.settled.Store(&outbox.Settled{})
 	}
 	m.index.Clear()
 }
@@ -124,7 +131,7 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 	switch {
 	case !committed:
 	case m.off:
-		m.blocks = &metastorev1.BlockDecoder{}
+		m.blocks = &metastorev1.BlockDecoder{ShareStrings: true}
 	default:
 		m.group = known
 		m.left.Store(&leftRanges{known.header.applied, known.ranges, len(known.moves) > 0})
@@ -140,7 +147,7 @@ func (m *memory) replace(fn func() error) error {
 }
 
 func loadGroupState(tx *kv.Tx) (*groupState, error) {
-	s := &groupState{knownQueue: queue.NewKnown(), knownTombstones: tombstones.NewKnown(), knownReplaced: replaced.NewKnown()}
+	s := &groupState{knownQueue: queue.NewKnown(), knownTombstones: tombstones.NewKnown(), knownReplaced: replaced.NewKnown(), knownIssued: outbox.NewIssued()}
 	var err error
 	if s.header, err = loadHeader(tx); err != nil {
 		return nil, err

@@ -449,7 +449,7 @@ func TestMovesAgainstModel(t *testing.T) {
 	for _, name := range []string{"three groups", "two groups"} {
 		for seed := range *moveSeeds {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
-				e := newExchange(t, seed, layouts[name], ways[(seed+1)%3]...)
+				e := newExchange(t, seed, layouts[name], exchangeWays[seed%5]...)
 				m := &mover{}
 				e.mover = m
 				t.Cleanup(func() { m.end(e) }) // before the stores are closed

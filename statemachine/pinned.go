@@ -7,12 +7,16 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oklog/ulid/v2"
+
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
@@ -53,7 +57,8 @@ func (p Pinned) Marks(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, e
 
 // Items yields all else that the group has in the spans, in the order in which it is restored.
 func (p Pinned) Items(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
-	return p.save(spans, (*saving).shards, (*saving).deletions, (*saving).queue, (*saving).jobs, (*saving).tombstones, (*saving).transfers, (*saving).replaced)
+	return p.save(spans, (*saving).shards, (*saving).unindexed, (*saving).deletions, (*saving).queue, (*saving).jobs,
+		(*saving).tombstones, (*saving).transfers, (*saving).replaced)
 }
 
 func (p Pinned) save(spans []*clusterv1.RangeRef, tables ...func(*saving) error) iter.Seq2[*raftlogv1.Saved, error] {
@@ -91,7 +96,7 @@ func (s *saving) offer(keyspace clusterv1.Keyspace, tenant string, shard uint32,
 }
 
 func (s *saving) issued() error {
-	for w, err := range outbox.NewView(s.tx).AllWatermarks() {
+	for w, err := range s.outbox.WatermarksOfStreams(s.in) {
 		mark := &raftlogv1.SavedMark{Incarnation: w.Incarnation, Number: w.Issued, Finished: w.Finished}
 		if err != nil || !s.offer(ofStreams, w.Tenant, w.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Mark{Mark: mark}}) {
 			return err
@@ -113,6 +118,30 @@ func (s *saving) accepted() error {
 func (s *saving) shards() error {
 	for item, err := range s.index.Save(s.in.Has) {
 		if err != nil || !s.give(item) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *saving) unindexed() error {
+	table := heads.NewView(s.tx)
+	for head, err := range headsWithBlocks(context.Background(), table, 0) {
+		if err != nil || s.stopped {
+			return err
+		}
+		if !s.in.Has(ofTenants, head.Point()) {
+			continue // it may be a part of a move
+		}
+		err = table.Read(head, head.IDs(), func(_ ulid.ULID, encoded []byte) error {
+			block := &metastorev1.BlockMeta{}
+			err := block.UnmarshalVT(encoded)
+			if err == nil {
+				s.offer(ofTenants, head.Tenant, head.Shard, &raftlogv1.Saved{Item: &raftlogv1.Saved_Unindexed{Unindexed: block}})
+			}
+			return err
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -201,17 +230,21 @@ func (s *saving) tombstones() error {
 }
 
 func (s *saving) transfers() error {
-	table := outbox.NewView(s.tx)
-	for at, err := range table.After(outbox.Position{}) {
+	for stream, err := range s.outbox.Streams() {
 		if err != nil {
 			return err
 		}
-		if !s.in.Has(ofStreams, clusterv1.StreamPoint(at.Stream)) {
-			continue // it may be a part of a move
+		if stream.Transfers == 0 || !s.in.Has(ofStreams, clusterv1.StreamPoint(stream.Shard)) {
+			continue // a stream at another point may be a part of a move
 		}
-		one, err := PendingTransfers{Context: context.Background()}.one(s.view, table, at)
-		if err != nil || !s.offer(ofStreams, at.Tenant, at.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Transfer{Transfer: one.Transfer}}) {
-			return err
+		for at, err := range s.outbox.Of(outbox.Position{Stream: stream.Shard}) {
+			if err != nil {
+				return err
+			}
+			one, err := PendingTransfers{Context: context.Background()}.one(s.view, s.outbox, at)
+			if err != nil || !s.offer(ofStreams, at.Tenant, at.Stream, &raftlogv1.Saved{Item: &raftlogv1.Saved_Transfer{Transfer: one.Transfer}}) {
+				return err
+			}
 		}
 	}
 	return nil

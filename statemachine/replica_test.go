@@ -2,6 +2,7 @@ package statemachine_test
 
 import (
 	"encoding/binary"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,13 +40,16 @@ var (
 	indexing = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_COMPACTION}
 	packing  = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION}
 	inTurn   = slices.Concat(indexing, packing)
+	bundling = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION}
+	// A group switches to data format 9 at its twelfth decision, while older transfers wait.
+	upgrading = slices.Concat(slices.Repeat(inTurn, 5), packing, bundling)
 	// For seeds, in turn.
-	ways = [][]raftlogv1.Kind{inTurn, packing, indexing}
+	ways = [][]raftlogv1.Kind{inTurn, packing, indexing, upgrading, bundling}
 )
 
-// eachWay runs a test with either kind of decisions about compaction, and with both.
+// eachWay runs a test with each kind of decisions about compaction, and with two in turn.
 func eachWay(t *testing.T, test func(t *testing.T, kinds []raftlogv1.Kind)) {
-	for name, kinds := range map[string][]raftlogv1.Kind{"indexed": indexing, "packed": packing, "in turn": inTurn} {
+	for name, kinds := range map[string][]raftlogv1.Kind{"indexed": indexing, "packed": packing, "in turn": inTurn, "bundled": bundling} {
 		t.Run(name, func(t *testing.T) { test(t, kinds) })
 	}
 }
@@ -136,6 +140,18 @@ func (r *replica) update(log []*raftlogv1.Entry, n int) []*raftlogv1.Results {
 		}
 	}
 	return results
+}
+
+// replayInBatches requires the same rows from a new replica that applies the recorded entries many at a time.
+func (r *replica) replayInBatches(random *rand.Rand) {
+	r.t.Helper()
+	other := newReplicaOf(r.t, r.make)
+	for int(other.applied) < len(r.recorded) {
+		other.update(r.recorded, min(1+random.IntN(60), len(r.recorded)-int(other.applied)))
+	}
+	if other.hash() != r.hash() {
+		r.t.Error("the rows depend on how entries are batched")
+	}
 }
 
 // apply applies one command as the next entry.

@@ -51,7 +51,7 @@ func (r *replica) saved() (items []*raftlogv1.Saved, end *raftlogv1.RestoreEnd) 
 				if err != nil {
 					return err
 				}
-				items, end.Blocks = append(items, proto.CloneOf(item)), end.Blocks+item.GetRows().GetBlocks()
+				items, end.Blocks = append(items, proto.CloneOf(item)), end.Blocks+item.Blocks()
 			}
 		}
 		return err
@@ -102,7 +102,7 @@ func (r *replica) meaning() (lines []string) {
 			}
 		}
 		if t := item.GetTombstone(); t != nil || item.GetDeletedUntil() > 0 {
-			lines = append(lines, fmt.Sprint(item.GetTenant(), item.GetDeletedUntil(), t.GetBlocks(), t.GetPartition()))
+			lines = append(lines, fmt.Sprint(item.GetTenant(), item.GetDeletedUntil(), slices.Sorted(slices.Values(t.GetBlocks())), t.GetPartition()))
 		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(lines)))

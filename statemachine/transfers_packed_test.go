@@ -18,7 +18,7 @@ func TestWaitingBlocksAgainstModel(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 11))
-			r, m := claimed(t, ways[seed%3]...), &model{}
+			r, m := claimed(t, ways[seed%5]...), &model{}
 			for serial := range byte(12) {
 				id := ulid.ULID{0, 1, 2, 15: serial}
 				segment := &metastorev1.BlockMeta{Id: id.String(), Shard: 1, StringTable: []string{""}}

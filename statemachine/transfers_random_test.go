@@ -244,7 +244,7 @@ func (e *exchange) send() {
 			}
 			batch := batches[ref.String()]
 			if batch == nil {
-				batch = &sent{to, &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, Range: ref}}
+				batch = &sent{to, &raftlogv1.Command{Kind: e.acceptKind(), Range: ref}}
 				batches[ref.String()] = batch
 			}
 			one, err := (&raftlogv1.AcceptTransfers{Transfers: []*raftlogv1.OutgoingTransfer{p.Transfer}}).MarshalVT()
@@ -257,6 +257,14 @@ func (e *exchange) send() {
 	for _, ref := range slices.Sorted(maps.Keys(batches)) {
 		e.messages = append(e.messages, *batches[ref])
 	}
+}
+
+// acceptKind switches the tenants' groups to data format 9 after some time, if the streams' groups switch too.
+func (e *exchange) acceptKind() raftlogv1.Kind {
+	if slices.Contains(e.groups[0].kinds, bundling[0]) && e.events > 100 {
+		return raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+	}
+	return raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
 }
 
 // deliver brings one message to its group, perhaps not for the last time; what
@@ -532,6 +540,7 @@ func (e *exchange) settle() {
 	waiting := map[string]int{}
 	for _, r := range e.groups {
 		r.check()
+		r.replayInBatches(e.random)
 		blocks -= int(r.status().Blocks)
 		r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
 			for key := range v.Queue.Oldest(1) {
@@ -567,7 +576,9 @@ func (e *exchange) settle() {
 }
 
 // usualSeeds are run always: in each of them everything happens.
-const usualSeeds = 4
+const usualSeeds = 5
+
+var exchangeWays = [][]raftlogv1.Kind{packing, indexing, inTurn, upgrading, bundling}
 
 var transferSeeds = flag.Uint64("transfers", usualSeeds, "seeds of TestTransfersAgainstModel")
 
@@ -581,7 +592,7 @@ func TestTransfersAgainstModel(t *testing.T) {
 	for name, layout := range layouts {
 		for seed := range *transferSeeds {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
-				e := newExchange(t, seed, layout, ways[(seed+1)%3]...)
+				e := newExchange(t, seed, layout, exchangeWays[seed%5]...)
 				for round := range 600 {
 					e.step()
 					if round%5 == 0 {

@@ -25,9 +25,8 @@ import (
 
 // Level bounds the jobs whose sources have one level.
 type Level struct {
-	// Blocks of one job, at least 1. A key with as many is due at once. The queue
-	// table keeps the keys that have as many in an order of their own, so all of a
-	// group's planners must use the same number.
+	// Blocks of one job, at least 1. A key with as many is due at once. The view must be able to list such keys: see
+	// View.FullKeys.
 	BlocksMax int
 	// A key whose oldest block waits longer is due with whatever it has.
 	AgeMax time.Duration
@@ -54,6 +53,9 @@ type Config struct {
 	// Rows that one plan may pass over in one level, because their stream may not
 	// make new transfers; at least 1.
 	SkipsMax int
+	// SegmentBytesMax bounds the objects of the sources of a level-0 job, which still has at least one source. 0 means no
+	// bound. A bound needs a view that is a SizeView.
+	SegmentBytesMax uint64
 }
 
 // Defaults are Pyroscope's, to which its workers and dashboards are tuned.

@@ -3,7 +3,9 @@ package compaction
 import (
 	"cmp"
 	"container/heap"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -204,7 +206,7 @@ func (m *maker) take(key openKey) error {
 	}
 	reason := planner.Reason{Have: int64(len(batch)), At: key.Oldest}
 	switch {
-	case len(batch) == m.rules.BlocksMax:
+	case len(batch) == m.rules.BlocksMax, next != nil && !closed:
 		reason.Code = planner.BatchFull
 	case closed:
 		reason.Code = planner.SpanClosed
@@ -235,6 +237,7 @@ func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMa
 // closed tells that this one was created too long before or after.
 func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err error) {
 	var span span
+	var bytes uint64
 	for place, err := range m.view.Blocks(key.Level, key.Tenant, key.Shard, key.after) {
 		if err != nil {
 			return nil, nil, false, err
@@ -249,9 +252,30 @@ func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err
 		if !fits {
 			return batch, &place, true, nil
 		}
+		size, err := m.countedBytes(key.Key, place)
+		if err != nil {
+			return nil, nil, false, err
+		}
+		bytes += size
+		if len(batch) > 0 && bytes > m.config.SegmentBytesMax {
+			return batch, &place, false, nil
+		}
 		batch = append(batch, place)
 	}
 	return batch, nil, false, nil
+}
+
+// countedBytes returns what a block counts towards SegmentBytesMax.
+func (m *maker) countedBytes(key Key, place Place) (uint64, error) {
+	if m.config.SegmentBytesMax == 0 || key.Level != 0 || key.Tenant != "" {
+		return 0, nil
+	}
+	sizes, ok := m.view.(SizeView)
+	if !ok {
+		return 0, errors.New("jobs are bounded in bytes, but the view does not know the sizes of segments")
+	}
+	size, err := sizes.SegmentBytes(key.Shard, place.ID)
+	return min(size, math.MaxUint64/2/uint64(m.rules.BlocksMax)), err // so that the sum cannot overflow
 }
 
 func (m *maker) add(job Job) {

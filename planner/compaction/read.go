@@ -30,6 +30,12 @@ type View interface {
 	Tombstones() iter.Seq2[Tombstone, error]
 }
 
+// SizeView is a View that also knows the sizes of segments.
+type SizeView interface {
+	// SegmentBytes returns the size of a segment's object, or 0 if there is no such segment.
+	SegmentBytes(shard uint32, id string) (uint64, error)
+}
+
 // Key is the state of one queue: the blocks of one tenant (empty for segments), data
 // shard and level that wait.
 type Key struct {

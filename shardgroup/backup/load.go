@@ -142,7 +142,7 @@ func (l *loader) add(ctx context.Context, f *feed, item *raftlogv1.Saved) {
 	if f == nil {
 		return
 	}
-	f.items, f.blocks = append(f.items, item), f.blocks+item.GetRows().GetBlocks()
+	f.items, f.blocks = append(f.items, item), f.blocks+item.Blocks()
 	if f.bytes += item.SizeVT() + itemBytes; f.bytes >= min(stepBytes, stepsBytes/len(l.feeds)) {
 		f.flush(ctx, nil)
 	}

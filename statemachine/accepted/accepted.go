@@ -4,6 +4,8 @@
 // ever, since a transfer may be repeated at any time.
 //
 //	"accepted"  point (8) shard (4) tenant → incarnation (8), number (8), and, if any, deleted until (8)
+//
+// From data format 9 on a row continues after its mark, with a list of the blocks that are not indexed.
 package accepted
 
 import (
@@ -53,12 +55,13 @@ func key(stream uint32, tenant string) []byte {
 }
 
 func decodeMark(stored []byte) (Mark, error) {
-	switch len(stored) {
-	case 0:
+	const headBytes = 24 + 2 + 16
+	switch {
+	case len(stored) == 0:
 		return Mark{}, nil
-	case 16, 24:
+	case len(stored) == 16, len(stored) == 24, len(stored) >= headBytes:
 		m := Mark{Incarnation: binary.BigEndian.Uint64(stored), Number: binary.BigEndian.Uint64(stored[8:])}
-		if len(stored) == 24 {
+		if len(stored) >= 24 {
 			m.DeletedUntil = binary.BigEndian.Uint64(stored[16:])
 		}
 		return m, nil
@@ -98,10 +101,12 @@ func Put(tx *kv.Tx, stream uint32, tenant string, mark Mark) error {
 	}
 	b := binary.BigEndian.AppendUint64(nil, mark.Incarnation)
 	b = binary.BigEndian.AppendUint64(b, mark.Number)
-	if mark.DeletedUntil > 0 {
+	stored := rows.Get(key(stream, tenant))
+	rest := stored[min(len(stored), 24):]
+	if mark.DeletedUntil > 0 || len(rest) > 0 {
 		b = binary.BigEndian.AppendUint64(b, mark.DeletedUntil)
 	}
-	return rows.Put(key(stream, tenant), b)
+	return rows.Put(key(stream, tenant), append(b, rest...))
 }
 
 // Of lists the marks of a tenant whose points are in the spans.

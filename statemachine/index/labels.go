@@ -220,13 +220,16 @@ func projectionKey(values []string) string {
 	for _, value := range values {
 		size += len(value) + 2
 	}
-	key := make([]byte, 0, size)
+	return string(appendProjectionKey(make([]byte, 0, size), values))
+}
+
+func appendProjectionKey(key []byte, values []string) []byte {
 	for _, value := range values {
 		// With their lengths: any byte may occur in a value.
 		key = binary.AppendUvarint(key, uint64(len(value)))
 		key = append(key, value...)
 	}
-	return string(key)
+	return key
 }
 
 // distinctProjections collects the answer of a label query.

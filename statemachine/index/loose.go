@@ -1,18 +1,12 @@
 package index
 
 import (
-	"context"
 	"iter"
 
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
-// Loose is blocks of a tenant that wait with a stream, outside of the index. They are few
-// and soon gone: a query translates them as if they were filed, in memory, and searches them
-// like any index shard.
+// Loose is the blocks of a transfer, decoded. Query.Outside takes encoded blocks, and is faster.
 type Loose struct {
 	Bounds
 	Stream uint32
@@ -26,58 +20,32 @@ type Loose struct {
 // LooseBlocks lists what waits for the tenants of a query.
 type LooseBlocks = iter.Seq2[Loose, error]
 
-// loose calls fn with what overlaps the query's time, as scan does for index shards.
-func (q *Query) loose(ctx context.Context, asked *askedTenants, cost *nodev1.QueryCost, fn func(*shardView, *tenantNumbers, *seriesSet) error) error {
-	if q.Loose == nil {
+// outside calls search with the blocks of Loose and Outside.
+func (q *Query) outside(search func(Encoded) error) error {
+	if q.Loose != nil {
+		for l, err := range q.Loose {
+			if err == nil && l.overlaps(q.Time) {
+				err = l.encode(search)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	if q.Outside == nil {
 		return nil
 	}
-	for l, err := range q.Loose {
-		if err == nil {
-			err = turn.Await(ctx)
-		}
-		if err != nil {
-			return err
-		}
-		if !l.overlaps(q.Time) {
-			continue
-		}
-		shard, err := l.view()
-		if err != nil {
-			return shard.wrap(err)
-		}
-		tenants := shard.terms.numbers(asked)
-		selected := selectSeries(shard.terms, tenants, q.Matchers)
-		if selected == nil {
-			continue
-		}
-		if err := fn(shard, tenants, selected); err != nil {
-			return shard.wrap(err)
-		}
-	}
-	return nil
+	return q.Outside(search)
 }
 
-// view files the blocks in memory.
-func (l *Loose) view() (*shardView, error) {
-	shard := &shardView{key: ShardKey{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, Shard: l.Stream, Tenant: l.Tenant}, transfer: l.Transfer}
+func (l Loose) encode(search func(Encoded) error) error {
 	blocks, err := l.Blocks()
-	if err != nil {
-		return shard, err
-	}
-	d := newDictionary(0)
-	d.indexStrings()
-	d.indexSeries()
-	for _, block := range blocks {
-		id, err := metastorev1.ParseID(block.GetId())
-		if err != nil {
-			return shard, err
+	for i := 0; err == nil && i < len(blocks); i++ {
+		e := Encoded{Tenant: l.Tenant, Shard: l.Stream, Transfer: l.Transfer}
+		e.Block, err = blocks[i].MarshalVT()
+		if err == nil {
+			err = search(e)
 		}
-		entry, _, err := newEntry(id, block, d.translate(block))
-		if err != nil {
-			return shard, err
-		}
-		shard.loose = append(shard.loose, entry)
 	}
-	shard.terms = d.terms(Record{Strings: uint32(len(d.strings) - 1), Series: uint32(d.series.len())})
-	return shard, nil
+	return err
 }

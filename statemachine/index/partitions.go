@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/oklog/ulid/v2"
+
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/statemachine/ordered"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -145,4 +147,40 @@ func (r Reader) OldestLive(tenant string, shardNumber uint32) (partition uint64,
 		}
 	}
 	return 0, false, nil
+}
+
+// Newest returns the greatest id of the blocks that a tenant and data shard has, or zero if it has none.
+func (r Reader) Newest(tenant string, shardNumber uint32) (ulid.ULID, error) {
+	keyspace, point := clusterv1.BlockPoint(tenant, shardNumber)
+	root := r.tx.Bucket(rootName(keyspace))
+	if root == nil {
+		return ulid.ULID{}, nil
+	}
+	shards := root.PrefixCursor(binary.BigEndian.AppendUint64(nil, point))
+	defer shards.Release()
+	for name, _ := shards.Last(); name != nil; name, _ = shards.Prev() {
+		key, err := decodeShardKey(keyspace, name)
+		if err != nil {
+			return ulid.ULID{}, err
+		}
+		if key.Tenant != tenant || key.Shard != shardNumber {
+			continue
+		}
+		var newest ulid.ULID
+		ids := root.Bucket(key.encode()).PrefixCursor([]byte{tagID})
+		last, _ := ids.Last()
+		if last != nil {
+			copy(newest[:], last[1:])
+		}
+		ids.Release()
+		if last != nil {
+			return newest, nil
+		}
+	}
+	return ulid.ULID{}, nil
+}
+
+// Newest is Reader.Newest of what was written so far.
+func (w *Writer) Newest(tenant string, shardNumber uint32) (ulid.ULID, error) {
+	return NewReader(w.tx, w.cache).Newest(tenant, shardNumber)
 }

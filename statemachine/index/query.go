@@ -40,6 +40,9 @@ type Query struct {
 	Transfer func(stream uint32, tenant, id string) (uint64, error)
 	// Blocks that wait outside of the index; nil for none.
 	Loose LooseBlocks
+	// Outside calls search with the tenants' blocks that are not in the index. It may leave out blocks of other times,
+	// and may be nil.
+	Outside func(search func(Encoded) error) error
 	// Hears of the work in each keyspace, in blocks that could be tested meanwhile. May be nil.
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
 }
@@ -159,7 +162,7 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 		}
 		q.worked(key, cost.BlocksTested-tested+decodeWork*(cost.BlocksDecoded-decoded))
 	}
-	return q.loose(ctx, asked, cost, fn)
+	return nil
 }
 
 // Blocks returns the blocks that have selected datasets, each with just these,
@@ -175,12 +178,38 @@ func (r Reader) Blocks(ctx context.Context, q Query) (*nodev1.QueryBlocksRespons
 	if err != nil {
 		return nil, err
 	}
-	// Shards come in this order: what is left is little.
-	slices.SortFunc(answer.Blocks, func(a, b *nodev1.EncodedBlock) int {
-		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.Id, b.Id), cmp.Compare(a.Transfer, b.Transfer))
-	})
+	outside, err := q.directBlocks(ctx, answer.Cost)
+	if err != nil {
+		return nil, err
+	}
+	answer.Blocks = mergeBlocks(answer.Blocks, outside)
 	answer.Cost.BlocksReturned = uint64(len(answer.Blocks))
 	return answer, nil
+}
+
+func compareBlocks(a, b *nodev1.EncodedBlock) int {
+	if a.Tenant != b.Tenant || a.Shard != b.Shard {
+		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Shard, b.Shard))
+	}
+	return cmp.Or(cmp.Compare(a.Id, b.Id), cmp.Compare(a.Transfer, b.Transfer))
+}
+
+// mergeBlocks sorts two lists into one. The first list is long and nearly sorted, so the lists are sorted separately.
+func mergeBlocks(indexed, outside []*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
+	slices.SortFunc(indexed, compareBlocks)
+	slices.SortFunc(outside, compareBlocks)
+	i, j := len(indexed)-1, len(outside)-1
+	all := append(indexed, outside...)
+	for j >= 0 {
+		if i >= 0 && compareBlocks(all[i], outside[j]) > 0 {
+			all[i+j+1] = all[i]
+			i--
+		} else {
+			all[i+j+1] = outside[j]
+			j--
+		}
+	}
+	return all
 }
 
 // blocks collects the shard's selected blocks.
@@ -221,8 +250,8 @@ func (s *shardView) blocks(ctx context.Context, q *Query, tenants *tenantNumbers
 		if err := q.grown(cost.BytesReturned); err != nil {
 			return err
 		}
-		transfer := s.transfer
-		if transfer == 0 && s.key.Outbox() && q.Transfer != nil {
+		var transfer uint64
+		if s.key.Outbox() && q.Transfer != nil {
 			transfer, err = q.Transfer(s.key.Shard, s.key.Tenant, h.id.String())
 		}
 		found.add(h.id, transfer, found.scratch)
@@ -242,6 +271,9 @@ func (r Reader) LabelSets(ctx context.Context, q Query) (*nodev1.QueryLabelsResp
 	err := r.scan(ctx, &q, answer.Cost, func(s *shardView, tenants *tenantNumbers, selected *seriesSet) error {
 		return s.projections(ctx, &q, tenants, selected, &found, answer.Cost)
 	})
+	if err == nil {
+		err = q.directProjections(ctx, answer.Cost, &found)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -32,8 +32,7 @@ const contextInterval = 16
 // ErrTooLarge means that an answer exceeds the size that the caller allows.
 var ErrTooLarge = errors.New("the answer is too large")
 
-// shardView is one index shard under the reader's transaction, or blocks that are outside
-// of the index.
+// shardView is one index shard under the reader's transaction.
 type shardView struct {
 	key    ShardKey
 	bucket *kv.Bucket
@@ -41,9 +40,6 @@ type shardView struct {
 	terms  terms
 	// Of who searches it.
 	frontier *frontier
-	// Entries that are in no bucket, and the transfer that they wait in.
-	loose    [][]byte
-	transfer uint64
 }
 
 func (s *shardView) wrap(err error) error { return wrap(s.key, err) }

@@ -37,14 +37,6 @@ type search struct {
 // ends.
 func (s *search) run(ctx context.Context, found func(head) error) error {
 	s.ctx, s.found = ctx, found
-	for _, entry := range s.shard.loose {
-		if err := s.test(entry); err != nil {
-			return err
-		}
-	}
-	if s.shard.bucket == nil {
-		return nil
-	}
 	s.nodes = newRowCursor(s.shard.bucket)
 	s.entries = entryCursor{cursor: s.shard.bucket.LendingCursor()}
 	defer s.nodes.cursor.Release()

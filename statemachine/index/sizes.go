@@ -4,7 +4,10 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/oklog/ulid/v2"
+
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // Bytes that are estimated: of the other rows of a block, with the names of all; of a string or a series; of the rows
@@ -45,4 +48,27 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 		fn(key.Point, record.Blocks, record.Blocks*uint64(len(entry)+blockRowsBytes)+uint64(record.Strings+record.Series)*termBytes+shardRowsBytes)
 	}
 	return nil, nil
+}
+
+// ObjectBytes returns the size of a block's object, or 0 if the index shard has no such block.
+func (r Reader) ObjectBytes(key ShardKey, id ulid.ULID) (uint64, error) {
+	shard := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
+	if shard == nil {
+		return 0, nil
+	}
+	number := shard.Get(idKey(id))
+	if number == nil {
+		return 0, nil
+	}
+	h, err := readHead(shard.Get(append([]byte{tagBlock}, number...)))
+	if err != nil {
+		return 0, wrap(key, err)
+	}
+	b, err := readBody(h)
+	if err != nil {
+		return 0, wrap(key, err)
+	}
+	var other metastorev1.BlockMeta
+	err = other.UnmarshalVT(b.other)
+	return other.GetSize(), wrap(key, err)
 }

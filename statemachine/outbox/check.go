@@ -27,17 +27,20 @@ type Block struct {
 // stream and tenant lead from the last finished one to the last issued one
 // without a gap (chain); a tenant's rows say the same in both places (tenants);
 // a stream sums up what waits (sums); each block of a transfer is in the transfer or in
-// the index, and each that waits there is in one transfer (blocks).
+// the index, and each that waits there is in one transfer (blocks); a job list names
+// exactly the bundles of its stream (bundles).
 func Check(ctx context.Context, tx *kv.Tx, waiting map[Block]bool, report func(fault error)) error {
 	c := &checker{rows: tx.Bucket(rowsName), waiting: maps.Clone(waiting), report: report, sums: map[uint32]Stream{}, ends: map[chainID]link{}}
+	c.lists, c.listed = map[uint32]*jobList{}, map[bundleID]bool{}
 	if c.rows != nil {
 		for _, step := range []struct {
 			tag byte
 			fn  func(k, stored []byte) error
 		}{
+			{tagJobs, c.jobList}, {tagBundle, c.bundle},
 			{tagEntry, c.entry}, {tagOrder, c.order}, {tagStream, c.stream}, {tagTenant, c.tenant}, {tagOwner, c.owner},
 		} {
-			for k, stored := range (View{c.rows}).scan([]byte{step.tag}) {
+			for k, stored := range viewOf(c.rows).scan([]byte{step.tag}) {
 				if err := ctx.Err(); err != nil {
 					return err
 				}
@@ -66,6 +69,9 @@ type checker struct {
 	// Of what was seen, until the stream's or the tenant's row is.
 	sums map[uint32]Stream
 	ends map[chainID]link
+	// lists has the job lists of the streams that bundle, and listed their bundles that were not seen yet.
+	lists  map[uint32]*jobList
+	listed map[bundleID]bool
 }
 
 func (c *checker) fault(invariant, format string, args ...any) {
@@ -89,6 +95,62 @@ func (c *checker) entry(k, stored []byte) error {
 	if !c.has(orderKey(shard, x, tenant)) {
 		c.fault("order", "no row for transfer %d of stream %d to %q", x, shard, tenant)
 	}
+	if c.lists[shard] != nil {
+		c.fault("bundles", "transfer %d of stream %d to %q is not in a bundle, but the stream has a job list", x, shard, tenant)
+	}
+	return c.transfer(shard, tenant, x, transfer)
+}
+
+func (c *checker) jobList(k, stored []byte) error {
+	shard, _, err := shardOf(k)
+	if err != nil {
+		return err
+	}
+	list, err := decodeJobList(stored)
+	if err != nil {
+		return err
+	}
+	c.lists[shard] = list
+	for _, job := range list.jobs {
+		for part := range uint8(parts) {
+			if list.has(job.number, part) {
+				c.listed[bundleID{job.number, shard, part}] = true
+			}
+		}
+	}
+	return nil
+}
+
+func (c *checker) bundle(k, stored []byte) error {
+	id, err := decodeBundleID(k)
+	if err != nil {
+		return err
+	}
+	if !c.listed[id] {
+		c.fault("bundles", "bundle %d of job %d of stream %d is not in the job list", id.part, id.number, id.shard)
+	}
+	delete(c.listed, id)
+	b, err := decodeBundle(id, stored)
+	if err != nil {
+		return err
+	}
+	for i, t := range b.transfers {
+		if partOf(t.tenant) != id.part || i > 0 && b.transfers[i-1].tenant >= t.tenant {
+			c.fault("bundles", "transfer %d of stream %d to %q is in the wrong place", id.number, id.shard, t.tenant)
+		}
+		transfer, err := decodeTransfer(t.encoded)
+		if err == nil {
+			err = c.transfer(id.shard, t.tenant, id.number, transfer)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// transfer checks the next transfer of a chain.
+func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raftlogv1.Transfer) error {
 	id := chainID{shard, tenant}
 	end, begun := c.ends[id]
 	if begun && end.to != transfer.GetPrevious() {
@@ -200,6 +262,18 @@ func (c *checker) owner(k, stored []byte) error {
 		return fmt.Errorf("%w: tenant %x", errRow, k)
 	}
 	key := append(append([]byte{tagTenant}, stream...), tenant...)
+	if len(stored) == bundledPairBytes {
+		id, issued := chainID{binary.BigEndian.Uint32(stream[8:]), tenant}, binary.BigEndian.Uint64(stored)
+		end, waits := c.ends[id]
+		delete(c.ends, id)
+		if waits && end.to != issued {
+			c.fault("chain", "stream %d to %q has issued %d, but the last waiting transfer is %d", id.stream, tenant, issued, end.to)
+		}
+		if c.lists[id.stream] == nil {
+			return errNoJobList(id.stream)
+		}
+		stored = nil // the pair has no second row
+	}
 	if got := c.rows.Get(key); string(got) != string(stored) {
 		c.fault("tenants", "tenant %q: %x in one place, %x in the other", tenant, stored, got)
 	}
@@ -214,6 +288,9 @@ func (c *checker) left() {
 	var faults []string
 	for id, end := range c.ends {
 		faults = append(faults, fmt.Sprintf("chain: stream %d to %q has no row, what waits leads from %d to %d", id.stream, id.tenant, end.from, end.to))
+	}
+	for id := range c.listed {
+		faults = append(faults, fmt.Sprintf("bundles: bundle %d of job %d of stream %d is listed, but missing", id.part, id.number, id.shard))
 	}
 	for block := range c.waiting {
 		faults = append(faults, fmt.Sprintf("blocks: block %s of tenant %q waits in stream %d, and is in no transfer", block.ID, block.Tenant, block.Stream))

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"encoding/binary"
 	"errors"
 
 	"github.com/skerrydb/skerry/storage/kv"
@@ -10,8 +11,23 @@ import (
 func Name() []byte { return rowsName }
 
 // PointTags are the first bytes of keys that go on with the stream's point, in order. All others
-// follow from them.
-func PointTags() []byte { return []byte{tagEntry, tagOrder, tagStream, tagTenant} }
+// follow from them, except those of BundledPair.
+func PointTags() []byte { return []byte{tagBundle, tagJobs, tagEntry, tagOrder, tagStream, tagTenant} }
+
+// PairTag is the first byte of the keys that start with a tenant.
+const PairTag = tagOwner
+
+// BundledPair reports whether a row under PairTag has the layout of data format 9, and returns the point of its stream.
+// Such a row follows from no other row, so it has to move by itself.
+func BundledPair(key, value []byte) (point uint64, bundled bool) {
+	if len(value) != bundledPairBytes || len(key) < streamSize {
+		return 0, false
+	}
+	return binary.BigEndian.Uint64(key[len(key)-8-4:]), true
+}
+
+// Bundled reports whether a key under one of the PointTags needs data format 9.
+func Bundled(key []byte) bool { return len(key) > 0 && (key[0] == tagBundle || key[0] == tagJobs) }
 
 // Install puts a row of another group's outbox in place, or takes it away if the value is nil.
 // What writers know of the stream is void then.
@@ -33,5 +49,9 @@ func Install(tx *kv.Tx, key, value []byte) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(write(key), write(append(ownerKey(string(tenant)), streamKey(tagOwner, shard)[1:]...)))
+	second := pairKey(shard, string(tenant))
+	if value == nil && len(rows.Get(second)) == bundledPairBytes {
+		return write(key) // the pair was converted, and its new row has come already
+	}
+	return errors.Join(write(key), write(second))
 }

@@ -10,6 +10,12 @@
 //	  't' point (8) shard (4) tenant                   last number issued to the tenant, last one finished
 //	  'w' tenant, ordered, point (8) shard (4)         the same, for those who ask for a tenant
 //
+// From data format 9 on a stream has these rows in place of 'e', 'q' and 't' (see bundles.go):
+//
+//	'b' point (8) shard (4) x (8) sixteenth (1)      a bundle: transfers of one job
+//	'd' point (8) shard (4)                          the job list: the bundles that exist
+//	'w' tenant, ordered, point (8) shard (4)         last number issued to the tenant
+//
 // The transfers of a stream and tenant form a chain: each names the one before,
 // so that they can be accepted in order and once. What is finished was accepted,
 // and is gone from here; the rows of stream and tenant stay for ever.
@@ -20,8 +26,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -73,7 +77,13 @@ func orderKey(shard uint32, x uint64, tenant string) []byte {
 	return append(binary.BigEndian.AppendUint64(streamKey(tagOrder, shard), x), tenant...)
 }
 
-func ownerKey(tenant string) []byte { return ordered.Append([]byte{tagOwner}, tenant) }
+func ownerKey(tenant string) []byte {
+	return ordered.Append(append(make([]byte, 0, streamSize+len(tenant)+2), tagOwner), tenant)
+}
+
+func errNoJobList(shard uint32) error {
+	return fmt.Errorf("%w: stream %d has bundled transfers, but no job list", errRow, shard)
+}
 
 // shardOf reads the stream that a key names behind its tag; the rest follows.
 func shardOf(key []byte) (shard uint32, rest []byte, err error) {
@@ -134,15 +144,27 @@ func decodeStream(stored []byte) (Stream, error) {
 	return Stream{}, errRow
 }
 
+// forget takes a transfer out of the sums.
+func (s *Stream) forget(blocks, bytes uint64) {
+	s.Transfers--
+	s.Blocks -= blocks
+	s.Bytes -= bytes
+}
+
 func decodeTransfer(stored []byte) (*raftlogv1.Transfer, error) {
 	transfer := &raftlogv1.Transfer{}
 	if err := transfer.UnmarshalVT(stored); err != nil {
 		return nil, fmt.Errorf("%w: %w", errRow, err)
 	}
-	if packed := len(transfer.Packed); packed > 0 && packed != len(transfer.Blocks) {
-		return nil, fmt.Errorf("%w: %d of %d blocks are packed", errRow, packed, len(transfer.Blocks))
+	return transfer, checkPacked(transfer)
+}
+
+func checkPacked(transfer *raftlogv1.Transfer) error {
+	packed := len(transfer.Packed)
+	if packed > 0 && packed != len(transfer.Blocks) {
+		return fmt.Errorf("%w: %d of %d blocks are packed", errRow, packed, len(transfer.Blocks))
 	}
-	return transfer, nil
+	return nil
 }
 
 // Writer changes the outbox in one transaction. A job makes transfers to many tenants of
@@ -152,6 +174,11 @@ type Writer struct {
 	rows    *kv.Bucket
 	streams table[uint32, Stream]
 	pairs   table[pair, Progress]
+
+	bundles        bundles
+	issued         *Issued
+	changedLists   []uint32
+	changedBundles []*bundle
 }
 
 // pair is a stream and a tenant.
@@ -205,7 +232,7 @@ func (t *table[K, T]) flush(write func(key K, now T) error) error {
 // NewWriter returns a writer for a writable transaction. Call Flush before it commits.
 func NewWriter(tx *kv.Tx) (*Writer, error) {
 	rows, err := tx.CreateBucketIfNotExists(rowsName)
-	return &Writer{rows: rows}, err
+	return &Writer{rows: rows, bundles: bundles{rows: rows, writes: true}}, err
 }
 
 // stream returns what is known of a stream, to be changed.
@@ -220,7 +247,11 @@ func (w *Writer) progress(shard uint32, tenant string) (*Progress, error) {
 
 // Flush writes what became of streams and pairs.
 func (w *Writer) Flush() error {
-	err := w.streams.flush(func(shard uint32, s Stream) error {
+	err := w.flushBundles()
+	if err != nil {
+		return err
+	}
+	err = w.streams.flush(func(shard uint32, s Stream) error {
 		return w.rows.Put(streamKey(tagStream, shard), s.encode())
 	})
 	if err != nil {
@@ -234,7 +265,7 @@ func (w *Writer) putProgress(p pair, progress Progress) error {
 	if err := w.rows.Put(tenantKey(p.shard, p.tenant), encoded); err != nil {
 		return err
 	}
-	return w.rows.Put(append(ownerKey(p.tenant), streamKey(tagOwner, p.shard)[1:]...), encoded)
+	return w.rows.Put(pairKey(p.shard, p.tenant), encoded)
 }
 
 // Next returns the number of a stream's next transfers: one for all tenants of a
@@ -255,6 +286,16 @@ func (w *Writer) Issue(shard uint32, tenant string, x uint64, transfer *raftlogv
 	if err != nil {
 		return err
 	}
+	stream.Transfers++
+	stream.Blocks += uint64(len(transfer.GetBlocks()))
+	stream.Bytes += transfer.GetBytes()
+	list, err := w.bundles.list(shard)
+	if err != nil {
+		return err
+	}
+	if list != nil {
+		return w.issueBundled(list, Position{shard, x, tenant}, transfer)
+	}
 	p, err := w.progress(shard, tenant)
 	if err != nil {
 		return err
@@ -266,9 +307,6 @@ func (w *Writer) Issue(shard uint32, tenant string, x uint64, transfer *raftlogv
 	if err := w.rows.Put(orderKey(shard, x, tenant), nil); err != nil {
 		return err
 	}
-	stream.Transfers++
-	stream.Blocks += uint64(len(transfer.GetBlocks()))
-	stream.Bytes += transfer.GetBytes()
 	p.Issued = x
 	return nil
 }
@@ -292,6 +330,13 @@ func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64
 	if stream.Incarnation != incarnation {
 		return false, fmt.Errorf("%w: stream %d, %d instead of %d", ErrIncarnation, shard, stream.Incarnation, incarnation)
 	}
+	list, err := w.bundles.list(shard)
+	if err != nil {
+		return false, err
+	}
+	if list != nil {
+		return w.checkBundled(list, Position{shard, x, tenant})
+	}
 	p, err := w.progress(shard, tenant)
 	if err != nil {
 		return false, err
@@ -300,7 +345,7 @@ func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64
 		return false, nil
 	}
 	if x != p.Issued && w.rows.Get(entryKey(shard, tenant, x)) == nil {
-		return false, fmt.Errorf("%w: stream %d, tenant %q, %d after %d of %d", ErrNotIssued, shard, tenant, x, p.Finished, p.Issued)
+		return false, notIssued(Position{shard, x, tenant}, *p)
 	}
 	return true, nil
 }
@@ -311,6 +356,13 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 	stream, err := w.stream(shard)
 	if err != nil {
 		return nil, err
+	}
+	list, err := w.bundles.list(shard)
+	if err != nil {
+		return nil, err
+	}
+	if list != nil {
+		return nil, w.finishBundled(list, stream, Position{shard, x, tenant})
 	}
 	p, err := w.progress(shard, tenant)
 	if err != nil {
@@ -334,9 +386,7 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 		if packed == 0 {
 			inIndex = append(inIndex, transfer.GetBlocks())
 		}
-		stream.Transfers--
-		stream.Blocks -= uint64(len(transfer.GetBlocks()))
-		stream.Bytes -= transfer.GetBytes()
+		stream.forget(uint64(len(transfer.GetBlocks())), transfer.GetBytes())
 		at = transfer.GetPrevious()
 	}
 	for _, some := range slices.Backward(inIndex) {
@@ -344,83 +394,4 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 	}
 	p.Finished = max(p.Finished, x)
 	return blocks, nil
-}
-
-// Younger returns the blocks of a tenant's transfers that hold nothing from before a
-// deletion, whatever their ids say: those of jobs that knew of it.
-func (w *Writer) Younger(shard uint32, tenant string, until uint64) (map[ulid.ULID]bool, error) {
-	p, err := w.progress(shard, tenant)
-	if err != nil {
-		return nil, err
-	}
-	younger := map[ulid.ULID]bool{}
-	for e, err := range chain(w.rows, shard, tenant, *p) {
-		if err != nil {
-			return nil, err
-		}
-		if e.GetDeletedUntil() < until {
-			continue
-		}
-		for _, text := range e.GetBlocks() {
-			id, err := ulid.ParseStrict(text)
-			if err != nil {
-				return nil, fmt.Errorf("%w: block %q", errRow, text)
-			}
-			younger[id] = true
-		}
-	}
-	return younger, nil
-}
-
-// Forget takes blocks that were in the index out of a tenant's transfers. The transfers
-// stay: the chain must not break.
-func (w *Writer) Forget(shard uint32, tenant string, gone map[ulid.ULID]bool) error {
-	p, err := w.progress(shard, tenant)
-	if err != nil {
-		return err
-	}
-	var changed []Entry
-	var blocks, bytes uint64
-	for e, err := range chain(w.rows, shard, tenant, *p) {
-		if err != nil {
-			return err
-		}
-		if len(e.GetPacked()) > 0 {
-			continue // its blocks are not in the index: see ForgetPacked
-		}
-		var left []string
-		for _, text := range e.GetBlocks() {
-			id, err := ulid.ParseStrict(text)
-			if err != nil {
-				return fmt.Errorf("%w: block %q", errRow, text)
-			}
-			if !gone[id] {
-				left = append(left, text)
-			}
-		}
-		if len(left) == len(e.GetBlocks()) {
-			continue
-		}
-		blocks += uint64(len(e.GetBlocks()) - len(left))
-		if e.Blocks = left; len(left) == 0 {
-			bytes += e.GetBytes()
-			e.Bytes = 0
-		}
-		changed = append(changed, e)
-	}
-	if len(changed) == 0 {
-		return nil
-	}
-	for _, e := range changed {
-		if err := w.put(entryKey(shard, tenant, e.Number), e.Transfer); err != nil {
-			return err
-		}
-	}
-	stream, err := w.stream(shard)
-	if err != nil {
-		return err
-	}
-	stream.Blocks -= blocks
-	stream.Bytes -= bytes
-	return nil
 }

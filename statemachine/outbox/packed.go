@@ -106,9 +106,17 @@ func (v View) packs(shard uint32, tenant string) (bool, error) {
 // moment, and returns them: not those of jobs that knew of a deletion up to then. It changes
 // as many transfers as the budget allows, and reports whether that was enough.
 func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget *int) (gone []*metastorev1.BlockMeta, done bool, err error) {
-	p, err := w.progress(shard, tenant)
+	list, err := w.bundles.list(shard)
 	if err != nil {
 		return nil, false, err
+	}
+	waiting := w.bundles.entries(list, shard, tenant)
+	if list == nil {
+		p, err := w.progress(shard, tenant)
+		if err != nil {
+			return nil, false, err
+		}
+		waiting = chain(w.rows, shard, tenant, *p)
 	}
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -116,7 +124,7 @@ func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget 
 	}
 	var changed []Entry
 	done = true
-	for e, err := range chain(w.rows, shard, tenant, *p) {
+	for e, err := range waiting {
 		if err != nil {
 			return nil, false, err
 		}
@@ -140,7 +148,12 @@ func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget 
 		gone, changed = append(gone, old...), append(changed, Entry{e.Position, left})
 	}
 	for _, e := range changed {
-		if err := w.put(entryKey(shard, tenant, e.Number), e.Transfer); err != nil {
+		if list != nil {
+			err = w.putBundled(list, e.Position, e.Transfer)
+		} else {
+			err = w.put(entryKey(shard, tenant, e.Number), e.Transfer)
+		}
+		if err != nil {
 			return nil, false, err
 		}
 	}
@@ -182,7 +195,7 @@ func (w *Writer) Waiting(span *clusterv1.RangeRef, tenant string) (streams []uin
 	if err := w.Flush(); err != nil {
 		return nil, err
 	}
-	for mark, err := range (View{w.rows}).Watermarks([]*clusterv1.RangeRef{span}, tenant) {
+	for mark, err := range viewOf(w.rows).Watermarks([]*clusterv1.RangeRef{span}, tenant) {
 		if err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"iter"
@@ -46,10 +47,18 @@ type Watermark struct {
 }
 
 // View reads the outbox in one transaction.
-type View struct{ rows *kv.Bucket }
+type View struct {
+	rows    *kv.Bucket
+	bundles *bundles
+	// See WithSettled.
+	settled *Settled
+	applied uint64
+}
 
 // NewView returns a view; the transaction must outlive it.
-func NewView(tx *kv.Tx) View { return View{tx.Bucket(rowsName)} }
+func NewView(tx *kv.Tx) View { return viewOf(tx.Bucket(rowsName)) }
+
+func viewOf(rows *kv.Bucket) View { return View{rows: rows, bundles: &bundles{rows: rows}} }
 
 // Stream returns what is known of a stream.
 func (v View) Stream(shard uint32) (Stream, error) {
@@ -116,11 +125,41 @@ func walk(rows *kv.Bucket, from []byte, open func() *kv.Cursor) iter.Seq2[[]byte
 
 // After lists the positions of the transfers behind a position, in order.
 func (v View) After(after Position) iter.Seq2[Position, error] {
-	return order(walk(v.rows, after.next(), func() *kv.Cursor { return v.rows.PrefixCursor([]byte{tagOrder}) }))
+	return func(yield func(Position, error) bool) {
+		start := streamKey(tagOrder, after.Stream)
+		for stream, err := range v.Streams() {
+			if err != nil {
+				yield(Position{}, err)
+				return
+			}
+			from := Position{Stream: stream.Shard}
+			switch {
+			case stream.Transfers == 0:
+				continue
+			case after == Position{}:
+			case stream.Shard == after.Stream:
+				from = after
+			case bytes.Compare(streamKey(tagOrder, stream.Shard), start) < 0:
+				continue
+			}
+			for at, err := range v.Of(from) {
+				if !yield(at, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
 }
 
 // Of is After within the stream of the position.
 func (v View) Of(after Position) iter.Seq2[Position, error] {
+	list, err := v.bundles.list(after.Stream)
+	if err != nil {
+		return func(yield func(Position, error) bool) { yield(Position{}, err) }
+	}
+	if list != nil {
+		return func(yield func(Position, error) bool) { v.bundles.positions(list, after, yield) }
+	}
 	var from []byte
 	if after.Number > 0 {
 		from = after.next()
@@ -157,14 +196,31 @@ func decodeOrder(key []byte) (Position, error) {
 
 // Get returns the transfer at a position; an error if there is none.
 func (v View) Get(at Position) (*raftlogv1.Transfer, error) {
-	var stored []byte
-	if v.rows != nil {
-		stored = v.rows.Get(entryKey(at.Stream, at.Tenant, at.Number))
+	transfer, err := v.Find(at)
+	if transfer == nil && err == nil {
+		err = fmt.Errorf("%w: transfer %d of stream %d to %q is in the order only", errRow, at.Number, at.Stream, at.Tenant)
 	}
-	if stored == nil {
-		return nil, fmt.Errorf("%w: transfer %d of stream %d to %q is in the order only", errRow, at.Number, at.Stream, at.Tenant)
+	return transfer, err
+}
+
+// Find returns the transfer at a position, or nil if none waits there.
+func (v View) Find(at Position) (*raftlogv1.Transfer, error) {
+	list, err := v.bundles.list(at.Stream)
+	if err != nil || v.rows == nil {
+		return nil, err
 	}
-	return decodeTransfer(stored)
+	if list == nil {
+		stored := v.rows.Get(entryKey(at.Stream, at.Tenant, at.Number))
+		if stored == nil {
+			return nil, nil
+		}
+		return decodeTransfer(stored)
+	}
+	b, place, err := v.bundles.find(list, at)
+	if b == nil {
+		return nil, err
+	}
+	return shareTransfer(b.transfers[place].encoded)
 }
 
 // Chain lists what waits for a tenant in a stream, in order.
@@ -172,7 +228,14 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	if v.rows == nil {
 		return func(func(Entry, error) bool) {}
 	}
-	p, err := decodeProgress(v.rows.Get(tenantKey(shard, tenant)))
+	list, err := v.bundles.list(shard)
+	if list != nil {
+		return v.bundles.entries(list, shard, tenant)
+	}
+	var p Progress
+	if err == nil {
+		p, err = decodeProgress(v.rows.Get(tenantKey(shard, tenant)))
+	}
 	if err != nil {
 		return func(yield func(Entry, error) bool) { yield(Entry{}, err) }
 	}
@@ -253,7 +316,7 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 			}
 			mark := Watermark{Stream: shard, Tenant: tenant}
 			if err == nil {
-				mark.Progress, err = decodeProgress(stored)
+				mark.Progress, err = v.progressOf(shard, tenant, stored)
 			}
 			if !yield(mark, err) || err != nil {
 				return
@@ -262,55 +325,21 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 	}
 }
 
-// Describe words a row for people.
-func Describe(key, stored []byte) (keyText, valueText string, err error) {
-	if len(key) == 0 {
-		return "", "", errRow
+// progressOf decodes the row of a pair, in either layout.
+func (v View) progressOf(shard uint32, tenant string, row []byte) (p Progress, err error) {
+	if len(row) != bundledPairBytes {
+		return decodeProgress(row)
 	}
-	if key[0] == tagOwner {
-		tenant, rest, ok := ordered.Cut(key[1:])
-		if !ok || len(rest) != streamSize-1 {
-			return "", "", errRow
-		}
-		p, err := decodeProgress(stored)
-		return fmt.Sprintf("of tenant %q in stream %d", tenant, binary.BigEndian.Uint32(rest[8:])), describeProgress(p), err
-	}
-	shard, rest, err := shardOf(key)
-	if err != nil {
-		return "", "", err
-	}
-	switch key[0] {
-	case tagStream:
-		s, err := decodeStream(stored)
-		return fmt.Sprintf("stream %d", shard),
-			fmt.Sprintf("incarnation %d, last transfer %d, %d wait with %d blocks of %d bytes", s.Incarnation, s.Last, s.Transfers, s.Blocks, s.Bytes), err
-	case tagTenant:
-		p, err := decodeProgress(stored)
-		return fmt.Sprintf("stream %d to tenant %q", shard, rest), describeProgress(p), err
-	case tagOrder:
-		at, err := decodeOrder(key)
-		return fmt.Sprintf("stream %d, transfer %d", shard, at.Number), fmt.Sprintf("to tenant %q", at.Tenant), err
-	case tagEntry:
-		tenant, number, ok := ordered.Cut(rest)
-		if !ok || len(number) != 8 {
-			return "", "", errRow
-		}
-		valueText, err := describeTransfer(stored)
-		return fmt.Sprintf("stream %d to tenant %q, transfer %d", shard, tenant, binary.BigEndian.Uint64(number)), valueText, err
-	}
-	return "", "", errRow
+	p.Issued = binary.BigEndian.Uint64(row)
+	p.Finished, err = v.finished(shard, tenant, p.Issued)
+	return p, err
 }
 
-func describeTransfer(stored []byte) (string, error) {
-	transfer, err := decodeTransfer(stored)
-	if err != nil || len(transfer.GetPacked()) == 0 {
-		return fmt.Sprint(transfer), err
+// decodePairKey is the inverse of pairKey.
+func decodePairKey(key []byte) (shard uint32, tenant string, err error) {
+	tenant, rest, ok := ordered.Cut(key[1:])
+	if !ok || len(rest) != streamSize-1 {
+		return 0, "", fmt.Errorf("%w: tenant %x", errRow, key)
 	}
-	blocks, err := Unpack(transfer)
-	transfer.Packed = nil
-	return fmt.Sprint(transfer, " ", blocks), err
-}
-
-func describeProgress(p Progress) string {
-	return fmt.Sprintf("issued up to %d, finished up to %d", p.Issued, p.Finished)
+	return binary.BigEndian.Uint32(rest[8:]), tenant, nil
 }

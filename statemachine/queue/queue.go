@@ -99,6 +99,27 @@ func (w *Writer) Has(key Key, id ulid.ULID) bool {
 	return w.blocks().Get(row(key.prefix(), tagID, id[:])) != nil
 }
 
+// Len returns the number of blocks that the table queues for a key.
+func (w *Writer) Len(key Key) (int, error) {
+	k := w.known.keys.Get(key)
+	if k != nil {
+		return int(k.now.blocks), nil
+	}
+	return lenOf(w.blocks(), key)
+}
+
+func lenOf(blocks *kv.Bucket, key Key) (int, error) {
+	if blocks == nil {
+		return 0, nil
+	}
+	stored := blocks.Get(row(key.prefix(), tagNumbers, nil))
+	if stored == nil {
+		return 0, nil
+	}
+	n, err := decodeNumbers(stored)
+	return int(n.blocks), err
+}
+
 // Take removes blocks; those that do not wait are passed over.
 func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	k, err := w.of(key)

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"encoding/binary"
 	"iter"
+	"math"
 
 	"github.com/oklog/ulid/v2"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -38,13 +40,13 @@ type Waiting struct {
 // Oldest lists the keys of a level by the time of their oldest block, data
 // shard, tenant.
 func (v View) Oldest(level uint32) iter.Seq2[Waiting, error] {
-	return v.ordered(oldestName, []byte{byte(level)})
+	return v.withHeads(level, heads.AllQueued, math.MinInt64, v.ordered(oldestName, []byte{byte(level)}))
 }
 
 // FullKeys lists, in the same order, the keys that have Full blocks, and whose
 // oldest block came at a time or later.
 func (v View) FullKeys(level uint32, from int64) iter.Seq2[Waiting, error] {
-	return v.ordered(fullName, appendTime([]byte{byte(level)}, from))
+	return v.withHeads(level, heads.FullQueues, from, v.ordered(fullName, appendTime([]byte{byte(level)}, from)))
 }
 
 func (v View) ordered(name, first []byte) iter.Seq2[Waiting, error] {
@@ -76,6 +78,9 @@ func (v View) ordered(name, first []byte) iter.Seq2[Waiting, error] {
 // place is before all.
 func (v View) Blocks(key Key, after Place) iter.Seq2[Place, error] {
 	return func(yield func(Place, error) bool) {
+		if v.blocksOfHead(key, after, yield) {
+			return
+		}
 		blocks := v.tx.Bucket(blocksName)
 		if blocks == nil {
 			return
@@ -146,5 +151,12 @@ func (v View) Totals(level uint32) (Totals, error) {
 	if rows == nil {
 		return Totals{}, nil
 	}
-	return loadTotals(rows, level)
+	totals, err := loadTotals(rows, level)
+	if level == heads.Level {
+		totals.Blocks += heads.NewView(v.tx).Queued()
+	}
+	return totals, err
 }
+
+// Indexed returns the number of blocks that are queued for a key, without the unindexed ones.
+func (v View) Indexed(key Key) (int, error) { return lenOf(v.tx.Bucket(blocksName), key) }

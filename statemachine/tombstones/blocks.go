@@ -92,20 +92,13 @@ func (w *Writer) lastBuried(tenant string, shard uint32) uint64 {
 
 // lastOf returns the rest of an owner's last key, nil if it has none. Each is as long.
 func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
-	end := append(of[:len(of):len(of)], bytes.Repeat([]byte{0xff}, length)...)
-	cursor := rows.Cursor()
+	cursor := rows.PrefixCursor(of)
 	defer cursor.Release()
-	found, _ := cursor.Seek(end)
-	switch {
-	case found == nil:
-		found, _ = cursor.Last()
-	case string(found) != string(end):
-		found, _ = cursor.Prev()
-	}
-	if len(found) != len(end) || string(found[:len(of)]) != string(of) {
+	found, _ := cursor.Last()
+	if len(found) != len(of)+length {
 		return nil
 	}
-	return found[len(of):]
+	return bytes.Clone(found[len(of):])
 }
 
 // Compacted tells whether a block is one of those that a tombstone remembers.
@@ -181,4 +174,10 @@ func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) e
 		}
 	}
 	return nil
+}
+
+// Newest returns the greatest block id and the last partition that tombstones of a tenant and shard name. Each is zero
+// if there is none.
+func (w *Writer) Newest(tenant string, shard uint32) (id ulid.ULID, partition uint64) {
+	return w.newest(tenant, shard), w.lastBuried(tenant, shard)
 }

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // oldData holds data directories of the first release, and what it answered with
@@ -195,14 +197,53 @@ func TestOldData(t *testing.T) {
 	}
 }
 
+// A backup of the last release, made while jobs are under way, is restored whole and goes on in the newest data format.
+func TestOldBackup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds and runs processes")
+	}
+	place := filepath.Join(t.TempDir(), "backups")
+	old := serveSite(t, released(t, FixedGroups), t.TempDir())
+	conn := old.start(t)
+	old.add(t, oldSegments, 2)
+	old.add(t, oldSegments, -1)
+	soon(t, "a job that nobody completes", func() bool {
+		given, err := metastorev1.NewCompactionServiceClient(conn).PollCompactionJobs(t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 2})
+		return err == nil && len(given.GetCompactionJobs()) > 0
+	})
+	old.run(t, "backup", "-to", place)
+	until := time.Now().UnixMilli()
+	data := dataOf(t, conn, until)
+	old.end(t)
+	s := restoredSite(t, place)
+	conn = s.start(t)
+	wantSameData(t, data, dataOf(t, conn, until))
+	s.run(t, "restore", "finish")
+	s.run(t, "upgrade", "finalize", "-wait")
+	soon(t, "the directory to have the newest format", func() bool { return slices.Min(s.formats(t)) >= firstNinthFormat })
+	useSite(t, s)
+	wantSameData(t, data, dataOf(t, s.restart(t, binary(t)), until))
+}
+
+// firstNinthFormat is the lowest format of data directories in data format 9.
+const firstNinthFormat = 35
+
+// restoredSite is a server with the newest backup of a folder. It does not run yet.
+func restoredSite(t *testing.T, place string) *site {
+	t.Helper()
+	s := serveSite(t, binary(t), t.TempDir())
+	output, err := exec.CommandContext(t.Context(), binary(t), "restore", "-from", place, "-data-dir", s.folders["serve"]).CombinedOutput()
+	if err != nil {
+		t.Fatalf("skerry restore: %v: %s", err, output)
+	}
+	return s
+}
+
 // restoredAnswers are those of a server on the newest backup of a folder.
 func restoredAnswers(t *testing.T, place string) []string {
 	t.Helper()
-	s := serveSite(t, binary(t), t.TempDir())
+	s := restoredSite(t, place)
 	defer s.end(t)
-	if output, err := exec.CommandContext(t.Context(), binary(t), "restore", "-from", place, "-data-dir", s.folders["serve"]).CombinedOutput(); err != nil {
-		t.Fatalf("skerry restore: %v: %s", err, output)
-	}
 	return allAnswers(t, s.start(t))
 }
 

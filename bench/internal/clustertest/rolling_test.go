@@ -217,7 +217,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	var early []string
+	early := []string{"settings set job-segments=40"}
 	if format < clusterv1.SixthFormat {
 		early = append(early, "settings set backup-every=2h", "check replicas", "recover 2")
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"runtime"
+	"runtime/metrics"
 	"slices"
 	"strings"
 	"testing"
@@ -32,6 +33,13 @@ const (
 	dropped // ranges
 	counted
 )
+
+func (s *countingStore) add(what int) {
+	s.all[what]++
+	if s.counts != nil {
+		s.counts.add(what)
+	}
+}
 
 func (c rowCounts) add(what int) {
 	var frames [32]uintptr
@@ -76,6 +84,8 @@ func (c rowCounts) String() string {
 // countingStore counts the rows of writers and of views.
 type countingStore struct {
 	rowstore.Store
+	all [counted]int
+	// counts may be nil: finding the caller's package allocates.
 	counts rowCounts
 }
 
@@ -95,7 +105,7 @@ type countingView struct {
 }
 
 func (v *countingView) Get(key []byte) ([]byte, io.Closer, bool, error) {
-	v.store.counts.add(read)
+	v.store.add(read)
 	return v.View.Get(key)
 }
 
@@ -110,7 +120,7 @@ type countingWriter struct {
 }
 
 func (w *countingWriter) Get(key []byte) ([]byte, io.Closer, bool, error) {
-	w.store.counts.add(read)
+	w.store.add(read)
 	return w.Writer.Get(key)
 }
 
@@ -120,17 +130,17 @@ func (w *countingWriter) Iterate(lower, upper []byte) (rowstore.Iterator, error)
 }
 
 func (w *countingWriter) Set(key, value []byte) error {
-	w.store.counts.add(written)
+	w.store.add(written)
 	return w.Writer.Set(key, value)
 }
 
 func (w *countingWriter) Delete(key []byte) error {
-	w.store.counts.add(deleted)
+	w.store.add(deleted)
 	return w.Writer.Delete(key)
 }
 
 func (w *countingWriter) DeleteRange(lower, upper []byte) error {
-	w.store.counts.add(dropped)
+	w.store.add(dropped)
 	return w.Writer.DeleteRange(lower, upper)
 }
 
@@ -140,22 +150,22 @@ type countingIterator struct {
 }
 
 func (it *countingIterator) First() bool {
-	it.store.counts.add(sought)
+	it.store.add(sought)
 	return it.Iterator.First()
 }
 
 func (it *countingIterator) Last() bool {
-	it.store.counts.add(sought)
+	it.store.add(sought)
 	return it.Iterator.Last()
 }
 
 func (it *countingIterator) SeekGE(key []byte) bool {
-	it.store.counts.add(sought)
+	it.store.add(sought)
 	return it.Iterator.SeekGE(key)
 }
 
 func (it *countingIterator) SeekLT(key []byte) bool {
-	it.store.counts.add(sought)
+	it.store.add(sought)
 	return it.Iterator.SeekLT(key)
 }
 
@@ -163,17 +173,26 @@ func (it *countingIterator) SeekLT(key []byte) bool {
 type jobs struct {
 	*testing.T
 	*Machine
-	store *countingStore
-	token uint64
+	store            *countingStore
+	token            uint64
+	decides, accepts raftlogv1.Kind
+	// pebble applies the same entries, because the counting store is bbolt, which allocates far more. It may be nil.
+	pebble *Machine
+	// allocations counts those of its applies.
+	allocations uint64
 }
 
-func newJobs(t *testing.T) *jobs {
+func newJobs(t *testing.T, format uint32) *jobs {
 	dir := t.TempDir()
 	rows, err := boltrows.Open(dir, boltrows.Options{MapBytes: 256 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	j := &jobs{T: t, store: &countingStore{Store: rows, counts: rowCounts{}}}
+	j.decides, j.accepts = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
+	if clusterv1.FeatureUnindexedBlocks.In(format) {
+		j.decides, j.accepts = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION, raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+	}
 	over, err := kv.EngineOver(j.store, dir, kv.EngineOptions{Durability: kv.NoWAL})
 	if err != nil {
 		t.Fatal(err)
@@ -197,6 +216,27 @@ func newJobs(t *testing.T) *jobs {
 	return j
 }
 
+func overPebble(t *testing.T) *Machine {
+	store, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{Durability: kv.NoWAL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	db, err := store.DB(group)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := &Machine{store: store, machine: statemachine.NewData(db, statemachine.NewCache(cacheBytes))}
+	t.Cleanup(func() {
+		if err := m.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := m.Begin(); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
 type message interface{ MarshalVT() ([]byte, error) }
 
 // apply applies one command, and returns what it did to rows.
@@ -213,11 +253,27 @@ func (j *jobs) apply(kind raftlogv1.Kind, span clusterv1.Keyspace, payload messa
 	if err != nil {
 		j.Fatal(err)
 	}
-	j.store.counts = rowCounts{}
+	if j.store.counts != nil {
+		j.store.counts = rowCounts{}
+	}
 	if err := j.Apply(raw); err != nil {
 		j.Fatalf("%s: %v", kind, err)
 	}
+	if j.pebble != nil {
+		before := allocated()
+		err = j.pebble.Apply(raw)
+		j.allocations += allocated() - before
+	}
+	if err != nil {
+		j.Fatalf("%s: %v", kind, err)
+	}
 	return j.store.counts
+}
+
+func allocated() uint64 {
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}, {Name: "/gc/heap/tiny/allocs:objects"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64() + sample[1].Value.Uint64()
 }
 
 func (j *jobs) decide(d *raftlogv1.CompactionDecision) rowCounts {
@@ -227,7 +283,7 @@ func (j *jobs) decide(d *raftlogv1.CompactionDecision) rowCounts {
 		j.token++
 		lease.Token = j.token
 	}
-	return j.apply(raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION, clusterv1.Keyspace_KEYSPACE_STREAM, d)
+	return j.apply(j.decides, clusterv1.Keyspace_KEYSPACE_STREAM, d)
 }
 
 // compact does a job, and returns what it made, and what each step did to rows.
@@ -259,15 +315,95 @@ func (j *jobs) compact(sources []*metastorev1.BlockMeta) (made []*metastorev1.Bl
 		accept.Transfers = append(accept.Transfers, p.Transfer)
 		ack.Acks = append(ack.Acks, &raftlogv1.TransferAck{Stream: p.At.Stream, Incarnation: 1, Tenant: p.At.Tenant, Number: p.At.Number})
 	}
-	steps["4 accept"] = j.apply(raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, clusterv1.Keyspace_KEYSPACE_TENANT, accept)
+	steps["4 accept"] = j.apply(j.accepts, clusterv1.Keyspace_KEYSPACE_TENANT, accept)
 	steps["5 ack"] = j.apply(raftlogv1.Kind_KIND_ACK_TRANSFERS, clusterv1.Keyspace_KEYSPACE_STREAM, ack)
 	return made, steps
 }
 
-// TestRowsOfJobs counts what jobs of each level do to rows, in a group that has done some
-// before: with -v it tells of each step. Rows are most of what a job costs.
+// TestRowsOfJobs counts the work of compaction, most of which is reading and writing rows. Run it with -v for the figures.
 func TestRowsOfJobs(t *testing.T) {
-	j := newJobs(t)
+	t.Run("steps", testSteps)
+	for _, limit := range []struct {
+		tenants int
+		most    blockCost
+	}{
+		{20, blockCost{8.5, 11.5, 6.6, 0.6, 150}},
+		{200, blockCost{4.5, 8.6, 2.4, 0.35, 105}},
+		{2000, blockCost{3.3, 4.6, 0.8, 0.04, 55}},
+	} {
+		t.Run(fmt.Sprint(limit.tenants, " tenants"), func(t *testing.T) {
+			if testing.Verbose() {
+				t.Logf("format 8: %s", costOfBlocks(t, clusterv1.EighthFormat, limit.tenants))
+			}
+			got, most := costOfBlocks(t, clusterv1.NinthFormat, limit.tenants), limit.most
+			t.Logf("format 9: %s", got)
+			if got.read > most.read || got.written > most.written || got.deleted > most.deleted || got.entries > most.entries ||
+				got.allocations > most.allocations {
+				t.Errorf("a block of level 1 costs %s, want at most %s", got, most)
+			}
+		})
+	}
+}
+
+// blockCost is all work of compaction, divided by the blocks of level 1 that it made. A seek counts as a row read.
+type blockCost struct{ read, written, deleted, entries, allocations float64 }
+
+func (c blockCost) String() string {
+	return fmt.Sprintf("%.1f rows read, %.1f written, %.1f deleted, %.2f Raft entries, %.0f allocations", c.read, c.written, c.deleted, c.entries, c.allocations)
+}
+
+// costOfBlocks runs 40 jobs of 20 segments in one shard, and a job for every ten blocks of a tenant and level. It measures
+// the second half.
+func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
+	j := newJobs(t, format)
+	j.store.counts, j.pebble = nil, overPebble(t)
+	g, err := generate.New(generate.Settings{Blocks: 4000, Days: 0.01, Shards: 1, Tenants: tenants}.WithDefaults(time.Unix(1_800_000_000, 0)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	type key struct {
+		tenant string
+		level  uint32
+	}
+	waiting := map[key][]*metastorev1.BlockMeta{}
+	var sum blockCost
+	blocks := 0.0
+	// Adds are one segment ahead, as in a steady stream, whose index shard is never empty.
+	j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(0))
+	for job := range uint64(40) {
+		var segments []*metastorev1.BlockMeta
+		for n := range uint64(20) {
+			segments = append(segments, g.Block(20*job+n))
+			j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(20*job+n+1))
+		}
+		j.store.all, j.allocations = [counted]int{}, 0
+		applied := j.applied
+		made, _ := j.compact(segments)
+		results := len(made)
+		for ; len(made) > 0; made = made[1:] {
+			of := key{made[0].TenantName(), made[0].GetCompactionLevel()}
+			waiting[of] = append(waiting[of], made[0])
+			if len(waiting[of]) == 10 {
+				more, _ := j.compact(waiting[of])
+				made, waiting[of] = append(made, more...), nil
+			}
+		}
+		if job >= 20 {
+			rows := j.store.all
+			blocks += float64(results)
+			sum.read += float64(rows[read] + rows[sought])
+			sum.written += float64(rows[written])
+			sum.deleted += float64(rows[deleted] + rows[dropped])
+			sum.entries += float64(j.applied - applied)
+			sum.allocations += float64(j.allocations)
+		}
+	}
+	return blockCost{sum.read / blocks, sum.written / blocks, sum.deleted / blocks, sum.entries / blocks, sum.allocations / blocks}
+}
+
+// testSteps counts the rows of each step of a job, by package, in a group that has done some jobs before.
+func testSteps(t *testing.T) {
+	j := newJobs(t, clusterv1.MaxFormat)
 	settings := generate.Settings{Blocks: 4000, Days: 0.01, Shards: 1}
 	g, err := generate.New(settings.WithDefaults(time.Unix(1_800_000_000, 0)))
 	if err != nil {
@@ -306,7 +442,7 @@ func TestRowsOfJobs(t *testing.T) {
 			byTenant[block.TenantName()] = append(byTenant[block.TenantName()], block)
 		}
 	}
-	tell("20 segments of 20 tenants", steps, 520)
+	tell("20 segments of 20 tenants", steps, 310)
 	tenant := g.Tenants()[0]
 	var second []*metastorev1.BlockMeta
 	for sources := range slices.Chunk(byTenant[tenant], 10) {
@@ -314,7 +450,7 @@ func TestRowsOfJobs(t *testing.T) {
 		made, steps = j.compact(sources)
 		second = append(second, made...)
 	}
-	tell("10 blocks of level 1", steps, 85)
+	tell("10 blocks of level 1", steps, 56)
 	_, steps = j.compact(second)
 	tell("2 blocks of level 2", steps, 40)
 }

@@ -732,7 +732,12 @@ type Settings struct {
 	// Scheduled backups that stay. Default 48.
 	BackupKeep uint32 `protobuf:"varint,12,opt,name=backup_keep,json=backupKeep,proto3" json:"backup_keep,omitempty"`
 	// Between comparisons of a group's replicas. Nanoseconds; default 24 hours; negative: never.
-	CompareEvery  int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery,proto3" json:"compare_every,omitempty"`
+	CompareEvery int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery,proto3" json:"compare_every,omitempty"`
+	// Segments that one compaction job takes. Default 20.
+	JobSegments uint32 `protobuf:"varint,14,opt,name=job_segments,json=jobSegments,proto3" json:"job_segments,omitempty"`
+	// Bytes of the objects of those segments. A job has at least one segment. Default: no bound for jobs
+	// of 20 segments, and 512 MiB for larger ones.
+	JobBytes      uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -854,6 +859,20 @@ func (x *Settings) GetBackupKeep() uint32 {
 func (x *Settings) GetCompareEvery() int64 {
 	if x != nil {
 		return x.CompareEvery
+	}
+	return 0
+}
+
+func (x *Settings) GetJobSegments() uint32 {
+	if x != nil {
+		return x.JobSegments
+	}
+	return 0
+}
+
+func (x *Settings) GetJobBytes() uint64 {
+	if x != nil {
+		return x.JobBytes
 	}
 	return 0
 }
@@ -1953,7 +1972,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\x97\x04\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xd7\x04\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -1970,7 +1989,9 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\fbackup_every\x18\v \x01(\x03R\vbackupEvery\x12\x1f\n" +
 	"\vbackup_keep\x18\f \x01(\rR\n" +
 	"backupKeep\x12#\n" +
-	"\rcompare_every\x18\r \x01(\x03R\fcompareEvery\"\xfa\x02\n" +
+	"\rcompare_every\x18\r \x01(\x03R\fcompareEvery\x12!\n" +
+	"\fjob_segments\x18\x0e \x01(\rR\vjobSegments\x12\x1b\n" +
+	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\"\xfa\x02\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

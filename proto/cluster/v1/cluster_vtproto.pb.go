@@ -186,6 +186,16 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.JobBytes != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.JobBytes))
+		i--
+		dAtA[i] = 0x78
+	}
+	if m.JobSegments != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.JobSegments))
+		i--
+		dAtA[i] = 0x70
+	}
 	if m.CompareEvery != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CompareEvery))
 		i--
@@ -1322,6 +1332,12 @@ func (m *Settings) SizeVT() (n int) {
 	}
 	if m.CompareEvery != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.CompareEvery))
+	}
+	if m.JobSegments != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.JobSegments))
+	}
+	if m.JobBytes != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.JobBytes))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2465,6 +2481,44 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.CompareEvery |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field JobSegments", wireType)
+			}
+			m.JobSegments = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.JobSegments |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field JobBytes", wireType)
+			}
+			m.JobBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.JobBytes |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

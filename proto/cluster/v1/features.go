@@ -52,6 +52,13 @@ const (
 	FeatureConfirmedDeletions Feature = EighthFormat
 	// FeatureStandingApprovals: an approved retention period stays approved for as long as it is in use.
 	FeatureStandingApprovals Feature = EighthFormat
+
+	// FeatureUnindexedBlocks: accepted blocks of level 1 are listed in one row for each tenant and shard, and are not indexed.
+	FeatureUnindexedBlocks Feature = NinthFormat
+	// FeatureBundledTransfers: an outbox stores the transfers of a job together.
+	FeatureBundledTransfers Feature = NinthFormat
+	// FeatureJobSize: the size of compaction jobs of segments is a setting of the cluster.
+	FeatureJobSize Feature = NinthFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -22,9 +22,13 @@ const SixthFormat = 6
 // SeventhFormat is the seventh version: Raft logs have a journal.
 const SeventhFormat = 7
 
-// EighthFormat is what new clusters of this release start with: clusters name those that they supersede, and
+// EighthFormat is the eighth version: clusters name those that they supersede, and
 // groups remember the ids of compacted blocks for a day.
 const EighthFormat = 8
+
+// NinthFormat is what new clusters of this release start with: short-lived blocks are not indexed, and outboxes store
+// the transfers of a job together.
+const NinthFormat = 9
 
 // MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
 // build works with. A release that stores or proposes something new raises MaxFormat
@@ -32,7 +36,7 @@ const EighthFormat = 8
 // ways, raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = EighthFormat
+	MaxFormat = NinthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -34,7 +34,7 @@ func (s *Settings) CompareEveryOrDefault() time.Duration {
 
 // Check says what is wrong with the settings that came after the first release, in a cluster of a data format.
 func (s *Settings) Check(format uint32) error {
-	if err := s.CheckRebalancing(format); err != nil {
+	if err := cmp.Or(s.CheckRebalancing(format), s.checkJobSize(format)); err != nil {
 		return err
 	}
 	outside := func(d time.Duration) bool { return d < MinPeriod || d > MaxPeriod }

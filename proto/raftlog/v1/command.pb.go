@@ -94,6 +94,13 @@ const (
 	Kind_KIND_FORGET_REPLACED_BLOCKS Kind = 28
 	// ConfirmDeletions. Format 8.
 	Kind_KIND_CONFIRM_DELETIONS Kind = 29
+	// CompactionDecision: as KIND_DECIDE_REMEMBERING_COMPACTION, and streams store the transfers of a
+	// job together. Format 9.
+	Kind_KIND_DECIDE_BUNDLING_COMPACTION Kind = 30
+	// AcceptTransfers: as KIND_ACCEPT_TRANSFERS, but blocks of level 1 are not indexed. Format 9.
+	Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS Kind = 31
+	// IndexBlocks. Format 9.
+	Kind_KIND_INDEX_BLOCKS Kind = 32
 )
 
 // Enum value maps for Kind.
@@ -129,6 +136,9 @@ var (
 		27: "KIND_ADD_TENANT_BLOCK",
 		28: "KIND_FORGET_REPLACED_BLOCKS",
 		29: "KIND_CONFIRM_DELETIONS",
+		30: "KIND_DECIDE_BUNDLING_COMPACTION",
+		31: "KIND_ACCEPT_UNINDEXED_TRANSFERS",
+		32: "KIND_INDEX_BLOCKS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -161,6 +171,9 @@ var (
 		"KIND_ADD_TENANT_BLOCK":              27,
 		"KIND_FORGET_REPLACED_BLOCKS":        28,
 		"KIND_CONFIRM_DELETIONS":             29,
+		"KIND_DECIDE_BUNDLING_COMPACTION":    30,
+		"KIND_ACCEPT_UNINDEXED_TRANSFERS":    31,
+		"KIND_INDEX_BLOCKS":                  32,
 	}
 )
 
@@ -5952,6 +5965,104 @@ func (x *Result) GetPayload() []byte {
 	return nil
 }
 
+// IndexBlocks puts the unindexed blocks of some tenants and shards into the index.
+type IndexBlocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pairs         []*TenantShard         `protobuf:"bytes,1,rep,name=pairs,proto3" json:"pairs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexBlocks) Reset() {
+	*x = IndexBlocks{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexBlocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexBlocks) ProtoMessage() {}
+
+func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexBlocks.ProtoReflect.Descriptor instead.
+func (*IndexBlocks) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *IndexBlocks) GetPairs() []*TenantShard {
+	if x != nil {
+		return x.Pairs
+	}
+	return nil
+}
+
+// TenantShard is a tenant and one of its data shards.
+type TenantShard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantShard) Reset() {
+	*x = TenantShard{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantShard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantShard) ProtoMessage() {}
+
+func (x *TenantShard) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantShard.ProtoReflect.Descriptor instead.
+func (*TenantShard) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *TenantShard) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *TenantShard) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
 var File_raftlog_v1_command_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_command_proto_rawDesc = "" +
@@ -6388,7 +6499,12 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\x03\x12\x10\n" +
 	"\fSTATUS_ROUTE\x10\x04\x12\x17\n" +
 	"\x13STATUS_STALE_LEADER\x10\x05\x12\x13\n" +
-	"\x0fSTATUS_CONFLICT\x10\x06*\x9c\x06\n" +
+	"\x0fSTATUS_CONFLICT\x10\x06\"C\n" +
+	"\vIndexBlocks\x124\n" +
+	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
+	"\vTenantShard\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xfd\x06\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6420,7 +6536,10 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\"KIND_DECIDE_REMEMBERING_COMPACTION\x10\x1a\x12\x19\n" +
 	"\x15KIND_ADD_TENANT_BLOCK\x10\x1b\x12\x1f\n" +
 	"\x1bKIND_FORGET_REPLACED_BLOCKS\x10\x1c\x12\x1a\n" +
-	"\x16KIND_CONFIRM_DELETIONS\x10\x1d*{\n" +
+	"\x16KIND_CONFIRM_DELETIONS\x10\x1d\x12#\n" +
+	"\x1fKIND_DECIDE_BUNDLING_COMPACTION\x10\x1e\x12#\n" +
+	"\x1fKIND_ACCEPT_UNINDEXED_TRANSFERS\x10\x1f\x12\x15\n" +
+	"\x11KIND_INDEX_BLOCKS\x10 *{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6440,7 +6559,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6525,40 +6644,42 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*RetentionOutcome)(nil),      // 80: skerry.raftlog.v1.RetentionOutcome
 	(*Results)(nil),               // 81: skerry.raftlog.v1.Results
 	(*Result)(nil),                // 82: skerry.raftlog.v1.Result
-	(*v1.RangeRef)(nil),           // 83: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 84: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 85: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 86: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 87: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 88: skerry.cluster.v1.Restoration
-	(*v1.Comparison)(nil),         // 89: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 90: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 91: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 92: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 93: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 94: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 95: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 96: metastore.v1.BlockMeta
-	(*v1.RouteError)(nil),         // 97: skerry.cluster.v1.RouteError
+	(*IndexBlocks)(nil),           // 83: skerry.raftlog.v1.IndexBlocks
+	(*TenantShard)(nil),           // 84: skerry.raftlog.v1.TenantShard
+	(*v1.RangeRef)(nil),           // 85: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 86: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 87: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 88: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 89: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 90: skerry.cluster.v1.Restoration
+	(*v1.Comparison)(nil),         // 91: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 92: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 93: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 94: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 95: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 96: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 97: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 98: metastore.v1.BlockMeta
+	(*v1.RouteError)(nil),         // 99: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,  // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,  // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	83, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	84, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	85, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	84, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	84, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	85, // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	86, // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	87, // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	86, // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	86, // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,  // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	84, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	84, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	84, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	86, // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	86, // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	86, // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13, // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14, // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15, // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,  // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	84, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	84, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	86, // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	86, // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15, // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16, // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15, // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
@@ -6582,24 +6703,24 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	36, // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
 	37, // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
 	38, // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	86, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	88, // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
 	21, // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	87, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	89, // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
 	19, // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	88, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	90, // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
 	20, // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	88, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	90, // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
 	26, // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	89, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	90, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	91, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	92, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	92, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	91, // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	92, // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	93, // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	94, // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	94, // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
 	24, // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	93, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	94, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	95, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	95, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	95, // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	96, // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	97, // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	97, // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
 	46, // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
 	47, // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
 	48, // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
@@ -6608,7 +6729,7 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	51, // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
 	45, // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
 	45, // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	96, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	98, // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
 	50, // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
 	45, // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
 	45, // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
@@ -6616,7 +6737,7 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	51, // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
 	55, // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
 	58, // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	96, // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	98, // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
 	60, // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
 	62, // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
 	53, // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
@@ -6630,12 +6751,13 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	4,  // 85: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
 	82, // 86: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
 	5,  // 87: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	97, // 88: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	89, // [89:89] is the sub-list for method output_type
-	89, // [89:89] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	99, // 88: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	84, // 89: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
+	90, // [90:90] is the sub-list for method output_type
+	90, // [90:90] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -6678,7 +6800,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   77,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -9,3 +9,11 @@ func (s *Saved) Point() uint64 {
 	}
 	return clusterv1.TenantPoint(string(s.GetTenant()), s.GetShard())
 }
+
+// Blocks returns the number of blocks that the item adds to its group. Transfers do not count.
+func (s *Saved) Blocks() uint64 {
+	if s.GetUnindexed() != nil {
+		return 1
+	}
+	return s.GetRows().GetBlocks()
+}

@@ -11,6 +11,7 @@ package raftlogv1
 
 import (
 	v1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	v11 "github.com/skerrydb/skerry/proto/metastore/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -87,6 +88,7 @@ type Saved struct {
 	//	*Saved_Transfer
 	//	*Saved_Mark
 	//	*Saved_Replaced
+	//	*Saved_Unindexed
 	Item          isSaved_Item `protobuf_oneof:"item"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -222,6 +224,15 @@ func (x *Saved) GetReplaced() *SavedReplaced {
 	return nil
 }
 
+func (x *Saved) GetUnindexed() *v11.BlockMeta {
+	if x != nil {
+		if x, ok := x.Item.(*Saved_Unindexed); ok {
+			return x.Unindexed
+		}
+	}
+	return nil
+}
+
 type isSaved_Item interface {
 	isSaved_Item()
 }
@@ -262,6 +273,11 @@ type Saved_Replaced struct {
 	Replaced *SavedReplaced `protobuf:"bytes,11,opt,name=replaced,proto3,oneof"`
 }
 
+type Saved_Unindexed struct {
+	// A block of a tenant that was not indexed. Format 9.
+	Unindexed *v11.BlockMeta `protobuf:"bytes,12,opt,name=unindexed,proto3,oneof"`
+}
+
 func (*Saved_Rows) isSaved_Item() {}
 
 func (*Saved_Timeline) isSaved_Item() {}
@@ -277,6 +293,8 @@ func (*Saved_Transfer) isSaved_Item() {}
 func (*Saved_Mark) isSaved_Item() {}
 
 func (*Saved_Replaced) isSaved_Item() {}
+
+func (*Saved_Unindexed) isSaved_Item() {}
 
 // SavedReplaced lists blocks that compaction has replaced, and that must not be added again.
 type SavedReplaced struct {
@@ -738,10 +756,10 @@ var File_raftlog_v1_restore_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftlog/v1/restore.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x18raftlog/v1/command.proto\"<\n" +
+	"\x18raftlog/v1/restore.proto\x12\x11skerry.raftlog.v1\x1a\x18cluster/v1/cluster.proto\x1a\x18metastore/v1/types.proto\x1a\x18raftlog/v1/command.proto\"<\n" +
 	"\n" +
 	"SavedTable\x12.\n" +
-	"\x05items\x18\x01 \x03(\v2\x18.skerry.raftlog.v1.SavedR\x05items\"\x9b\x04\n" +
+	"\x05items\x18\x01 \x03(\v2\x18.skerry.raftlog.v1.SavedR\x05items\"\xd4\x04\n" +
 	"\x05Saved\x127\n" +
 	"\bkeyspace\x18\x01 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x14\n" +
@@ -754,7 +772,8 @@ const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\btransfer\x18\t \x01(\v2#.skerry.raftlog.v1.OutgoingTransferH\x00R\btransfer\x122\n" +
 	"\x04mark\x18\n" +
 	" \x01(\v2\x1c.skerry.raftlog.v1.SavedMarkH\x00R\x04mark\x12>\n" +
-	"\breplaced\x18\v \x01(\v2 .skerry.raftlog.v1.SavedReplacedH\x00R\breplacedB\x06\n" +
+	"\breplaced\x18\v \x01(\v2 .skerry.raftlog.v1.SavedReplacedH\x00R\breplaced\x127\n" +
+	"\tunindexed\x18\f \x01(\v2\x17.metastore.v1.BlockMetaH\x00R\tunindexedB\x06\n" +
 	"\x04item\"@\n" +
 	"\rSavedReplaced\x12\x10\n" +
 	"\x03ids\x18\x01 \x01(\fR\x03ids\x12\x1d\n" +
@@ -816,8 +835,9 @@ var file_raftlog_v1_restore_proto_goTypes = []any{
 	(v1.Keyspace)(0),         // 9: skerry.cluster.v1.Keyspace
 	(*Tombstone)(nil),        // 10: skerry.raftlog.v1.Tombstone
 	(*OutgoingTransfer)(nil), // 11: skerry.raftlog.v1.OutgoingTransfer
-	(*v1.Range)(nil),         // 12: skerry.cluster.v1.Range
-	(*MoveMarks)(nil),        // 13: skerry.raftlog.v1.MoveMarks
+	(*v11.BlockMeta)(nil),    // 12: metastore.v1.BlockMeta
+	(*v1.Range)(nil),         // 13: skerry.cluster.v1.Range
+	(*MoveMarks)(nil),        // 14: skerry.raftlog.v1.MoveMarks
 }
 var file_raftlog_v1_restore_proto_depIdxs = []int32{
 	1,  // 0: skerry.raftlog.v1.SavedTable.items:type_name -> skerry.raftlog.v1.Saved
@@ -828,15 +848,16 @@ var file_raftlog_v1_restore_proto_depIdxs = []int32{
 	11, // 5: skerry.raftlog.v1.Saved.transfer:type_name -> skerry.raftlog.v1.OutgoingTransfer
 	5,  // 6: skerry.raftlog.v1.Saved.mark:type_name -> skerry.raftlog.v1.SavedMark
 	2,  // 7: skerry.raftlog.v1.Saved.replaced:type_name -> skerry.raftlog.v1.SavedReplaced
-	1,  // 8: skerry.raftlog.v1.RestoreStep.items:type_name -> skerry.raftlog.v1.Saved
-	7,  // 9: skerry.raftlog.v1.RestoreStep.end:type_name -> skerry.raftlog.v1.RestoreEnd
-	12, // 10: skerry.raftlog.v1.RestoreEnd.ranges:type_name -> skerry.cluster.v1.Range
-	13, // 11: skerry.raftlog.v1.RestoreEnd.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	12, // 8: skerry.raftlog.v1.Saved.unindexed:type_name -> metastore.v1.BlockMeta
+	1,  // 9: skerry.raftlog.v1.RestoreStep.items:type_name -> skerry.raftlog.v1.Saved
+	7,  // 10: skerry.raftlog.v1.RestoreStep.end:type_name -> skerry.raftlog.v1.RestoreEnd
+	13, // 11: skerry.raftlog.v1.RestoreEnd.ranges:type_name -> skerry.cluster.v1.Range
+	14, // 12: skerry.raftlog.v1.RestoreEnd.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_restore_proto_init() }
@@ -854,6 +875,7 @@ func file_raftlog_v1_restore_proto_init() {
 		(*Saved_Transfer)(nil),
 		(*Saved_Mark)(nil),
 		(*Saved_Replaced)(nil),
+		(*Saved_Unindexed)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -95,7 +95,7 @@ func period(item *raftlogv1.Saved) uint64 {
 }
 
 func count(table *nodev1.Table, item *raftlogv1.Saved) {
-	table.Blocks += item.GetRows().GetBlocks()
+	table.Blocks += item.Blocks()
 	waiting := item.GetQueue().GetBlocks()
 	for _, block := range item.GetTransfer().GetBlocks() {
 		waiting = append(waiting, block.GetId())

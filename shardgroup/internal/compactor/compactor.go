@@ -3,8 +3,10 @@
 package compactor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -49,6 +51,21 @@ type Options struct {
 	Relays    Relays
 	Deletions Deletions
 	Meter     *load.Meter
+}
+
+// config returns the configured rules, with the size of jobs that the cluster's settings ask for.
+func (o *Options) config() schedule.Config {
+	config, m := o.Config, o.Cluster.Map()
+	if m == nil || len(config.Compaction.Levels) == 0 {
+		return config
+	}
+	settings := m.Proto().GetCluster().GetSettings()
+	if settings.GetJobSegments() != 0 {
+		config.Compaction.Levels = slices.Clone(config.Compaction.Levels)
+		config.Compaction.Levels[0].BlocksMax = int(settings.GetJobSegments())
+	}
+	config.Compaction.SegmentBytesMax = cmp.Or(settings.JobBytesOrDefault(), config.Compaction.SegmentBytesMax)
+	return config
 }
 
 // Compactor serves the calls of the node API about compaction.

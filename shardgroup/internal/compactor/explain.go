@@ -17,7 +17,7 @@ func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*no
 	if err != nil {
 		return nil, err
 	}
-	config := c.options.Config
+	config := c.options.config()
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: limit,

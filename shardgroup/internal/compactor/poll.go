@@ -261,10 +261,12 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 	return nil
 }
 
-// rules returns the configured rules. They hand out no tombstones while the node's clock is in doubt, so that what it
-// expired can still be undone, nor while the bucket may be another cluster's.
-func (p *polls) rules() schedule.Config {
-	config := p.options.Config
+// rules returns the rules of the next decision.
+func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
+
+// guarded has rules hand out no tombstones while the node's clock is in doubt, so that what it expired can still be
+// undone, nor while the bucket may be another cluster's.
+func (p *polls) guarded(config schedule.Config) schedule.Config {
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0
 	}
@@ -285,6 +287,8 @@ func (p *polls) propose(ctx context.Context, d decision) error {
 	decision.AwaitConfirmation = len(d.Complete) > 0 && p.options.Deletions.Confirms()
 	kind := raftlogv1.Kind_KIND_DECIDE_COMPACTION
 	switch {
+	case p.options.Cluster.Supports(clusterv1.FeatureBundledTransfers):
+		kind = raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION
 	case p.options.Cluster.Supports(clusterv1.FeatureReplacedBlocks):
 		kind = raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION
 	case p.options.Cluster.Supports(clusterv1.FeaturePackedTransfers):

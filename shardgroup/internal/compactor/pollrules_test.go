@@ -15,7 +15,7 @@ import (
 func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	for _, trusted := range []bool{true, false} {
 		p := &polls{options: Options{Config: schedule.Defaults(), Clock: clock.New(time.Now, nil, func() bool { return trusted }), Bucket: &owner.Bucket{}}}
-		rules := p.rules()
+		rules := p.guarded(p.options.Config)
 		if hands := rules.Compaction.TombstonesMax > 0; hands != trusted {
 			t.Errorf("trusted: %v, hands out tombstones: %v", trusted, hands)
 		}

@@ -188,12 +188,42 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 			next, err = v.Index.Sizes(r, next, shardsAtOnce, func(at, blocks, bytes uint64) { points = tally(points, point{at, blocks, bytes}) })
 			return err
 		})
-		if err != nil || next == nil {
+		if err != nil {
+			return nil, 0, err
+		}
+		if next == nil {
+			err = replica.Inspect(func(v statemachine.View) (err error) {
+				points, err = withUnindexed(ctx, v, r, points)
+				return err
+			})
 			return points, blocks, err
 		}
 		loops.Pause(ctx, time.Since(began))
 	}
 	return nil, 0, ctx.Err()
+}
+
+// withUnindexed adds a range's unindexed blocks to the points of its index shards.
+func withUnindexed(ctx context.Context, v statemachine.View, r *clusterv1.Range, indexed []point) (all []point, err error) {
+	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
+		return indexed, nil
+	}
+	for blocks, err := range v.Unindexed(ctx, r.GetLo()) {
+		if err != nil {
+			return nil, err
+		}
+		if !r.Contains(blocks.Point) {
+			break
+		}
+		for len(indexed) > 0 && indexed[0].at <= blocks.Point {
+			all, indexed = tally(all, indexed[0]), indexed[1:]
+		}
+		all = tally(all, point{blocks.Point, blocks.Blocks, blocks.Bytes})
+	}
+	for _, p := range indexed {
+		all = tally(all, p)
+	}
+	return all, nil
 }
 
 // tally adds an index shard to the points before it. If these are too many, light neighbours become one.

@@ -29,8 +29,9 @@ type View struct{ statemachine.View }
 func Of(v statemachine.View) View { return View{v} }
 
 var (
-	_ schedule.View  = View{}
-	_ retention.View = View{}
+	_ schedule.View       = View{}
+	_ retention.View      = View{}
+	_ compaction.SizeView = View{}
 )
 
 // Listed translates a list of the state machine, row by row.
@@ -85,13 +86,31 @@ func (v View) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 	return Listed(Settled(v, v.Queue.Oldest(level), ownerOfKey), planKey)
 }
 
-// FullKeys is for planning. The table keeps the order for its own number of
-// blocks only: all replicas must agree on it.
+// FullKeys is for planning. The table orders the keys that have queue.Full blocks. Jobs of segments may be larger: a group
+// has few keys of segments, so those with too few blocks are skipped one by one.
 func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
-	if level >= queue.Levels || queue.Full[level] != blocksMin {
+	if level >= queue.Levels || blocksMin < queue.Full[level] || level > 0 && blocksMin != queue.Full[level] {
 		return Failing[compaction.Key](fmt.Errorf("level %d: there is no order of keys with %d blocks", level, blocksMin))
 	}
-	return Listed(Settled(v, v.Queue.FullKeys(level, int64(from)), ownerOfKey), planKey)
+	return func(yield func(compaction.Key, error) bool) {
+		for key, err := range Settled(v, v.Queue.FullKeys(level, int64(from)), ownerOfKey) {
+			if err == nil && key.Blocks < blocksMin {
+				continue
+			}
+			if !yield(planKey(key), err) {
+				return
+			}
+		}
+	}
+}
+
+// SegmentBytes is for planning.
+func (v View) SegmentBytes(shard uint32, id string) (uint64, error) {
+	parsed, err := metastorev1.ParseID(id)
+	if err != nil {
+		return 0, err
+	}
+	return v.Index.ObjectBytes(index.KeyOf(parsed, "", shard), parsed)
 }
 
 // Blocks is for planning.

@@ -40,9 +40,9 @@ func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 // ackAll has the group forget what was accepted elsewhere.
 func (t *tenure) ackAll(groups []ackGroup, patience time.Duration) error {
 	var errs []error
-	began := time.Now()
+	began, first, overdue := time.Now(), firstAcks(t.size.partAcks), firstAcks(8*t.size.partAcks)
 	for _, g := range groups {
-		err := inParts(t.ctx, t.node.turns, patience-time.Since(began), g.Acks, firstAcks, func(part []*raftlogv1.TransferAck) error {
+		err := inParts(t.ctx, t.node.turns, patience-time.Since(began), g.Acks, first, overdue, func(part []*raftlogv1.TransferAck) error {
 			err := t.ack(g.Ref, part)
 			if errors.Is(err, fault.ErrRefused) { // it concerns no other part
 				errs, err = append(errs, err), nil
@@ -54,11 +54,8 @@ func (t *tenure) ackAll(groups []ackGroup, patience time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// partAcks bounds the acks of a command, for which the group's adds wait.
-const partAcks = 128
-
-func firstAcks(acks []*raftlogv1.TransferAck) []*raftlogv1.TransferAck {
-	return acks[:min(len(acks), partAcks)]
+func firstAcks(limit int) func([]*raftlogv1.TransferAck) []*raftlogv1.TransferAck {
+	return func(acks []*raftlogv1.TransferAck) []*raftlogv1.TransferAck { return acks[:min(len(acks), limit)] }
 }
 
 // ack proposes acks. Those that are refused must not hold up others.

@@ -9,6 +9,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/statemachine"
@@ -24,7 +25,7 @@ type outboxView struct {
 	incarnations map[uint32]uint64
 }
 
-var _ delivery.Outbox = outboxView{}
+var _ delivery.Finder = outboxView{}
 
 // NewOutboxView returns the outboxes of a state.
 func NewOutboxView(ctx context.Context, v statemachine.View) outboxView {
@@ -58,6 +59,11 @@ func (v outboxView) Chain(pair delivery.Pair) iter.Seq2[delivery.Row, error] {
 	return planview.Listed(v.Outbox.Chain(pair.Stream, pair.Tenant), func(e outbox.Entry) delivery.Row {
 		return delivery.Row{Position: delivery.Position(e.Position), Incarnation: incarnation, Transfer: e.Transfer}
 	})
+}
+
+// Find is for delivery.
+func (v outboxView) Find(at delivery.Position) (*raftlogv1.Transfer, error) {
+	return v.Outbox.Find(outbox.Position(at))
 }
 
 // Load is for delivery. The blocks stay encoded: they were checked when their job completed, and

@@ -34,9 +34,9 @@ const (
 	// The rest after a plan that has sent or held back something, and lacked no room. Queries see what waits, so nobody
 	// misses it, and the results of several jobs share entries and rows.
 	outboxGather = 500 * time.Millisecond
-	// A range gets its next batch once three commands' worth of transfers wait for it, or after gatherEach for each
+	// A range gets its next batch once gatherTransfers transfers wait for it, or after gatherEach for each
 	// range that the relay sends to. So thin batches come at a rate that does not grow with the number of groups.
-	gatherTransfers       = 3 * partPairs
+	gatherTransfers       = 96
 	gatherEach, gatherMax = outboxGather / 4, 4 * time.Second
 	// Between two lines of the log about failures of one group.
 	relayLog = 30 * time.Second
@@ -73,13 +73,45 @@ func (r *relay) trouble(stream uint32, tenant string) string {
 	return ""
 }
 
+// sizes bound the work of a relay. The adds of a group wait while it applies a command, so a command takes some
+// milliseconds at most unless deliveries are overdue.
+type sizes struct {
+	// Bounds of a batch, and the number of acks that one plan makes.
+	batchTransfers, batchBytes, planAcks int
+	// Bounds of a command that accepts transfers: usually, and when the batch is overdue.
+	part, overduePart partSize
+	partAcks          int
+}
+
+var (
+	// Before data format 9 each pair has an index shard and a queue of its own, and each ack changes four rows.
+	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, partSize{512, 1 << 20}, 128}
+	// A plan reads whole bundles and an ack rewrites them, so a batch should take all that waits for its range.
+	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, partSize{2048, 2 << 20}, 2048}
+)
+
+func (r *relay) sizes() sizes {
+	if r.node.options.Cluster.Supports(clusterv1.FeatureBundledTransfers) {
+		return bundledSizes
+	}
+	return indexedSizes
+}
+
 // run delivers until the context ends.
 func (r *relay) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		r.runWith(ctx, r.sizes())
+	}
+}
+
+// runWith delivers until the context ends, or a new data format changes the sizes.
+func (r *relay) runWith(ctx context.Context, size sizes) {
 	config := delivery.Defaults()
+	config.BatchTransfers, config.BatchBytes, config.Acks = size.batchTransfers, size.batchBytes, size.planAcks
 	config.Random = rand.Float64
 	config.GatherTransfers, config.GatherEach, config.GatherMax = gatherTransfers, gatherEach, gatherMax
 	t := &tenure{
-		relay: r, ctx: ctx, loop: delivery.New(config), attempts: map[uint64]int{},
+		relay: r, ctx: ctx, size: size, loop: delivery.New(config), attempts: map[uint64]int{},
 		// There is a place for each that may be under way.
 		ended: make(chan func(), config.Concurrency+1),
 	}
@@ -88,7 +120,7 @@ func (r *relay) run(ctx context.Context) {
 	defer t.working.Wait()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && r.sizes() == size {
 		began := time.Now()
 		wait, rest := t.step()
 		planned := time.Now()
@@ -115,6 +147,7 @@ func (r *relay) run(ctx context.Context) {
 type tenure struct {
 	*relay
 	ctx     context.Context
+	size    sizes
 	working sync.WaitGroup
 	// What came back, each to be taken by the goroutine that plans.
 	ended chan func()

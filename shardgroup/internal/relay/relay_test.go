@@ -28,6 +28,7 @@ func TestDamagedBlocksAreInvalid(t *testing.T) {
 }
 
 func TestPartsAreBounded(t *testing.T) {
+	partPairs, partBytes := indexedSizes.part.pairs, indexedSizes.part.bytes
 	for _, test := range []struct {
 		name               string
 		pairs, each, bytes int
@@ -35,6 +36,7 @@ func TestPartsAreBounded(t *testing.T) {
 	}{
 		{"many pairs", 2*partPairs + 1, 1, 10, []int{partPairs, partPairs, 1}},
 		{"transfers of a pair count once", partPairs + 1, 3, 10, []int{3 * partPairs, 3}},
+		{"a long chain", 1, maxTransfers + 1, 0, []int{maxTransfers, 1}},
 		{"many bytes", 1, 5, partBytes/2 - 100, []int{2, 2, 1}},
 		{"larger ones go alone", 2, 1, partBytes + 1, []int{1, 1}},
 	} {
@@ -45,7 +47,7 @@ func TestPartsAreBounded(t *testing.T) {
 		}
 		var got []int
 		for len(left) > 0 && len(got) <= len(test.want) {
-			part := firstPart(left)
+			part := indexedSizes.part.first(left)
 			got, left = append(got, len(part)), left[len(part):]
 		}
 		if !slices.Equal(got, test.want) {
@@ -103,7 +105,8 @@ func TestPartsEndWithPatience(t *testing.T) {
 			var got [][]int
 			turns := newTurns(1, time.Hour)
 			first := func(items []int) []int { return items[:min(2, len(items))] }
-			err := inParts(t.Context(), turns, test.patience, []int{1, 2, 3, 4, 5, 6, 7}, first, func(part []int) error {
+			all := func(items []int) []int { return items }
+			err := inParts(t.Context(), turns, test.patience, []int{1, 2, 3, 4, 5, 6, 7}, first, all, func(part []int) error {
 				if inTurn := len(turns.taken) == 1; inTurn != (len(part) <= 2) {
 					t.Errorf("%s: %v is sent in a turn: %t", test.name, part, inTurn)
 				}

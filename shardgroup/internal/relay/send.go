@@ -13,14 +13,11 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 )
 
-const (
-	// Bounds of one command that accepts transfers. The adds of its group wait while it is applied: some
-	// milliseconds. A pair costs most, as each has an index shard and a queue of its own.
-	partPairs, partBytes = 32, 256 << 10
-)
+// partSize bounds a command that accepts transfers. Its cost depends mostly on its pairs of stream and tenant.
+type partSize struct{ pairs, bytes int }
 
 // send hands a batch over to a replica of its group, another one at each attempt. If a part fails, all
-// are sent again, which does no harm: as one command, which is more likely to succeed than many.
+// are sent again, which does no harm: in few large commands, which are more likely to succeed than many.
 func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
@@ -28,7 +25,7 @@ func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration
 		}
 		patience = 0
 	}
-	err = inParts(t.ctx, t.node.turns, patience, batch.Transfers, firstPart, func(part []*raftlogv1.OutgoingTransfer) error {
+	err = inParts(t.ctx, t.node.turns, patience, batch.Transfers, t.size.part.first, t.size.overduePart.first, func(part []*raftlogv1.OutgoingTransfer) error {
 		ctx, cancel := context.WithTimeout(t.ctx, peers.ProposalTimeout)
 		defer cancel()
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
@@ -43,14 +40,14 @@ func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration
 	return outcomes, err
 }
 
-// firstPart returns as many transfers as a command may have, one at least. Those of a pair are together.
-func firstPart(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.OutgoingTransfer {
+// first returns as many transfers as a command may have, one at least. Those of a pair are together.
+func (p partSize) first(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.OutgoingTransfer {
 	pairs, bytes := 0, 0
 	for i, transfer := range transfers {
 		if i == 0 || transfer.GetStream() != transfers[i-1].GetStream() || transfer.GetTenant() != transfers[i-1].GetTenant() {
 			pairs++
 		}
-		if bytes += transfer.SizeVT(); i > 0 && (pairs > partPairs || bytes > partBytes) {
+		if bytes += transfer.SizeVT(); i > 0 && (pairs > p.pairs || bytes > p.bytes || i == maxTransfers) {
 			return transfers[:i]
 		}
 	}

@@ -43,13 +43,16 @@ func (t turns) take(ctx context.Context) (end func()) {
 }
 
 // inParts sends items in order, until one command fails. For as long as its patience lasts, it sends
-// parts, each in a turn. Then it sends the rest at once, so that slow groups lose little throughput.
-func inParts[T any](ctx context.Context, turns turns, patience time.Duration, items []T, first func([]T) []T, send func([]T) error) error {
+// parts, each in a turn. Then it sends larger parts without waiting, so that slow groups lose little throughput.
+func inParts[T any](ctx context.Context, turns turns, patience time.Duration, items []T, first, overdue func([]T) []T, send func([]T) error) error {
 	for began := time.Now(); len(items) > 0; {
-		if time.Since(began) >= patience {
-			return send(items)
+		var part []T
+		end := func() {}
+		if time.Since(began) < patience {
+			part, end = first(items), turns.take(ctx)
+		} else {
+			part = overdue(items)
 		}
-		part, end := first(items), turns.take(ctx)
 		err := send(part)
 		if end(); err != nil {
 			return err

@@ -113,6 +113,12 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	if err != nil {
 		return after, err
 	}
+	if after == (retention.Place{}) {
+		err = s.indexOld(ctx, now)
+		if err != nil {
+			return after, err
+		}
+	}
 	var plan retention.Plan
 	var mark *raftlogv1.RetentionMark
 	var on judged

@@ -8,6 +8,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/ordered"
@@ -33,6 +34,7 @@ type Writer struct {
 	Jobs       *jobs.Writer
 	Tombstones *tombstones.Writer
 	Replaced   replaced.Writer
+	Heads      *heads.Writer
 
 	// What the changes add to the group's sums, modulo 2^64.
 	Sums index.Sums
@@ -182,10 +184,19 @@ func (w *Writer) put(name, value []byte) error {
 		return index.Install(w.Tx, w.Of.GetKeyspace(), shard, row, value, w.Entry, &w.Sums)
 	case tagQueue:
 		return w.Queue.Install(key, present(value)) // an empty one is nil in the log
+	case tagAccepted:
+		return w.installHead(key, present(value))
 	case tagOutbox:
+		if outbox.Bundled(key) {
+			w.needs(clusterv1.FeatureBundledTransfers)
+		}
 		return outbox.Install(w.Tx, key, present(value))
+	case tagPairs:
+		w.needs(clusterv1.FeatureBundledTransfers)
+	case tagUnindexed:
+		w.needs(clusterv1.FeatureUnindexedBlocks)
 	case tagReplaced:
-		w.Format = clusterv1.FeatureReplacedBlocks.Format()
+		w.needs(clusterv1.FeatureReplacedBlocks)
 		return w.Replaced.Install(key, present(value))
 	case tagTombstones, tagShared:
 		stored := &raftlogv1.Tombstone{}
@@ -207,6 +218,19 @@ func (w *Writer) put(name, value []byte) error {
 	return rows.Put(key, value)
 }
 
+func (w *Writer) needs(feature clusterv1.Feature) { w.Format = max(w.Format, feature.Format()) }
+
+// installHead stores or deletes a head row. Unindexed blocks count for the group's sums as soon as their head lists them.
+func (w *Writer) installHead(key, value []byte) error {
+	effect, err := w.Heads.Install(key, value)
+	w.Sums.Blocks += effect.Blocks
+	w.Sums.ObjectBytes += effect.ObjectBytes
+	if effect.Started {
+		w.needs(clusterv1.FeatureUnindexedBlocks)
+	}
+	return err
+}
+
 // remove takes a row away, or an index shard, if the name has no row in it.
 func (w *Writer) remove(name []byte) error {
 	t, key, err := tableOf(name)
@@ -222,6 +246,8 @@ func (w *Writer) remove(name []byte) error {
 		return index.Uninstall(w.Tx, w.Of.GetKeyspace(), shard, row, &w.Sums)
 	case tagQueue:
 		return w.Queue.Install(key, nil)
+	case tagAccepted:
+		return w.installHead(key, nil)
 	case tagOutbox:
 		return outbox.Install(w.Tx, key, nil)
 	case tagReplaced:

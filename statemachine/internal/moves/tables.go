@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -30,6 +31,8 @@ const (
 	tagJobs       = 'j'
 	tagShared     = 'k'
 	tagReplaced   = 'l'
+	tagPairs      = 'm'
+	tagUnindexed  = 'n'
 )
 
 // table is one whose rows move. What follows from them (partitions, orders, sums) is made anew
@@ -62,10 +65,12 @@ var tables = []table{
 	{tagJobs, of(jobs.Name), everything, readJob},
 	{tagShared, of(tombstones.Name), everything, readShared},
 	{tagReplaced, of(replaced.Name), byPoint, readAll},
+	{tagPairs, of(outbox.Name), outboxPairs, readPair},
+	{tagUnindexed, of(heads.BlocksName), acceptedPoints, readAll},
 }
 
 func tableOf(name []byte) (table, []byte, error) {
-	if len(name) < 2 || name[0] < tagDeletions || name[0] > tagReplaced {
+	if len(name) < 2 || name[0] < tagDeletions || name[0] > tagUnindexed {
 		return table{}, nil, errName
 	}
 	return tables[name[0]-tagDeletions], name[1:], nil
@@ -113,6 +118,22 @@ func outboxPoints(r *clusterv1.Range) (parts []part) {
 		parts = append(parts, points([]byte{tag}, r))
 	}
 	return parts
+}
+
+// outboxPairs are keyed by tenant, so the rows of a range of streams may be anywhere among them.
+func outboxPairs(r *clusterv1.Range) []part {
+	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
+		return nil
+	}
+	return []part{{[]byte{outbox.PairTag}, []byte{outbox.PairTag + 1}}}
+}
+
+func readPair(r Rows, key, value []byte) ([]byte, error) {
+	point, bundled := outbox.BundledPair(key, value)
+	if !bundled || !r.of.Contains(point) {
+		return nil, nil
+	}
+	return present(value), nil
 }
 
 // timeline rows of tenants begin with the tenant's first point. A range may begin and end within a

@@ -79,3 +79,12 @@ func (s Set) MayHold(keyspace clusterv1.Keyspace, owner string) bool {
 	lo, hi := clusterv1.TenantSpan(owner)
 	return s.any(keyspace, lo, hi-1)
 }
+
+// First returns the set's lowest point in a keyspace. It reports false if there is none.
+func (s Set) First(keyspace clusterv1.Keyspace) (uint64, bool) {
+	pieces := s.of(keyspace)
+	if len(pieces) == 0 {
+		return 0, false
+	}
+	return pieces[0].first, true
+}

@@ -60,17 +60,25 @@ func (w Writer) owner(of Owner) *knownOwner {
 	if known := w.known.owners.Get(of); known != nil {
 		return known
 	}
-	known := &knownOwner{}
-	if rows := w.tx.Bucket(rowsName); rows != nil {
-		prefix := of.key()
-		cursor := rows.PrefixCursor(prefix)
-		defer cursor.Release()
-		if last, _ := cursor.Last(); last != nil {
-			copy(known.newest[:], last[len(prefix):])
-		}
-	}
+	known := &knownOwner{newest: w.Newest(of)}
 	w.known.owners.Put(of, known)
 	return known
+}
+
+// Newest returns the greatest remembered id of an owner, or zero if there is none.
+func (w Writer) Newest(of Owner) (id ulid.ULID) {
+	rows := w.tx.Bucket(rowsName)
+	if rows == nil {
+		return id
+	}
+	prefix := of.key()
+	cursor := rows.PrefixCursor(prefix)
+	defer cursor.Release()
+	last, _ := cursor.Last()
+	if last != nil {
+		copy(id[:], last[len(prefix):])
+	}
+	return id
 }
 
 // find returns the row whose span holds an id, or the next row of the owner. It has no ids if there is none.

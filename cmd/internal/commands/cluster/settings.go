@@ -162,7 +162,43 @@ func ClusterSettings() []setting {
 			},
 			func(s *clusterv1.Settings) { s.CompareEvery = 0 },
 		},
+		{
+			"job-segments", "segments in one compaction job; larger jobs make fewer objects", unlessZero(unset.JobSegmentsOrDefault()),
+			func(s *clusterv1.Settings) string { return unlessZero(s.GetJobSegments()) },
+			setJobSegments,
+			func(s *clusterv1.Settings) { s.JobSegments = 0 },
+		},
+		{
+			"job-bytes", "bytes of the segments in one job; auto: 512MiB if job-segments is above 20", "auto",
+			func(s *clusterv1.Settings) string {
+				return ifSet(s.GetJobBytes(), flags.FormatBytes(int64(s.GetJobBytes())))
+			},
+			setJobBytes,
+			func(s *clusterv1.Settings) { s.JobBytes = 0 },
+		},
 	}
+}
+
+func setJobSegments(s *clusterv1.Settings, value string) error {
+	n, err := strconv.ParseUint(value, 10, 32)
+	if err != nil || n < clusterv1.MinJobSegments || n > clusterv1.MaxJobSegments {
+		return fmt.Errorf("want a number from %d to %d", clusterv1.MinJobSegments, clusterv1.MaxJobSegments)
+	}
+	s.JobSegments = uint32(n)
+	return nil
+}
+
+func setJobBytes(s *clusterv1.Settings, value string) error {
+	if value == "auto" {
+		s.JobBytes = 0
+		return nil
+	}
+	n, err := flags.ParseBytes(value)
+	if err != nil || n < clusterv1.MinJobBytes {
+		return fmt.Errorf("want a size of at least 1MiB, or auto")
+	}
+	s.JobBytes = uint64(n)
+	return nil
 }
 
 func periodText(nanoseconds int64) string {

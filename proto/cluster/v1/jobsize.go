@@ -1,0 +1,40 @@
+package clusterv1
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// Bounds and defaults of the settings that limit a compaction job of segments.
+const (
+	// MinJobSegments is also the default, and the number that Pyroscope's metastore uses.
+	MinJobSegments = 20
+	MaxJobSegments = 120
+	MinJobBytes    = 1 << 20
+	// DefaultJobBytes applies only to jobs that are larger than the default.
+	DefaultJobBytes = 512 << 20
+)
+
+// JobSegmentsOrDefault returns the number of segments that a compaction job takes.
+func (s *Settings) JobSegmentsOrDefault() uint32 { return cmp.Or(s.GetJobSegments(), MinJobSegments) }
+
+// JobBytesOrDefault returns the bound of the objects of a job's segments, or 0 if there is none.
+func (s *Settings) JobBytesOrDefault() uint64 {
+	if s.GetJobBytes() == 0 && s.JobSegmentsOrDefault() > MinJobSegments {
+		return DefaultJobBytes
+	}
+	return s.GetJobBytes()
+}
+
+func (s *Settings) checkJobSize(format uint32) error {
+	segments := s.JobSegmentsOrDefault()
+	switch {
+	case s.GetJobSegments() == 0 && s.GetJobBytes() == 0:
+		return nil
+	case segments < MinJobSegments || segments > MaxJobSegments:
+		return fmt.Errorf("job-segments is %d: want %d to %d", segments, MinJobSegments, MaxJobSegments)
+	case s.GetJobBytes() != 0 && s.GetJobBytes() < MinJobBytes:
+		return fmt.Errorf("job-bytes is %d: want at least 1MiB", s.GetJobBytes())
+	}
+	return NeedsFormat("setting the size of compaction jobs", FeatureJobSize.Format(), format)
+}

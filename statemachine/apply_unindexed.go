@@ -1,0 +1,232 @@
+package statemachine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
+	"github.com/skerrydb/skerry/statemachine/internal/results"
+	"github.com/skerrydb/skerry/statemachine/queue"
+)
+
+// Accepted blocks of level 1 stay outside the index (package heads). Accepting and compacting work on them directly.
+// Every other command indexes a pair's blocks before it changes any of them.
+
+// IndexPairsMax bounds the pairs of one INDEX_BLOCKS command, so that an apply stays short.
+const IndexPairsMax = 8
+
+// usesHeads reports whether the group has applied a command of the data format that has head rows.
+func (u *update) usesHeads() bool { return clusterv1.FeatureUnindexedBlocks.In(u.header.format) }
+
+// startedHead returns the head of a pair, or nil if the pair cannot have unindexed blocks. Heads of a range that is
+// moving are left alone, because their rows are being compared.
+func (u *update) startedHead(tenant string, shard uint32) (*heads.Open, error) {
+	if tenant == "" || !u.usesHeads() || u.decides(tenant, shard) != nil {
+		return nil, nil
+	}
+	head, err := u.heads.Open(heads.Pair{Tenant: tenant, Shard: shard})
+	if err != nil || !head.Started {
+		return nil, err
+	}
+	return head, nil
+}
+
+// prepareHead gets a head ready for new blocks. The first call for a pair migrates its row.
+func (u *update) prepareHead(head *heads.Open) error {
+	if !head.Started {
+		indexed, err := u.index.Newest(head.Tenant, head.Shard)
+		if err != nil {
+			return err
+		}
+		deleted, buried := u.tables.tombstones.Newest(head.Tenant, head.Shard)
+		head.Started, head.Indexing = true, true
+		head.Raise(indexed)
+		head.Raise(deleted)
+		head.Raise(u.tables.replaced.Newest(replaced.Owner(head.Pair)))
+		if buried > 0 {
+			head.Raise(lastOfPartition(buried))
+		}
+	}
+	if !head.Indexing {
+		return nil
+	}
+	queued, err := u.tables.queue.Len(queue.Key{Tenant: head.Tenant, Shard: head.Shard, Level: heads.Level})
+	head.Indexing = queued > 0
+	return err
+}
+
+// lastOfPartition returns the greatest id in a partition.
+func lastOfPartition(partition uint64) ulid.ULID {
+	last := ulid.ULID(slices.Repeat([]byte{0xff}, len(ulid.ULID{})))
+	_ = last.SetTime(endOfPartition(partition)) // a time that is too large leaves the greatest id
+	return last
+}
+
+// endOfPartition returns the last millisecond of a partition.
+func endOfPartition(partition uint64) uint64 {
+	return (min(partition, ulid.MaxTime())+index.PartitionSeconds)*1000 - 1
+}
+
+// addTombstone holds a tombstone, and raises the floor of its pair.
+func (u *update) addTombstone(t *raftlogv1.Tombstone) error {
+	err := u.tables.tombstones.Add(t)
+	if err != nil {
+		return err
+	}
+	head, err := u.startedHead(t.GetTenant(), t.GetShard())
+	if head == nil {
+		return err
+	}
+	if len(t.GetBlocks()) == 0 {
+		head.Raise(lastOfPartition(t.GetPartition()))
+	}
+	for _, text := range t.GetBlocks() {
+		id, err := ulid.ParseStrict(text)
+		if err != nil {
+			return err
+		}
+		head.Raise(id)
+	}
+	return nil
+}
+
+// holder returns the head that lists a block, or nil if the block is not an unindexed one.
+func (u *update) holder(tenant string, shard uint32, id ulid.ULID) (*heads.Open, error) {
+	head, err := u.startedHead(tenant, shard)
+	if head == nil || !head.Has(id) {
+		return nil, err
+	}
+	return head, nil
+}
+
+// hasBlock reports whether the group has a block, indexed or not.
+func (u *update) hasBlock(tenant string, shard uint32, id ulid.ULID) (bool, error) {
+	head, err := u.holder(tenant, shard, id)
+	if head != nil || err != nil {
+		return head != nil, err
+	}
+	return u.index.Has(index.KeyOf(id, tenant, shard), id), nil
+}
+
+// indexBlocksOf moves a head's blocks into the index, and the queued ones into the queue table, where they keep
+// their places.
+func (u *update) indexBlocksOf(head *heads.Open) error {
+	u.indexed += len(head.Blocks)
+	for _, entry := range slices.Clone(head.Blocks) {
+		encoded, err := head.Read(entry.ID)
+		if err != nil {
+			return err
+		}
+		block, err := metastorev1.DecodeBlock(encoded)
+		if err == nil {
+			err = metastorev1.ValidateBlock(block)
+		}
+		if err != nil {
+			return fmt.Errorf("unindexed block %s of tenant %q: %w", entry.ID, head.Tenant, err)
+		}
+		block.CloneStrings() // caches keep them
+		key := index.KeyOf(entry.ID, head.Tenant, head.Shard)
+		_, err = u.removeBlock(key, entry.ID)
+		if err != nil {
+			return err
+		}
+		_, err = u.fileBlock(key, entry.ID, block)
+		if err == nil && entry.Queued {
+			head.Indexing = true
+			err = u.tables.queue.Push(queue.Key{Tenant: head.Tenant, Shard: head.Shard, Level: heads.Level}, entry.ID, entry.At)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// queueHead returns the head that may hold the queue of a key, or nil.
+func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
+	if key.Level != heads.Level {
+		return nil, nil
+	}
+	return u.startedHead(key.Tenant, key.Shard)
+}
+
+// enqueue puts a block that the group has into the queue table. The pair's unindexed blocks go there first, so that its
+// queue is in one place.
+func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
+	head, err := u.queueHead(key)
+	if err != nil {
+		return err
+	}
+	if head != nil && (!head.Indexing || len(head.Blocks) > 0) {
+		head.Indexing = true
+		head.Changed()
+		err = u.indexBlocksOf(head)
+		if err != nil {
+			return err
+		}
+	}
+	return u.tables.queue.Push(key, id, at)
+}
+
+// allQueued reports whether all of some blocks are in the queue of a key.
+func (u *update) allQueued(key queue.Key, ids []ulid.ULID) (bool, error) {
+	head, err := u.queueHead(key)
+	if err != nil {
+		return false, err
+	}
+	if head == nil || head.Indexing {
+		return u.tables.queue.HasAll(key, ids)
+	}
+	return !slices.ContainsFunc(ids, func(id ulid.ULID) bool { return !head.Queues(id) }), nil
+}
+
+// dequeue takes blocks out of the queue of a key.
+func (u *update) dequeue(key queue.Key, ids []ulid.ULID) error {
+	head, err := u.queueHead(key)
+	if err != nil {
+		return err
+	}
+	if head == nil || head.Indexing {
+		return u.tables.queue.Take(key, ids)
+	}
+	head.Take(ids)
+	return nil
+}
+
+var errPairs = errors.New("malformed list of tenants and shards")
+
+// indexBlocks indexes the unindexed blocks of some pairs, so that retention sees them. It skips pairs that have none, and
+// pairs of ranges that are moving.
+func indexBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
+	request := &raftlogv1.IndexBlocks{}
+	err := request.UnmarshalVT(command.GetPayload())
+	if err != nil {
+		return results.Invalid(err), nil
+	}
+	tooLong := func(pair *raftlogv1.TenantShard) bool { return len(pair.GetTenant()) > metastorev1.MaxTenantBytes }
+	if len(request.GetPairs()) > IndexPairsMax || slices.ContainsFunc(request.GetPairs(), tooLong) {
+		return results.Invalid(errPairs), nil
+	}
+	_, err = u.openCompaction()
+	if err != nil {
+		return nil, err
+	}
+	for _, pair := range request.GetPairs() {
+		head, err := u.startedHead(pair.GetTenant(), pair.GetShard())
+		if head != nil {
+			err = u.indexBlocksOf(head)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results.OK(), nil
+}

@@ -1,0 +1,301 @@
+package index
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/prometheus/model/labels"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/selector"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
+)
+
+// Encoded is a block of a tenant that is outside the index.
+type Encoded struct {
+	Tenant string
+	Shard  uint32
+	// Transfer is the number of the transfer in which the block waits, or 0 if the tenant's group has accepted it.
+	Transfer uint64
+	// Block is a valid metastore.v1.BlockMeta, as MarshalVT encodes it.
+	Block []byte
+}
+
+// direct matches a query against encoded blocks, without a dictionary. Its results must equal those of an index shard
+// with the same blocks (TestDirectMatchesIndex).
+type direct struct {
+	blockExporter
+	query *Query
+	cost  *nodev1.QueryCost
+	// needles are texts that a matching block must contain.
+	needles [][]byte
+	// labels has the matchers by label name. required counts the labels that a set must have.
+	labels   map[string]*labelRule
+	required int
+	// rules caches labels for each string of the current block. sets counts the label sets that were tested.
+	rules []*labelRule
+	sets  uint64
+	// set and projected are buffers for a label set, and for those of its labels that a response keeps.
+	set, projected []int32
+}
+
+// labelRule is all matchers of one label.
+type labelRule struct {
+	matchers []*labels.Matcher
+	required bool
+	// verdicts caches the result for each value, unless there is just one plain comparison.
+	verdicts map[string]bool
+	// seenIn is the number of the last set that had the label. Only a label's first occurrence in a set counts.
+	seenIn uint64
+}
+
+// noRule marks the strings that are not the name of a matcher.
+var noRule = &labelRule{}
+
+// maxVerdicts and maxNeedles bound the memory of a rule, and the searches through a block.
+const maxVerdicts, maxNeedles = 4096, 4
+
+func newDirect(q *Query, cost *nodev1.QueryCost) *direct {
+	d := &direct{query: q, cost: cost, labels: make(map[string]*labelRule, len(q.Matchers))}
+	for _, matcher := range q.Matchers {
+		rule := d.labels[matcher.Name]
+		if rule == nil {
+			rule = &labelRule{}
+			d.labels[matcher.Name] = rule
+		}
+		rule.matchers = append(rule.matchers, matcher)
+		plain := matcher.Type == labels.MatchEqual || matcher.Type == labels.MatchNotEqual
+		if rule.verdicts == nil && (!plain || len(rule.matchers) > 1) {
+			rule.verdicts = map[string]bool{}
+		}
+		if selector.NeedsPresence(matcher) && !rule.required {
+			rule.required = true
+			d.required++
+		}
+		if matcher.Type == labels.MatchEqual && len(d.needles) < maxNeedles {
+			d.needles = append(d.needles, []byte(matcher.Value))
+		}
+	}
+	return d
+}
+
+func (r *labelRule) accepts(value string) bool {
+	verdict, known := r.verdicts[value]
+	if known {
+		return verdict
+	}
+	verdict = !slices.ContainsFunc(r.matchers, func(m *labels.Matcher) bool { return !m.Matches(value) })
+	if r.verdicts != nil && len(r.verdicts) < maxVerdicts {
+		r.verdicts[strings.Clone(value)] = verdict // a copy, because the value is a part of its block
+	}
+	return verdict
+}
+
+// selects reports whether a label set of the current block passes all matchers.
+func (d *direct) selects(set []int32) bool {
+	if len(d.labels) == 0 {
+		return true
+	}
+	d.sets++
+	present := 0
+	for i := 0; i < len(set); i += 2 {
+		rule := d.rules[set[i]]
+		if rule == nil {
+			rule = d.labels[d.block.strings[set[i]]]
+			if rule == nil {
+				rule = noRule
+			}
+			d.rules[set[i]] = rule
+		}
+		if rule == noRule || rule.seenIn == d.sets {
+			continue
+		}
+		rule.seenIn = d.sets
+		if !rule.accepts(d.block.strings[set[i+1]]) {
+			return false
+		}
+		if rule.required {
+			present++
+		}
+	}
+	return present == d.required
+}
+
+// open parses a block, and reports whether it may have selected datasets.
+func (d *direct) open(ctx context.Context, e Encoded) (bool, error) {
+	d.cost.BlocksTested++
+	if d.cost.BlocksTested%contextInterval == 0 {
+		err := turn.Await(ctx)
+		if err != nil {
+			return false, err
+		}
+	}
+	key := ShardKey{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT}
+	if e.Transfer > 0 {
+		key.Keyspace = clusterv1.Keyspace_KEYSPACE_STREAM
+	}
+	for _, needle := range d.needles {
+		if !bytes.Contains(e.Block, needle) {
+			d.query.worked(key, 1)
+			return false, nil
+		}
+	}
+	d.query.worked(key, 1+decodeWork)
+	err := d.block.parse(e.Block)
+	if err != nil || !d.block.head.overlaps(d.query.Time) {
+		return false, err
+	}
+	d.cost.BlocksDecoded++
+	d.rules = slices.Grow(d.rules[:0], len(d.block.strings))[:len(d.block.strings)]
+	clear(d.rules)
+	return true, nil
+}
+
+// eachSelected calls fn with the selected label sets of a dataset of the current block, until fn returns false.
+func (d *direct) eachSelected(of *dataset, fn func(set []int32) bool) error {
+	_, asked := slices.BinarySearch(d.query.Tenants, d.block.strings[of.tenant])
+	if !asked || !of.overlaps(d.query.Time) {
+		return nil
+	}
+	r := reader{rest: of.series}
+	for len(r.rest) > 0 {
+		d.set = d.block.nextSet(&r, d.set)
+		if r.failed {
+			return errEncoded
+		}
+		if d.selects(d.set) && !fn(d.set) {
+			break
+		}
+	}
+	return nil
+}
+
+// find returns the place of a label's first occurrence in a set, or -1.
+func (d *direct) find(set []int32, name string) int {
+	for i := 0; i < len(set); i += 2 {
+		if d.block.strings[set[i]] == name {
+			return i
+		}
+	}
+	return -1
+}
+
+// selected encodes the current block with its selected datasets, or returns nil if it has none. The result is valid
+// until the next block is opened.
+func (d *direct) selected() ([]byte, error) {
+	defer d.export.reset()
+	room, begun := d.query.room(d.cost.BytesReturned), false
+	for i := range d.block.datasets {
+		kept, fits := false, true
+		err := d.eachSelected(&d.block.datasets[i], func(set []int32) bool {
+			if !begun {
+				d.begin()
+			}
+			if !kept {
+				d.beginDataset(i)
+			}
+			begun, kept = true, true
+			if len(d.query.Labels) == 0 {
+				return false
+			}
+			d.projected = d.projected[:0]
+			for _, name := range d.query.Labels {
+				at := d.find(set, name)
+				if at >= 0 {
+					d.projected = append(d.projected, set[at], set[at+1])
+				}
+			}
+			d.addSet(d.projected)
+			// A name that is requested many times multiplies the labels, so the size is checked while they are added.
+			fits = uint64(len(d.out)+len(d.export.packed)) <= room
+			return fits
+		})
+		if err != nil {
+			return nil, err
+		}
+		if !fits {
+			return nil, ErrTooLarge
+		}
+		if kept {
+			d.out = d.export.endDataset(d.out, &d.block.datasets[i])
+		}
+	}
+	if !begun {
+		return nil, nil
+	}
+	d.out = d.export.appendStrings(d.out)
+	return d.out, d.export.err
+}
+
+// directBlocks returns the selected blocks among those outside the index.
+func (q *Query) directBlocks(ctx context.Context, cost *nodev1.QueryCost) ([]*nodev1.EncodedBlock, error) {
+	var d *direct
+	var blocks []*nodev1.EncodedBlock
+	var current ShardKey
+	found := &foundBlocks{}
+	err := q.outside(func(e Encoded) error {
+		if d == nil {
+			d = newDirect(q, cost)
+		}
+		open, err := d.open(ctx, e)
+		if !open {
+			return err
+		}
+		encoded, err := d.selected()
+		if encoded == nil || err != nil {
+			return err
+		}
+		if e.Tenant != current.Tenant || e.Shard != current.Shard {
+			blocks, current = found.finish(current, blocks), ShardKey{Tenant: e.Tenant, Shard: e.Shard}
+		}
+		found.add(d.block.head.id, e.Transfer, encoded)
+		cost.BytesReturned += uint64(len(encoded))
+		return q.grown(cost.BytesReturned)
+	})
+	return found.finish(current, blocks), err
+}
+
+// directProjections adds the projections of the selected label sets among the blocks outside the index.
+func (q *Query) directProjections(ctx context.Context, cost *nodev1.QueryCost, found *distinctProjections) error {
+	var d *direct
+	var key []byte
+	values := make([]string, len(q.Labels))
+	project := func(set []int32) error {
+		for i, name := range q.Labels {
+			values[i] = ""
+			at := d.find(set, name)
+			if at >= 0 {
+				values[i] = d.block.strings[set[at+1]]
+			}
+		}
+		key = appendProjectionKey(key[:0], values)
+		_, known := found.values[string(key)]
+		if known {
+			return nil
+		}
+		copies := make([]string, len(values))
+		for i, value := range values {
+			copies[i] = strings.Clone(value) // the value would keep its whole block alive
+		}
+		return found.add(string(key), copies)
+	}
+	return q.outside(func(e Encoded) error {
+		if d == nil {
+			d = newDirect(q, cost)
+		}
+		open, err := d.open(ctx, e)
+		for i := 0; open && err == nil && i < len(d.block.datasets); i++ {
+			malformed := d.eachSelected(&d.block.datasets[i], func(set []int32) bool {
+				err = project(set)
+				return err == nil
+			})
+			if malformed != nil {
+				return malformed
+			}
+		}
+		return err
+	})
+}

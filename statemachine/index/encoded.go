@@ -1,0 +1,210 @@
+package index
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+var errEncoded = errors.New("index: malformed unindexed block")
+
+// encodedBlock is a metastore.v1.BlockMeta that was taken apart just far enough to be matched and exported. Its memory
+// is reused for the next block. References are those of the block's own string table.
+type encodedBlock struct {
+	head head
+	body body
+	// The labels of a dataset are in its field series, as packed references.
+	datasets []dataset
+	strings  []string
+	// other holds the fields that are copied unchanged. It never grows while a block is parsed.
+	other []byte
+
+	// A string table may hold a text twice, but an exported block has it once. For each reference, canonical holds the
+	// first reference to the same text that was used, plus 1.
+	canonical []int32
+	used      []int32
+	byText    map[string]int32
+}
+
+// parse reads a valid block as MarshalVT encodes it. The result refers to the data.
+func (b *encodedBlock) parse(data []byte) error {
+	b.head, b.body = head{}, body{}
+	b.datasets, b.strings, b.used, b.byText = b.datasets[:0], b.strings[:0], b.used[:0], nil
+	b.other = slices.Grow(b.other[:0], len(data))
+	whole := string(data)
+	r := fieldReader{reader: reader{rest: data}}
+	for r.next() {
+		switch r.tag {
+		case blockID<<3 | wireBytes:
+			r.failed = b.head.id.UnmarshalText(r.content) != nil || len(r.content) != ulid.EncodedSize
+		case blockTenant << 3:
+			b.body.tenant = int32(r.value)
+		case blockCreatedBy << 3:
+			b.body.creator = int32(r.value)
+		case blockMinTime << 3:
+			b.head.Min = int64(r.value)
+		case blockMaxTime << 3:
+			b.head.Max = int64(r.value)
+		case blockDatasets<<3 | wireBytes:
+			b.datasets = append(b.datasets, dataset{other: r.content})
+		case blockStringTable<<3 | wireBytes:
+			end := len(data) - len(r.rest)
+			b.strings = append(b.strings, whole[end-len(r.content):end])
+		default:
+			b.other = append(b.other, r.field...)
+		}
+	}
+	b.body.other = b.other
+	if len(b.strings) == 0 {
+		b.strings = append(b.strings, "")
+	}
+	b.canonical = slices.Grow(b.canonical[:0], len(b.strings))[:len(b.strings)]
+	clear(b.canonical)
+	ok := !r.failed && b.knows(b.body.tenant) && b.knows(b.body.creator)
+	for i := 0; ok && i < len(b.datasets); i++ {
+		ok = b.parseDataset(&b.datasets[i])
+	}
+	if !ok {
+		return errEncoded
+	}
+	return nil
+}
+
+func (b *encodedBlock) parseDataset(d *dataset) bool {
+	first := len(b.other)
+	r := fieldReader{reader: reader{rest: d.other}}
+	for r.next() {
+		switch r.tag {
+		case datasetTenant << 3:
+			d.tenant = int32(r.value)
+		case datasetName << 3:
+			d.name = int32(r.value)
+		case datasetMinTime << 3:
+			d.Min = int64(r.value)
+		case datasetMaxTime << 3:
+			d.Max = int64(r.value)
+		case datasetLabels<<3 | wireBytes:
+			d.series = r.content
+		default:
+			b.other = append(b.other, r.field...)
+		}
+	}
+	d.other = b.other[first:]
+	return !r.failed && b.knows(d.tenant) && b.knows(d.name)
+}
+
+func (b *encodedBlock) knows(ref int32) bool { return ref >= 0 && int(ref) < len(b.strings) }
+
+// nextSet reads a label set of a dataset into a buffer. It sets r.failed if the set is malformed.
+func (b *encodedBlock) nextSet(r *reader, set []int32) []int32 {
+	set = set[:0]
+	for refs := 2 * int64(r.number()); refs > 0 && !r.failed; refs-- {
+		ref := r.number()
+		if !b.knows(ref) {
+			r.fail()
+		}
+		set = append(set, ref)
+	}
+	if r.failed {
+		return set[:0]
+	}
+	return set
+}
+
+// fewStrings is the number of strings up to which comparing them all is faster than a map.
+const fewStrings = 48
+
+// canon returns the same reference for all references to the same text.
+func (b *encodedBlock) canon(ref int32) int32 {
+	if b.canonical[ref] == 0 {
+		b.canonical[ref] = b.firstUse(ref) + 1
+	}
+	return b.canonical[ref] - 1
+}
+
+func (b *encodedBlock) firstUse(ref int32) int32 {
+	text := b.strings[ref]
+	if text == "" {
+		return 0
+	}
+	for _, other := range b.used {
+		if b.strings[other] == text {
+			return other
+		}
+	}
+	if len(b.used) < fewStrings {
+		b.used = append(b.used, ref)
+		return ref
+	}
+	other, found := b.byText[text]
+	if found {
+		return other
+	}
+	if b.byText == nil {
+		b.byText = map[string]int32{}
+	}
+	b.byText[text] = ref
+	return ref
+}
+
+const wireBytes = 2
+
+// fieldReader reads the fields of a protobuf message.
+type fieldReader struct {
+	reader
+	tag uint64
+	// value is that of a varint, content that of a field with a length, and field the whole field with its tag.
+	value          uint64
+	content, field []byte
+}
+
+func (r *fieldReader) next() bool {
+	start := r.rest
+	if len(start) == 0 || r.failed {
+		return false
+	}
+	r.tag = r.uvarint()
+	switch protowire.Type(r.tag & 7) {
+	case protowire.VarintType:
+		r.value = r.uvarint()
+	case protowire.BytesType:
+		r.content = r.bytes()
+	default:
+		size := protowire.ConsumeFieldValue(protowire.Number(r.tag>>3), protowire.Type(r.tag&7), r.rest)
+		r.take(uint64(size)) // a negative size fails
+	}
+	r.field = start[:len(start)-len(r.rest)]
+	return !r.failed
+}
+
+// blockExporter encodes parts of an encodedBlock exactly as the index would return them.
+type blockExporter struct {
+	block  encodedBlock
+	export exporter
+	out    []byte
+}
+
+// begin starts the export of the parsed block.
+func (x *blockExporter) begin() {
+	b := &x.block
+	x.export.terms.strings = b.strings
+	x.export.own = slices.Grow(x.export.own[:0], len(b.strings))[:len(b.strings)] // reset leaves all of it zero
+	b.body.tenant, b.body.creator = b.canon(b.body.tenant), b.canon(b.body.creator)
+	x.out = x.export.appendHead(x.out[:0], &b.head, &b.body)
+}
+
+func (x *blockExporter) beginDataset(i int) {
+	d := &x.block.datasets[i]
+	d.tenant, d.name = x.block.canon(d.tenant), x.block.canon(d.name)
+	x.export.beginDataset(d)
+}
+
+// addSet adds a label set to the current dataset. It overwrites the set.
+func (x *blockExporter) addSet(set []int32) {
+	for i, ref := range set {
+		set[i] = x.block.canon(ref)
+	}
+	x.export.addSet(set)
+}

@@ -1,0 +1,130 @@
+package heads
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// Check compares the heads with the rows of their blocks and with the order rows, and calls report for each
+// difference. It calls also for each started head, which may compare it with other tables. It returns an error only if
+// the context ends.
+func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(error)) error {
+	v := NewView(tx)
+	blocks, queued, ordered := 0, 0, map[string]bool{}
+	each(tx, accepted.Name(), func(key, row []byte) bool {
+		h, err := decodeRow(key, row)
+		if err == nil && h.Started {
+			queue := h.Queue()
+			blocks, queued = blocks+len(h.Blocks), queued+queue.Blocks
+			for _, order := range orders {
+				if queue.Blocks >= order.least() {
+					ordered[string(order.key(queue.Oldest, h.Pair))] = true
+				}
+			}
+			err = v.Read(h, h.IDs(), h.checkBlock)
+		}
+		if err == nil && h.Started {
+			err = also(h)
+		}
+		if err != nil {
+			report(err)
+		}
+		return ctx.Err() == nil
+	})
+	rows := 0
+	each(tx, blocksName, func(_, _ []byte) bool {
+		rows++
+		return ctx.Err() == nil
+	})
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if rows != blocks {
+		report(fmt.Errorf("heads: %d unindexed blocks have rows, but the heads list %d", rows, blocks))
+	}
+	if v.Queued() != uint64(queued) {
+		report(fmt.Errorf("heads: the total of queued blocks is %d, but the heads queue %d", v.Queued(), queued))
+	}
+	each(tx, orderName, func(key, _ []byte) bool {
+		if !ordered[string(key)] && !slices.Equal(key, queuedKey) {
+			report(fmt.Errorf("heads: order row %x belongs to no head", key))
+		}
+		delete(ordered, string(key))
+		return true
+	})
+	if len(ordered) > 0 {
+		report(fmt.Errorf("heads: %d order rows are missing", len(ordered)))
+	}
+	return nil
+}
+
+func each(tx *kv.Tx, name []byte, fn func(key, row []byte) bool) {
+	rows := tx.Bucket(name)
+	if rows == nil {
+		return
+	}
+	cursor := rows.LendingCursor()
+	defer cursor.Release()
+	key, row := cursor.First()
+	for key != nil && fn(key, row) {
+		key, row = cursor.Next()
+	}
+}
+
+// checkBlock compares a block with its entry in the head.
+func (h *Head) checkBlock(id ulid.ULID, encoded []byte) error {
+	block, err := metastorev1.DecodeBlock(encoded)
+	if err == nil {
+		err = metastorev1.ValidateBlock(block)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: block %s of tenant %q, shard %d: %w", errRow, id, h.Tenant, h.Shard, err)
+	}
+	listed := h.Blocks[h.find(id)]
+	actual := listed
+	actual.MinTime, actual.MaxTime, actual.ObjectBytes, actual.Bytes = block.GetMinTime(), block.GetMaxTime(), block.GetSize(), uint32(len(encoded))
+	if actual != listed || block.GetId() != id.String() || h.Pair != (Pair{block.TenantName(), block.GetShard()}) {
+		return fmt.Errorf("heads: block %s of tenant %q, shard %d differs from its entry in the head", id, h.Tenant, h.Shard)
+	}
+	return nil
+}
+
+// Describe formats a row of one of the package's buckets. It reports false for other buckets and for malformed rows.
+func Describe(bucket string, key, row []byte) (keyText, valueText string, ok bool) {
+	switch {
+	case bucket == string(accepted.Name()):
+		return describeHead(key, row)
+	case bucket == string(blocksName):
+		block, err := metastorev1.DecodeBlock(row)
+		return fmt.Sprintf("block %s of tenant %q, shard %d", block.GetId(), block.TenantName(), block.GetShard()), block.String(), err == nil
+	case bucket != string(orderName):
+		return "", "", false
+	case slices.Equal(key, queuedKey) && len(row) == 8:
+		return "queued blocks", fmt.Sprint(binary.BigEndian.Uint64(row)), true
+	}
+	pair, oldest, err := decodeOrderKey(key)
+	if err != nil {
+		return "", "", false
+	}
+	return fmt.Sprintf("tenant %q, shard %d", pair.Tenant, pair.Shard), fmt.Sprintf("at least %d queued since %d", Order(key[0]).least(), oldest), true
+}
+
+func describeHead(key, row []byte) (keyText, valueText string, ok bool) {
+	keyText, valueText, err := accepted.Describe(key, row)
+	if err != nil {
+		return "", "", false
+	}
+	h, err := decodeRow(key, row)
+	if err == nil && h.Started {
+		valueText += fmt.Sprintf("; floor %s, indexing %t, %d queued of the unindexed blocks %v", h.Floor, h.Indexing, h.Queue().Blocks, h.IDs())
+	}
+	return keyText, valueText, err == nil
+}

@@ -1,0 +1,263 @@
+// Package heads keeps the blocks that a tenant's group has accepted and not indexed. Most blocks of level 1 are
+// compacted within minutes, so each is stored as one row, and listed in the head row of its tenant and shard.
+//
+//	"accepted"         point (8) shard (4) tenant                   the head row
+//	"unindexed"        point (8) shard (4) length, tenant ULID (16) an encoded metastore.v1.BlockMeta
+//	"unindexed-order"  'o' time (8) shard (4) tenant                heads by their oldest queued block
+//	                   'f' time (8) shard (4) tenant                the same for heads with Full queued blocks
+//	                   'n'                                          queued blocks of all heads (8)
+//
+// A head row starts with the mark of package accepted. Before data format 9 that is the whole row. From then on it
+// continues with flags (1), the number of queued blocks (1), the floor (16), and for each block its ULID (16) and five varints.
+package heads
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/accepted"
+)
+
+// These numbers decide which rows replicas write, so they cannot change within a data format.
+const (
+	// Level is the compaction level of unindexed blocks.
+	Level = 1
+	// Full is the number of queued blocks from which a head is listed as full.
+	Full = 10
+	// UsualBlocks is the number of blocks at which a head should be indexed.
+	UsualBlocks = 128
+	// MaxBlocks and MaxBlockBytes bound the blocks of a head, and so the work of a query. The count must fit into a byte.
+	MaxBlocks     = 255
+	MaxBlockBytes = 8 << 10
+)
+
+var (
+	blocksName = []byte("unindexed")
+	orderName  = []byte("unindexed-order")
+	queuedKey  = []byte{'n'}
+
+	errRow = errors.New("heads: malformed row")
+)
+
+// BlocksName returns the name of the bucket that holds the blocks. Its keys start with the tenant's point.
+func BlocksName() []byte { return blocksName }
+
+// Pair is a tenant and a data shard.
+type Pair struct {
+	Tenant string
+	Shard  uint32
+}
+
+// Point returns the pair's point in the keyspace of tenants.
+func (p Pair) Point() uint64 { return clusterv1.TenantPoint(p.Tenant, p.Shard) }
+
+func (p Pair) key() []byte {
+	key := binary.BigEndian.AppendUint64(make([]byte, 0, pairFixed+len(p.Tenant)), p.Point())
+	return append(binary.BigEndian.AppendUint32(key, p.Shard), p.Tenant...)
+}
+
+const pairFixed = 8 + 4
+
+func decodePair(key []byte) (Pair, error) {
+	if len(key) <= pairFixed {
+		return Pair{}, fmt.Errorf("%w: key %x", errRow, key)
+	}
+	p := Pair{string(key[pairFixed:]), binary.BigEndian.Uint32(key[8:])}
+	if p.Point() != binary.BigEndian.Uint64(key) {
+		return p, fmt.Errorf("%w: tenant %q, shard %d is stored at a wrong point", errRow, p.Tenant, p.Shard)
+	}
+	return p, nil
+}
+
+// appendPrefix appends what the keys of the pair's blocks start with.
+func (p Pair) appendPrefix(to []byte) []byte {
+	to = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(to, p.Point()), p.Shard)
+	return append(binary.AppendUvarint(to, uint64(len(p.Tenant))), p.Tenant...)
+}
+
+// Block is the entry of an unindexed block in its head row.
+type Block struct {
+	ID ulid.ULID
+	// At is the log time at which the block was accepted, in Unix nanoseconds.
+	At int64
+	// MinTime and MaxTime are the block's data time, in Unix milliseconds.
+	MinTime, MaxTime int64
+	// ObjectBytes is the size of the block's object, and Bytes the size of its metadata.
+	ObjectBytes uint64
+	Bytes       uint32
+	// Queued is false once a job has taken the block.
+	Queued bool
+}
+
+// compareBlocks is the order of the compaction queue.
+func compareBlocks(a, b Block) int {
+	if a.At != b.At {
+		return cmp.Compare(a.At, b.At)
+	}
+	return a.ID.Compare(b.ID)
+}
+
+// Head is a decoded head row.
+type Head struct {
+	Pair
+	Mark accepted.Mark
+	// Started is false for a row that has only its mark. The fields below are empty then.
+	Started bool
+	// Indexing is true if indexed blocks of Level may be queued. New blocks are then indexed too, so that a pair's queue
+	// is never in two places.
+	Indexing bool
+	// Floor is at least the id of every block of the pair that is indexed, has a tombstone or is remembered as
+	// replaced. A new block with a greater id needs no lookup in those tables.
+	Floor ulid.ULID
+	// Blocks are in the order of the queue.
+	Blocks []Block
+}
+
+const (
+	markBytes    = 3 * 8
+	startedBytes = markBytes + 2 + len(ulid.ULID{})
+	flagIndexing = 1
+)
+
+// Has reports whether the head lists a block. A nil head lists none.
+func (h *Head) Has(id ulid.ULID) bool { return h != nil && h.find(id) >= 0 }
+
+// Queues reports whether a block is listed and waits for a job.
+func (h *Head) Queues(id ulid.ULID) bool {
+	at := h.find(id)
+	return at >= 0 && h.Blocks[at].Queued
+}
+
+func (h *Head) find(id ulid.ULID) int {
+	for i := range h.Blocks {
+		if h.Blocks[i].ID == id {
+			return i
+		}
+	}
+	return -1
+}
+
+// HasUpTo reports whether the head lists a block that was created up to a time, in Unix milliseconds.
+func (h *Head) HasUpTo(millis uint64) bool {
+	return h != nil && slices.ContainsFunc(h.Blocks, func(b Block) bool { return b.ID.Time() <= millis })
+}
+
+// Queue summarises the queued blocks of a head.
+type Queue struct {
+	// Oldest is the log time at which the first of them was accepted, or 0 if there are none.
+	Oldest int64
+	Blocks int
+}
+
+// Queue returns the summary of the head's queued blocks.
+func (h *Head) Queue() (q Queue) {
+	for i := range h.Blocks {
+		if !h.Blocks[i].Queued {
+			continue
+		}
+		if q.Blocks == 0 {
+			q.Oldest = h.Blocks[i].At
+		}
+		q.Blocks++
+	}
+	return q
+}
+
+func (h *Head) append(to []byte) []byte {
+	to = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(to, h.Mark.Incarnation), h.Mark.Number)
+	if h.Started || h.Mark.DeletedUntil > 0 {
+		to = binary.BigEndian.AppendUint64(to, h.Mark.DeletedUntil)
+	}
+	if !h.Started {
+		return to
+	}
+	flags := byte(0)
+	if h.Indexing {
+		flags = flagIndexing
+	}
+	to = append(append(to, flags, byte(h.Queue().Blocks)), h.Floor[:]...)
+	previous := int64(0)
+	for i := range h.Blocks {
+		b := &h.Blocks[i]
+		to = append(to, b.ID[:]...)
+		to = binary.AppendVarint(to, b.At-previous)
+		to = binary.AppendVarint(to, b.MinTime-int64(b.ID.Time()))
+		to = binary.AppendVarint(to, b.MaxTime-b.MinTime)
+		to = binary.AppendUvarint(to, b.ObjectBytes)
+		sizeAndState := uint64(b.Bytes) << 1
+		if b.Queued {
+			sizeAndState |= 1
+		}
+		to, previous = binary.AppendUvarint(to, sizeAndState), b.At
+	}
+	return to
+}
+
+// smallEntryBytes is less than most entries of blocks take, so that a decoded list has room for a few more.
+const smallEntryBytes = 24
+
+// decode fills an empty head from its row, which may be nil. It keeps no reference to the row.
+func (h *Head) decode(row []byte) error {
+	if len(row) == 0 {
+		return nil
+	}
+	if len(row) != 16 && len(row) != markBytes && len(row) < startedBytes {
+		return h.malformed()
+	}
+	h.Mark = accepted.Mark{Incarnation: binary.BigEndian.Uint64(row), Number: binary.BigEndian.Uint64(row[8:])}
+	if len(row) >= markBytes {
+		h.Mark.DeletedUntil = binary.BigEndian.Uint64(row[16:])
+	}
+	if len(row) < startedBytes {
+		return nil
+	}
+	h.Started, h.Indexing, h.Floor = true, row[markBytes]&flagIndexing != 0, ulid.ULID(row[markBytes+2:])
+	rest, previous := row[startedBytes:], int64(0)
+	if len(rest) > 0 {
+		h.Blocks = make([]Block, 0, len(rest)/smallEntryBytes+2)
+	}
+	for len(rest) > 0 {
+		if len(rest) < len(ulid.ULID{}) {
+			return h.malformed()
+		}
+		b := Block{ID: ulid.ULID(rest)}
+		rest = rest[len(b.ID):]
+		var numbers [5]uint64
+		for i := range numbers {
+			var size int
+			numbers[i], size = binary.Uvarint(rest)
+			if size <= 0 {
+				return h.malformed()
+			}
+			rest = rest[size:]
+		}
+		b.At = previous + signed(numbers[0])
+		b.MinTime = int64(b.ID.Time()) + signed(numbers[1])
+		b.MaxTime = b.MinTime + signed(numbers[2])
+		b.ObjectBytes, b.Bytes, b.Queued = numbers[3], uint32(numbers[4]>>1), numbers[4]&1 != 0
+		h.Blocks, previous = append(h.Blocks, b), b.At
+	}
+	return nil
+}
+
+// signed undoes the zigzag encoding of binary.AppendVarint.
+func signed(n uint64) int64 { return int64(n>>1) ^ -int64(n&1) }
+
+func (h *Head) malformed() error {
+	return fmt.Errorf("%w: the head of tenant %q, shard %d", errRow, h.Tenant, h.Shard)
+}
+
+func decodeRow(key, row []byte) (*Head, error) {
+	pair, err := decodePair(key)
+	if err != nil {
+		return nil, err
+	}
+	h := &Head{Pair: pair}
+	return h, h.decode(row)
+}

@@ -1,0 +1,141 @@
+package heads
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/statemachine/internal/points"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// View reads heads and their blocks in one transaction.
+type View struct{ tx *kv.Tx }
+
+// NewView returns a view. The transaction must outlive it.
+func NewView(tx *kv.Tx) View { return View{tx} }
+
+// Get returns the head of a pair. Its mark is zero if the pair has no row.
+func (v View) Get(pair Pair) (*Head, error) {
+	h := &Head{Pair: pair}
+	return h, h.read(v.tx.Bucket(accepted.Name()))
+}
+
+// QueuedOf returns the number of queued blocks of a pair that is in an order, without decoding its head.
+func (v View) QueuedOf(pair Pair) (blocks int, err error) {
+	rows := v.tx.Bucket(accepted.Name())
+	if rows != nil {
+		rows.Peek(pair.key(), func(row []byte) {
+			if len(row) >= startedBytes {
+				blocks = int(row[markBytes+1])
+			}
+		})
+	}
+	if blocks == 0 {
+		err = fmt.Errorf("%w: tenant %q, shard %d is in the order, but queues no block", errRow, pair.Tenant, pair.Shard)
+	}
+	return blocks, err
+}
+
+// Of lists the heads of a tenant at some points.
+func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
+	return func(yield func(*Head, error) bool) {
+		rows := v.tx.Bucket(accepted.Name())
+		if rows == nil || !in.MayHold(clusterv1.Keyspace_KEYSPACE_TENANT, tenant) {
+			return
+		}
+		lo, hi := clusterv1.TenantSpan(tenant)
+		cursor := rows.LendingCursor()
+		defer cursor.Release()
+		for key, row := cursor.Seek(binary.BigEndian.AppendUint64(nil, lo)); key != nil; key, row = cursor.Next() {
+			if len(key) > pairFixed {
+				point := binary.BigEndian.Uint64(key)
+				if hi != 0 && point >= hi {
+					return
+				}
+				if string(key[pairFixed:]) != tenant || !in.Has(clusterv1.Keyspace_KEYSPACE_TENANT, point) {
+					continue
+				}
+			}
+			h, err := decodeRow(key, row)
+			if !yield(h, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// After lists the heads by their points, starting at a point. It yields nil for each head without blocks, so that the
+// caller can bound its work.
+func (v View) After(point uint64) iter.Seq2[*Head, error] {
+	return func(yield func(*Head, error) bool) {
+		rows := v.tx.Bucket(accepted.Name())
+		if rows == nil || v.tx.Bucket(blocksName) == nil {
+			return
+		}
+		cursor := rows.LendingCursor()
+		defer cursor.Release()
+		for key, row := cursor.Seek(binary.BigEndian.AppendUint64(nil, point)); key != nil; key, row = cursor.Next() {
+			var h *Head
+			var err error
+			if len(row) > startedBytes {
+				h, err = decodeRow(key, row)
+			}
+			if !yield(h, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// stepsPerSeek is the number of cursor steps that cost about as much as a seek.
+const stepsPerSeek = 4
+
+// Read calls fn with listed blocks of a head, in the order of their ids. It sorts the ids. The encoded block is valid
+// until fn returns.
+func (v View) Read(h *Head, ids []ulid.ULID, fn func(id ulid.ULID, encoded []byte) error) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	rows := v.tx.Bucket(blocksName)
+	if rows == nil {
+		return h.missing(ids[0])
+	}
+	slices.SortFunc(ids, ulid.ULID.Compare)
+	prefix := h.appendPrefix(make([]byte, 0, 64))
+	cursor := rows.LendingCursor()
+	defer cursor.Release()
+	var key, encoded []byte
+	for _, id := range ids {
+		wanted := append(prefix, id[:]...)
+		for step := 0; key != nil && step < stepsPerSeek && bytes.Compare(key, wanted) < 0; step++ {
+			key, encoded = cursor.Next()
+		}
+		if !bytes.Equal(key, wanted) {
+			key, encoded = cursor.Seek(wanted)
+		}
+		if !bytes.Equal(key, wanted) {
+			return h.missing(id)
+		}
+		err := fn(id, encoded)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// IDs returns the ids of the head's blocks.
+func (h *Head) IDs() []ulid.ULID {
+	ids := make([]ulid.ULID, len(h.Blocks))
+	for i := range h.Blocks {
+		ids[i] = h.Blocks[i].ID
+	}
+	return ids
+}

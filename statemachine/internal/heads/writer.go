@@ -1,0 +1,245 @@
+package heads
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// Writer changes heads and their blocks in one transaction. It reads each head once, and writes it in Flush.
+type Writer struct {
+	tx      *kv.Tx
+	open    map[Pair]*Open
+	changed []*Open
+	// queued is the change of the number of queued blocks since the last Flush.
+	queued int
+	// The store copies keys and values, so these buffers are reused.
+	key, value []byte
+}
+
+// Open is a head that a Writer has read. After setting one of its fields, call Changed.
+type Open struct {
+	Head
+	writer *Writer
+	// listed is the queue as the order rows have it.
+	listed  Queue
+	changed bool
+}
+
+// NewWriter returns a writer for a writable transaction. Call Flush before the transaction commits.
+func NewWriter(tx *kv.Tx) *Writer { return &Writer{tx: tx} }
+
+// Open returns the head of a pair. Its mark is zero if the pair has no row.
+func (w *Writer) Open(pair Pair) (*Open, error) {
+	h := w.open[pair]
+	if h != nil {
+		return h, nil
+	}
+	h = &Open{Head: Head{Pair: pair}, writer: w}
+	err := h.read(w.tx.Bucket(accepted.Name()))
+	if err != nil {
+		return nil, err
+	}
+	if w.open == nil {
+		w.open = map[Pair]*Open{}
+	}
+	h.listed, w.open[pair] = h.Queue(), h
+	return h, nil
+}
+
+func (h *Head) read(rows *kv.Bucket) (err error) {
+	if rows != nil {
+		rows.Peek(h.key(), func(row []byte) { err = h.decode(row) })
+	}
+	return err
+}
+
+// Changed has the next Flush write the head.
+func (h *Open) Changed() {
+	if !h.changed {
+		h.changed = true
+		h.writer.changed = append(h.writer.changed, h)
+	}
+}
+
+// Raise raises the floor of a started head to an id.
+func (h *Open) Raise(id ulid.ULID) {
+	if h.Started && id.Compare(h.Floor) > 0 {
+		h.Floor = id
+		h.Changed()
+	}
+}
+
+func (h *Open) blockKey(id ulid.ULID) []byte {
+	h.writer.key = append(h.appendPrefix(h.writer.key[:0]), id[:]...)
+	return h.writer.key
+}
+
+// Add stores a block that the head does not list, and queues it at a log time. It reports false, and changes nothing,
+// if the block must be indexed instead.
+func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, at int64) (bool, error) {
+	if !h.Started || h.Indexing || len(h.Blocks) >= MaxBlocks || block.GetCompactionLevel() != Level {
+		return false, nil
+	}
+	w, size := h.writer, block.SizeVT()
+	if size > MaxBlockBytes {
+		return false, nil
+	}
+	w.value = slices.Grow(w.value[:0], size)[:size]
+	_, err := block.MarshalToSizedBufferVT(w.value)
+	if err != nil {
+		return false, err
+	}
+	rows, err := w.tx.CreateBucketIfNotExists(blocksName)
+	if err != nil {
+		return false, err
+	}
+	entry := Block{
+		ID: id, At: at, MinTime: block.GetMinTime(), MaxTime: block.GetMaxTime(),
+		ObjectBytes: block.GetSize(), Bytes: uint32(size), Queued: true,
+	}
+	place, _ := slices.BinarySearchFunc(h.Blocks, entry, compareBlocks)
+	h.Blocks = slices.Insert(h.Blocks, place, entry)
+	h.Changed()
+	return true, rows.Put(h.blockKey(id), w.value)
+}
+
+// Take takes blocks out of the queue. They stay listed until they are removed.
+func (h *Open) Take(ids []ulid.ULID) {
+	for i := range h.Blocks {
+		if slices.Contains(ids, h.Blocks[i].ID) {
+			h.Blocks[i].Queued = false
+			h.Changed()
+		}
+	}
+}
+
+// Read returns a listed block, encoded. The bytes are valid until the transaction ends.
+func (h *Open) Read(id ulid.ULID) ([]byte, error) {
+	rows := h.writer.tx.Bucket(blocksName)
+	if rows == nil {
+		return nil, h.missing(id)
+	}
+	encoded := rows.Get(h.blockKey(id))
+	if encoded == nil {
+		return nil, h.missing(id)
+	}
+	return encoded, nil
+}
+
+func (h *Head) missing(id ulid.ULID) error {
+	return fmt.Errorf("%w: the head of tenant %q, shard %d lists block %s, which has no row", errRow, h.Tenant, h.Shard, id)
+}
+
+// Remove deletes a listed block, and returns its entry.
+func (h *Open) Remove(id ulid.ULID) (Block, error) {
+	at, rows := h.find(id), h.writer.tx.Bucket(blocksName)
+	if at < 0 || rows == nil {
+		return Block{}, h.missing(id)
+	}
+	entry := h.Blocks[at]
+	h.Blocks = slices.Delete(h.Blocks, at, at+1)
+	h.Changed()
+	return entry, rows.Delete(h.blockKey(id))
+}
+
+// Flush writes the changed heads and their order rows. Open heads stay valid.
+func (w *Writer) Flush() error {
+	for _, h := range w.changed {
+		rows, err := w.tx.CreateBucketIfNotExists(accepted.Name())
+		if err != nil {
+			return err
+		}
+		w.value = h.append(w.value[:0])
+		err = rows.Put(h.key(), w.value)
+		if err != nil {
+			return err
+		}
+		now := h.Queue()
+		err = w.reorder(h.Pair, h.listed, now)
+		if err != nil {
+			return err
+		}
+		h.listed, h.changed = now, false
+	}
+	w.changed = w.changed[:0]
+	if w.queued == 0 {
+		return nil
+	}
+	order, err := w.tx.CreateBucketIfNotExists(orderName)
+	if err != nil {
+		return err
+	}
+	total := queuedIn(order) + uint64(w.queued)
+	w.queued = 0
+	return order.Put(queuedKey, binary.BigEndian.AppendUint64(nil, total))
+}
+
+// reorder moves a head's rows in both orders.
+func (w *Writer) reorder(pair Pair, before, after Queue) error {
+	w.queued += after.Blocks - before.Blocks
+	for _, order := range orders {
+		was, is := before.Blocks >= order.least(), after.Blocks >= order.least()
+		if was == is && (!is || before.Oldest == after.Oldest) {
+			continue
+		}
+		rows, err := w.tx.CreateBucketIfNotExists(orderName)
+		if was && err == nil {
+			err = rows.Delete(order.key(before.Oldest, pair))
+		}
+		if is && err == nil {
+			err = rows.Put(order.key(after.Oldest, pair), nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Installed is the effect of Install. The sums are differences, modulo 2^64.
+type Installed struct {
+	Blocks, ObjectBytes uint64
+	// Started is true if the new row needs data format 9.
+	Started bool
+}
+
+// Install stores a head row of a range that moves, or deletes it if the row is nil. The pair must not be open.
+func (w *Writer) Install(key, row []byte) (Installed, error) {
+	after, err := decodeRow(key, row)
+	if err != nil {
+		return Installed{}, err
+	}
+	rows := w.tx.Bucket(accepted.Name())
+	before := &Head{Pair: after.Pair}
+	err = before.read(rows)
+	if err != nil || rows == nil && row == nil {
+		return Installed{}, err
+	}
+	effect := Installed{uint64(len(after.Blocks) - len(before.Blocks)), after.objectBytes() - before.objectBytes(), after.Started}
+	err = w.reorder(after.Pair, before.Queue(), after.Queue())
+	if err != nil {
+		return effect, err
+	}
+	if row == nil {
+		return effect, rows.Delete(key)
+	}
+	rows, err = w.tx.CreateBucketIfNotExists(accepted.Name())
+	if err != nil {
+		return effect, err
+	}
+	return effect, rows.Put(key, row)
+}
+
+func (h *Head) objectBytes() (sum uint64) {
+	for i := range h.Blocks {
+		sum += h.Blocks[i].ObjectBytes
+	}
+	return sum
+}

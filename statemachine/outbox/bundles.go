@@ -1,0 +1,375 @@
+package outbox
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// From data format 9 on, a stream stores the transfers of a job in at most 16 bundles, one for each sixteenth of the
+// tenants' keyspace. The stream's job list says which bundles exist, so no reader walks over deleted rows. For each
+// tenant the stream stores only the last number that it issued. What is finished follows from the bundles.
+
+const (
+	tagBundle = 'b'
+	tagJobs   = 'd'
+
+	parts = 16
+	// bundledPairBytes is the size of a pair's row once it holds only the issued number.
+	bundledPairBytes = 8
+)
+
+// partOf returns the sixteenth that a tenant's transfers are stored in.
+func partOf(tenant string) uint8 {
+	lo, _ := clusterv1.TenantSpan(tenant)
+	return uint8(lo >> 60)
+}
+
+// jobList lists the jobs of a stream that have waiting transfers.
+type jobList struct {
+	// All transfers up to the number settled are finished.
+	settled uint64
+	jobs    []listedJob
+	changed bool
+}
+
+// listedJob has a bit for each bundle of a job.
+type listedJob struct {
+	number uint64
+	parts  uint16
+}
+
+func (l *jobList) search(number uint64) (int, bool) {
+	return slices.BinarySearchFunc(l.jobs, number, func(job listedJob, number uint64) int { return cmp.Compare(job.number, number) })
+}
+
+func (l *jobList) has(number uint64, part uint8) bool {
+	at, found := l.search(number)
+	return found && l.jobs[at].parts&(1<<part) != 0
+}
+
+// set records whether a bundle exists.
+func (l *jobList) set(number uint64, part uint8, exists bool) {
+	at, found := l.search(number)
+	if !found {
+		l.jobs = slices.Insert(l.jobs, at, listedJob{number: number})
+	}
+	l.jobs[at].parts &^= 1 << part
+	if exists {
+		l.jobs[at].parts |= 1 << part
+	}
+	if l.jobs[at].parts == 0 {
+		l.jobs = slices.Delete(l.jobs, at, at+1)
+	}
+	l.changed = true
+}
+
+func (l *jobList) encode() []byte {
+	row, previous := binary.AppendUvarint(nil, l.settled), l.settled
+	for _, job := range l.jobs {
+		row = binary.BigEndian.AppendUint16(binary.AppendUvarint(row, job.number-previous), job.parts)
+		previous = job.number
+	}
+	return row
+}
+
+func decodeJobList(row []byte) (*jobList, error) {
+	settled, size := binary.Uvarint(row)
+	if size <= 0 {
+		return nil, fmt.Errorf("%w: job list", errRow)
+	}
+	l, number := &jobList{settled: settled}, settled
+	for row = row[size:]; len(row) > 0; row = row[size+2:] {
+		var step uint64
+		step, size = binary.Uvarint(row)
+		if size <= 0 || len(row) < size+2 || step == 0 {
+			return nil, fmt.Errorf("%w: job list", errRow)
+		}
+		number += step
+		l.jobs = append(l.jobs, listedJob{number, binary.BigEndian.Uint16(row[size:])})
+	}
+	return l, nil
+}
+
+// bundleID names a bundle by its stream, its job's number and its sixteenth.
+type bundleID struct {
+	number uint64
+	shard  uint32
+	part   uint8
+}
+
+func (id bundleID) key() []byte {
+	return append(binary.BigEndian.AppendUint64(streamKey(tagBundle, id.shard), id.number), id.part)
+}
+
+func decodeBundleID(key []byte) (bundleID, error) {
+	shard, rest, err := shardOf(key)
+	if err != nil || len(rest) != 8+1 || rest[8] >= parts {
+		return bundleID{}, fmt.Errorf("%w: bundle %x", errRow, key)
+	}
+	return bundleID{binary.BigEndian.Uint64(rest), shard, rest[8]}, nil
+}
+
+// bundle is transfers, sorted by tenant. Its row has, for each, the tenant and a raftlog.v1.Transfer, both with their lengths.
+type bundle struct {
+	id        bundleID
+	transfers []bundled
+	changed   bool
+}
+
+type bundled struct {
+	tenant  string
+	encoded []byte
+}
+
+func (b *bundle) search(tenant string) (int, bool) {
+	return slices.BinarySearchFunc(b.transfers, tenant, func(t bundled, tenant string) int { return strings.Compare(t.tenant, tenant) })
+}
+
+func (b *bundle) append(row []byte) []byte {
+	for _, t := range b.transfers {
+		row = append(binary.AppendUvarint(row, uint64(len(t.tenant))), t.tenant...)
+		row = append(binary.AppendUvarint(row, uint64(len(t.encoded))), t.encoded...)
+	}
+	return row
+}
+
+// eachBundled calls fn with the transfers in a bundle's row.
+func eachBundled(id bundleID, row []byte, fn func(tenant, encoded []byte)) error {
+	if len(row) == 0 {
+		return fmt.Errorf("%w: bundle %d of job %d of stream %d is missing", errRow, id.part, id.number, id.shard)
+	}
+	for len(row) > 0 {
+		var fields [2][]byte
+		for i := range fields {
+			length, size := binary.Uvarint(row)
+			if size <= 0 || length > uint64(len(row)-size) {
+				return fmt.Errorf("%w: bundle %d of job %d of stream %d", errRow, id.part, id.number, id.shard)
+			}
+			fields[i], row = row[size:size+int(length)], row[size+int(length):]
+		}
+		fn(fields[0], fields[1])
+	}
+	return nil
+}
+
+// decodeBundle returns a bundle that refers to the row.
+func decodeBundle(id bundleID, row []byte) (*bundle, error) {
+	b := &bundle{id: id, transfers: make([]bundled, 0, 8)}
+	err := eachBundled(id, row, func(tenant, encoded []byte) { b.transfers = append(b.transfers, bundled{string(tenant), encoded}) })
+	return b, err
+}
+
+// bundles caches the job lists and bundles that one transaction has read.
+type bundles struct {
+	rows *kv.Bucket
+	// A stream that stores its transfers one by one has a nil list.
+	lists  map[uint32]*jobList
+	loaded map[bundleID]*bundle
+	// A reader drops loaded when bytes exceeds viewBytes. A writer cannot, because its changes are in there.
+	writes bool
+	bytes  int
+}
+
+const viewBytes = 32 << 20
+
+// list returns the job list of a stream, or nil if the stream does not bundle its transfers.
+func (s *bundles) list(shard uint32) (list *jobList, err error) {
+	if s == nil || s.rows == nil {
+		return nil, nil
+	}
+	list, known := s.lists[shard]
+	if known {
+		return list, nil
+	}
+	s.rows.Peek(streamKey(tagJobs, shard), func(row []byte) { list, err = decodeJobList(row) })
+	if err != nil {
+		return nil, fmt.Errorf("stream %d: %w", shard, err)
+	}
+	if s.lists == nil {
+		s.lists = map[uint32]*jobList{}
+	}
+	s.lists[shard] = list
+	return list, nil
+}
+
+// load returns a bundle that its job list names.
+func (s *bundles) load(id bundleID) (*bundle, error) {
+	b := s.loaded[id]
+	if b != nil {
+		return b, nil
+	}
+	var row []byte
+	if s.writes {
+		row = s.rows.Get(id.key())
+	} else {
+		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // the relay uses blocks after the transaction
+	}
+	b, err := decodeBundle(id, row)
+	if err != nil {
+		return nil, err
+	}
+	s.bytes += len(row)
+	if s.bytes > viewBytes && !s.writes {
+		s.loaded, s.bytes = nil, len(row)
+	}
+	s.keep(b)
+	return b, nil
+}
+
+func (s *bundles) keep(b *bundle) {
+	if s.loaded == nil {
+		s.loaded = map[bundleID]*bundle{}
+	}
+	s.loaded[b.id] = b
+}
+
+// find returns the bundle of a waiting transfer and its place there. The bundle is nil if the transfer does not wait.
+func (s *bundles) find(list *jobList, at Position) (*bundle, int, error) {
+	if at.Number <= list.settled {
+		return nil, 0, nil
+	}
+	part := partOf(at.Tenant)
+	if !list.has(at.Number, part) {
+		return nil, 0, nil
+	}
+	b, err := s.load(bundleID{at.Number, at.Stream, part})
+	if err != nil {
+		return nil, 0, err
+	}
+	place, found := b.search(at.Tenant)
+	if !found {
+		return nil, 0, nil
+	}
+	return b, place, nil
+}
+
+// chain returns a tenant's waiting transfers in order, and the number of the last finished one.
+func (s *bundles) chain(list *jobList, shard uint32, tenant string, issued uint64) (waiting []Entry, finished uint64, err error) {
+	at := Position{shard, issued, tenant}
+	for {
+		b, place, err := s.find(list, at)
+		if b == nil {
+			slices.Reverse(waiting)
+			return waiting, at.Number, err
+		}
+		transfer, err := shareTransfer(b.transfers[place].encoded)
+		if err == nil {
+			err = checkLink(at, transfer)
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+		waiting, at.Number = append(waiting, Entry{at, transfer}), transfer.GetPrevious()
+	}
+}
+
+// checkLink keeps a damaged chain from becoming a loop.
+func checkLink(at Position, transfer *raftlogv1.Transfer) error {
+	if transfer.GetPrevious() >= at.Number {
+		return fmt.Errorf("%w: transfer %d of stream %d to %q follows %d", errRow, at.Number, at.Stream, at.Tenant, transfer.GetPrevious())
+	}
+	return nil
+}
+
+// positions yields the positions of a stream's transfers after a position.
+func (s *bundles) positions(list *jobList, after Position, yield func(Position, error) bool) {
+	first, _ := list.search(after.Number)
+	var tenants []string
+	for _, job := range list.jobs[first:] {
+		tenants = tenants[:0]
+		for part := range uint8(parts) {
+			if job.parts&(1<<part) == 0 {
+				continue
+			}
+			id := bundleID{job.number, after.Stream, part}
+			var err error
+			add := func(row []byte) {
+				err = eachBundled(id, row, func(tenant, _ []byte) {
+					if job.number > after.Number || string(tenant) > after.Tenant {
+						tenants = append(tenants, string(tenant))
+					}
+				})
+			}
+			if !s.rows.Peek(id.key(), add) {
+				add(nil)
+			}
+			if err != nil {
+				yield(Position{}, err)
+				return
+			}
+		}
+		slices.Sort(tenants)
+		for _, tenant := range tenants {
+			if !yield(Position{after.Stream, job.number, tenant}, nil) {
+				return
+			}
+		}
+	}
+}
+
+// pairKey is the key of the row in which queries find how far a tenant's transfers of a stream are.
+func pairKey(shard uint32, tenant string) []byte {
+	key := binary.BigEndian.AppendUint64(ownerKey(tenant), clusterv1.StreamPoint(shard))
+	return binary.BigEndian.AppendUint32(key, shard)
+}
+
+// issued returns the last number that a bundling stream has issued to a tenant. legacy reports that the pair still
+// has the two rows of earlier data formats.
+func (s *bundles) issued(key []byte) (number uint64, legacy bool, err error) {
+	s.rows.Peek(key, func(row []byte) {
+		legacy = len(row) == 16
+		if !legacy && len(row) != bundledPairBytes {
+			err = fmt.Errorf("%w: pair %x", errRow, key)
+			return
+		}
+		number = binary.BigEndian.Uint64(row)
+	})
+	return number, legacy, err
+}
+
+// chainOf is chain from the last transfer that was issued.
+func (s *bundles) chainOf(list *jobList, shard uint32, tenant string) ([]Entry, Progress, error) {
+	issued, _, err := s.issued(pairKey(shard, tenant))
+	if err != nil {
+		return nil, Progress{}, err
+	}
+	waiting, finished, err := s.chain(list, shard, tenant, issued)
+	return waiting, Progress{issued, finished}, err
+}
+
+// entries lists the transfers of chainOf.
+func (s *bundles) entries(list *jobList, shard uint32, tenant string) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		if len(list.jobs) == 0 {
+			return
+		}
+		waiting, _, err := s.chainOf(list, shard, tenant)
+		if err != nil {
+			yield(Entry{}, err)
+			return
+		}
+		for _, entry := range waiting {
+			if !yield(entry, nil) {
+				return
+			}
+		}
+	}
+}
+
+// shareTransfer is decodeTransfer for bytes that stay valid. The packed blocks are parts of them.
+func shareTransfer(encoded []byte) (*raftlogv1.Transfer, error) {
+	transfer, err := raftlogv1.DecodeSharing(encoded)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errRow, err)
+	}
+	return transfer, checkPacked(transfer)
+}

@@ -1,0 +1,197 @@
+package outbox
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/recent"
+)
+
+// Bundle has a stream store its next transfers in bundles, unless transfers of the earlier layout still wait. The change
+// is permanent, and needs data format 9.
+func (w *Writer) Bundle(shard uint32) error {
+	list, err := w.bundles.list(shard)
+	if list != nil || err != nil {
+		return err
+	}
+	stream, err := w.stream(shard)
+	if err != nil || stream.Transfers > 0 {
+		return err
+	}
+	// Rows of pairs that changed in this transaction would otherwise overwrite their new rows later.
+	err = w.pairs.flush(w.putProgress)
+	if err != nil {
+		return err
+	}
+	list = &jobList{settled: stream.Last}
+	w.bundles.lists[shard] = list
+	w.changeList(shard, list)
+	return nil
+}
+
+func (w *Writer) changeList(shard uint32, list *jobList) {
+	if !list.changed {
+		list.changed = true
+		w.changedLists = append(w.changedLists, shard)
+	}
+}
+
+func (w *Writer) changeBundle(b *bundle) {
+	if !b.changed {
+		b.changed = true
+		w.changedBundles = append(w.changedBundles, b)
+	}
+}
+
+// issueBundled adds a transfer to its bundle, and sets its previous number.
+func (w *Writer) issueBundled(list *jobList, at Position, transfer *raftlogv1.Transfer) error {
+	key := pairKey(at.Stream, at.Tenant)
+	previous, err := w.lastIssued(at, key)
+	if err != nil {
+		return err
+	}
+	var row [bundledPairBytes]byte
+	binary.BigEndian.PutUint64(row[:], at.Number)
+	err = w.rows.Put(key, row[:])
+	if err != nil {
+		return err
+	}
+	transfer.Previous = previous
+	return w.putBundled(list, at, transfer)
+}
+
+// Issued caches the last numbers that streams have issued to their tenants, for one writer at a time. It must be dropped
+// if a transaction does not commit, or if a stream comes or goes.
+type Issued struct{ pairs *recent.Map[pair, uint64] }
+
+// issuedPairs is half the number of pairs that are cached at most. Each takes about 100 bytes.
+const issuedPairs = 32 << 10
+
+// NewIssued returns an empty cache.
+func NewIssued() *Issued { return &Issued{recent.New[pair, uint64](issuedPairs)} }
+
+// Use has the writer use and fill a cache.
+func (w *Writer) Use(cache *Issued) {
+	cache.pairs.Age()
+	w.issued = cache
+}
+
+// lastIssued returns the number of a pair's transfer before a new one. It deletes the pair's second row of earlier data formats.
+func (w *Writer) lastIssued(next Position, key []byte) (uint64, error) {
+	if w.issued == nil {
+		w.issued = NewIssued()
+	}
+	cached := w.issued.pairs.Get(pair{next.Stream, next.Tenant})
+	if cached != nil {
+		previous := *cached
+		*cached = next.Number
+		return previous, nil
+	}
+	previous, legacy, err := w.bundles.issued(key)
+	if legacy {
+		err = w.rows.Delete(tenantKey(next.Stream, next.Tenant))
+	}
+	number := next.Number
+	w.issued.pairs.Put(pair{next.Stream, next.Tenant}, &number)
+	return previous, err
+}
+
+// putBundled adds or replaces a transfer.
+func (w *Writer) putBundled(list *jobList, at Position, transfer *raftlogv1.Transfer) error {
+	encoded, err := transfer.MarshalVT()
+	if err != nil {
+		return err
+	}
+	id := bundleID{at.Number, at.Stream, partOf(at.Tenant)}
+	if !list.has(id.number, id.part) {
+		w.changeList(at.Stream, list)
+		list.set(id.number, id.part, true)
+		w.bundles.keep(&bundle{id: id})
+	}
+	b, err := w.bundles.load(id)
+	if err != nil {
+		return err
+	}
+	place, found := b.search(at.Tenant)
+	if !found {
+		b.transfers = slices.Insert(b.transfers, place, bundled{tenant: at.Tenant})
+	}
+	b.transfers[place].encoded = encoded
+	w.changeBundle(b)
+	return nil
+}
+
+// checkBundled is Check for a stream that bundles.
+func (w *Writer) checkBundled(list *jobList, at Position) (news bool, err error) {
+	b, _, err := w.bundles.find(list, at)
+	if b != nil || err != nil {
+		return b != nil, err
+	}
+	_, p, err := w.bundles.chainOf(list, at.Stream, at.Tenant)
+	if err == nil && at.Number > p.Finished {
+		err = notIssued(at, p)
+	}
+	return false, err
+}
+
+func notIssued(at Position, p Progress) error {
+	return fmt.Errorf("%w: stream %d, tenant %q, %d after %d of %d", ErrNotIssued, at.Stream, at.Tenant, at.Number, p.Finished, p.Issued)
+}
+
+// finishBundled removes a transfer, and the tenant's earlier ones.
+func (w *Writer) finishBundled(list *jobList, stream *Stream, at Position) error {
+	for {
+		b, place, err := w.bundles.find(list, at)
+		if b == nil {
+			return err
+		}
+		sum, err := raftlogv1.SummarizeTransfer(b.transfers[place].encoded)
+		if err != nil {
+			return fmt.Errorf("%w: %w", errRow, err)
+		}
+		stream.forget(sum.Blocks, sum.Bytes)
+		b.transfers = slices.Delete(b.transfers, place, place+1)
+		w.changeBundle(b)
+		if len(b.transfers) == 0 {
+			w.changeList(at.Stream, list)
+			list.set(b.id.number, b.id.part, false)
+		}
+		at.Number = sum.Previous
+	}
+}
+
+func (w *Writer) flushBundles() error {
+	var row []byte
+	for _, b := range w.changedBundles {
+		var err error
+		if len(b.transfers) == 0 {
+			err = w.rows.Delete(b.id.key())
+		} else {
+			row = b.append(row[:0])
+			err = w.rows.Put(b.id.key(), row)
+		}
+		if err != nil {
+			return err
+		}
+		b.changed = false
+	}
+	for _, shard := range w.changedLists {
+		stream, err := w.stream(shard)
+		if err != nil {
+			return err
+		}
+		list := w.bundles.lists[shard]
+		list.settled, list.changed = stream.Last, false
+		if len(list.jobs) > 0 {
+			list.settled = list.jobs[0].number - 1
+		}
+		err = w.rows.Put(streamKey(tagJobs, shard), list.encode())
+		if err != nil {
+			return err
+		}
+	}
+	w.changedBundles, w.changedLists = nil, nil
+	return nil
+}

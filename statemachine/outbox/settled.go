@@ -1,0 +1,48 @@
+package outbox
+
+import "sync/atomic"
+
+// Settled remembers, for the readers of one replica, up to which number the transfers of each stream are finished.
+// Without it a query would read the job list of every stream that ever had data of its tenant. A finished transfer stays
+// finished, so an entry is true for the state that it was read from, and for all later states. The zero value is empty,
+// and safe for concurrent use.
+type Settled struct {
+	slots [1024]atomic.Pointer[settledStream]
+}
+
+type settledStream struct {
+	shard           uint32
+	number, applied uint64
+}
+
+// WithSettled returns a view that uses and fills a cache, which may be nil. applied is the index of the last Raft entry
+// in the view's state.
+func (v View) WithSettled(cache *Settled, applied uint64) View {
+	v.settled, v.applied = cache, applied
+	return v
+}
+
+// finished returns the last finished transfer of a tenant in a stream that bundles.
+func (v View) finished(shard uint32, tenant string, issued uint64) (uint64, error) {
+	var slot *atomic.Pointer[settledStream]
+	var known *settledStream
+	if v.settled != nil {
+		slot = &v.settled.slots[shard%uint32(len(v.settled.slots))]
+		known = slot.Load()
+	}
+	if known != nil && known.shard == shard && known.applied <= v.applied && issued <= known.number {
+		return issued, nil
+	}
+	list, err := v.bundles.list(shard)
+	if err != nil {
+		return 0, err
+	}
+	if list == nil {
+		return 0, errNoJobList(shard)
+	}
+	if slot != nil && (known == nil || known.shard != shard || known.number < list.settled) {
+		slot.Store(&settledStream{shard, list.settled, v.applied})
+	}
+	_, finished, err := v.bundles.chain(list, shard, tenant, issued)
+	return finished, err
+}

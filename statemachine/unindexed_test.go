@@ -1,0 +1,220 @@
+package statemachine_test
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	"github.com/oklog/ulid/v2"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/heads"
+	"github.com/skerrydb/skerry/statemachine/queue"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+// tenantBlock returns a block of tenant acme that was created at a time, in milliseconds.
+func tenantBlock(shard, level uint32, created uint64) *metastorev1.BlockMeta {
+	id := ulid.ULID{15: byte(level)}
+	_ = id.SetTime(created)
+	block := newBlock(id.String(), 1, 3, 4)
+	block.Tenant, block.Shard, block.CompactionLevel, block.Size = 1, shard, level, 100
+	return block
+}
+
+// acceptUnindexed gives a group the next transfer of tenant acme, in data format 9.
+func (r *replica) acceptUnindexed(blocks ...*metastorev1.BlockMeta) {
+	r.t.Helper()
+	c := acceptCommand(&raftlogv1.OutgoingTransfer{Stream: blocks[0].GetShard(), Incarnation: 1, Tenant: "acme", Number: r.applied, Blocks: blocks})
+	c.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+	wantStatus(r.t, r.apply(c), raftlogv1.Result_STATUS_OK)
+}
+
+func (r *replica) acmeBlocks() int {
+	r.t.Helper()
+	return len(request{[]string{"acme"}, math.MinInt64, math.MaxInt64, `{}`, nil}.blocks(r.t, r))
+}
+
+// Under a backlog a pair's blocks are indexed, in their order. Once its queue is empty, new blocks are unindexed again.
+func TestHeadsAreBounded(t *testing.T) {
+	r := claimed(t, bundling...)
+	var blocks []*metastorev1.BlockMeta
+	for n := range uint64(heads.UsualBlocks + 2) {
+		blocks = append(blocks, tenantBlock(1, 1, partitionMillis+n))
+	}
+	r.acceptUnindexed(blocks[:heads.UsualBlocks]...)
+	want(t, r.unindexed(), heads.UsualBlocks)
+	r.acceptUnindexed(blocks[heads.UsualBlocks])
+	r.acceptUnindexed(blocks[heads.UsualBlocks+1])
+	want(t, r.unindexed(), 0)
+	want(t, r.acmeBlocks(), len(blocks))
+	r.check()
+	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+		n := 0
+		for place, err := range v.Queue.Blocks(queue.Key{Tenant: "acme", Shard: 1, Level: 1}, queue.Place{}) {
+			want(t, place.ID, blocks[n].GetId())
+			want(t, err, nil)
+			n++
+		}
+		want(t, n, len(blocks))
+		return nil
+	}})
+	r.startJob(blocks)
+	r.acceptUnindexed(tenantBlock(1, 1, 2*partitionMillis))
+	want(t, r.unindexed(), 1)
+	r.check()
+}
+
+// When many heads fill up in one command, it indexes only some of them, unless a head reaches its hard limit.
+func TestFullHeadsAreIndexedInSteps(t *testing.T) {
+	r := claimed(t)
+	const shards, perCommand = 40, 16
+	accept := func(from, to uint64) {
+		var transfers []*raftlogv1.OutgoingTransfer
+		for shard := range uint32(shards) {
+			transfer := &raftlogv1.OutgoingTransfer{Stream: shard, Incarnation: 1, Tenant: "acme", Number: r.applied}
+			for n := from; n < to; n++ {
+				transfer.Blocks = append(transfer.Blocks, tenantBlock(shard, 1, partitionMillis+n))
+			}
+			transfers = append(transfers, transfer)
+		}
+		c := acceptCommand(transfers...)
+		c.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+		wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK)
+	}
+	accept(0, heads.UsualBlocks+1)
+	want(t, r.unindexed(), (shards-perCommand)*(heads.UsualBlocks+1))
+	accept(heads.UsualBlocks+1, heads.MaxBlocks)
+	want(t, r.unindexed(), (shards-2*perCommand)*heads.MaxBlocks)
+	r.check()
+	accept(heads.MaxBlocks, heads.MaxBlocks+1)
+	want(t, fmt.Sprint(r.unindexed(), r.status().Blocks), fmt.Sprint(0, shards*(heads.MaxBlocks+1)))
+}
+
+// The tombstone of a partition deletes all objects up to it. So a sweep that has not seen an unindexed block of such a
+// partition must remove nothing of that pair.
+func TestSweepSparesUnindexedBlocks(t *testing.T) {
+	for name, created := range map[string]uint64{"earlier partition": partitionMillis, "same partition": 3*partitionMillis - 1} {
+		t.Run(name, func(t *testing.T) {
+			r := claimed(t)
+			wantStatus(t, r.apply(addCommand(tenantBlock(1, 3, 2*partitionMillis))), raftlogv1.Result_STATUS_OK)
+			r.acceptUnindexed(tenantBlock(1, 1, created))
+			wantStatus(t, r.apply(expireOldest(r, "acme", 1)), raftlogv1.Result_STATUS_OK)
+			want(t, r.acmeBlocks(), 2)
+			want(t, r.unindexed(), 0)
+			r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+				held, _ := v.Tombstones.Totals()
+				want(t, held, 0)
+				return nil
+			}})
+			r.check()
+		})
+	}
+	r := claimed(t)
+	wantStatus(t, r.apply(addCommand(tenantBlock(1, 3, 2*partitionMillis))), raftlogv1.Result_STATUS_OK)
+	r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis))
+	wantStatus(t, r.apply(expireOldest(r, "acme", 1)), raftlogv1.Result_STATUS_OK)
+	want(t, fmt.Sprint(r.acmeBlocks(), r.unindexed()), "1 1")
+	r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis-1))
+	want(t, r.acmeBlocks(), 1) // the tombstone takes its object
+}
+
+// A head that is started for a pair with older rows must know their blocks, or it would take a repeat for a new block.
+func TestFloorCoversOlderRows(t *testing.T) {
+	block := tenantBlock(1, 1, 2*partitionMillis+5)
+	removal := func(kind raftlogv1.Kind) *raftlogv1.Command {
+		return command(kind, &raftlogv1.RemoveBlocks{Tenant: "acme", Shard: 1, Blocks: []string{block.Id}})
+	}
+	buried := &raftlogv1.Tombstone{Name: "partition", Tenant: "acme", Shard: 1, Partition: 2 * index.PartitionSeconds}
+	for name, test := range map[string]struct {
+		commands []*raftlogv1.Command
+		blocks   int
+	}{
+		"indexed":   {[]*raftlogv1.Command{addCommand(block)}, 1},
+		"tombstone": {[]*raftlogv1.Command{addCommand(block), removal(raftlogv1.Kind_KIND_REMOVE_BLOCKS)}, 0},
+		"replaced":  {[]*raftlogv1.Command{clientAdd(block), removal(raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS)}, 0},
+		"buried": {[]*raftlogv1.Command{
+			command(raftlogv1.Kind_KIND_IMPORT_TOMBSTONES, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{buried}}),
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := claimed(t)
+			for _, c := range test.commands {
+				c.Range = pointRef("acme", 1)
+				wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK)
+			}
+			r.acceptUnindexed(block)
+			want(t, r.acmeBlocks(), test.blocks)
+			r.check()
+		})
+	}
+}
+
+// Indexing counts against the budget of a deletion, so that a tenant with many full heads takes several short commands.
+func TestDeletionOfManyUnindexedBlocks(t *testing.T) {
+	r := claimed(t)
+	const shards, each = 50, 100
+	for shard := range uint32(shards) {
+		var blocks []*metastorev1.BlockMeta
+		for n := range uint64(each) {
+			blocks = append(blocks, tenantBlock(shard, 1, partitionMillis+n))
+		}
+		r.acceptUnindexed(blocks...)
+	}
+	c := command(raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: "acme", Until: partitionMillis + each - 2})
+	c.Range = wholeSpans()[0]
+	commands, deleted := 0, uint64(0)
+	for more := true; more && commands < 10; commands++ {
+		outcome := &raftlogv1.DeletionOutcome{}
+		err := outcome.UnmarshalVT(r.apply(c).GetPayload())
+		if err != nil {
+			t.Fatal(err)
+		}
+		more, deleted = outcome.GetMore(), deleted+outcome.GetBlocks()
+	}
+	want(t, fmt.Sprint(commands, deleted, r.acmeBlocks()), fmt.Sprint(2, shards*(each-1), shards))
+	r.check()
+}
+
+// Check finds any row of the new layout that is missing, and DescribeRow knows all of them.
+func TestNewRowsAreChecked(t *testing.T) {
+	r := claimed(t, bundling...)
+	m := newTables()
+	r.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, []*metastorev1.BlockMeta{m.fresh("acme", 1), m.fresh("other", 1)})
+	for n := range uint64(heads.Full) {
+		r.acceptUnindexed(tenantBlock(7, 1, partitionMillis+n))
+	}
+	db, err := r.engine.DB(group)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows := 0
+	for _, name := range []string{string(accepted.Name()), "unindexed", "unindexed-order", "outbox"} {
+		r.read(func(state *kv.Tx) error {
+			return state.Bucket([]byte(name)).ForEach(func(key, value []byte) error {
+				rows++
+				_, _, known := statemachine.DescribeRow([][]byte{[]byte(name)}, key, value)
+				tx, err := db.Begin(true)
+				if err != nil {
+					return err
+				}
+				defer tx.Rollback()
+				err = tx.Bucket([]byte(name)).Delete(key)
+				if err != nil {
+					return err
+				}
+				reported := false
+				err = statemachine.Check(t.Context(), tx, func(error) { reported = true })
+				if !known || !reported {
+					t.Errorf("row %q of %s: described %t, reported as missing %t", key, name, known, reported)
+				}
+				return err
+			})
+		})
+	}
+	want(t, rows, 1+heads.Full+3+6)
+}
