@@ -334,6 +334,12 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		}
 		return "on"
 	}
+	jobBytes := func(s *clusterv1.Settings) string {
+		if s.JobBytesOrDefault() == 0 {
+			return "unlimited"
+		}
+		return fmt.Sprintf("%g MiB", float64(s.JobBytesOrDefault())/(1<<20))
+	}
 	var steps []string
 	for _, setting := range []struct{ name, was, is string }{
 		{"replication-factor", strconv.Itoa(before.ReplicationFactorOrDefault()), strconv.Itoa(after.ReplicationFactorOrDefault())},
@@ -349,6 +355,8 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"backup-every", period(before.BackupEveryOrDefault()), period(after.BackupEveryOrDefault())},
 		{"backup-keep", fmt.Sprint(before.BackupKeepOrDefault()), fmt.Sprint(after.BackupKeepOrDefault())},
 		{"compare-every", period(before.CompareEveryOrDefault()), period(after.CompareEveryOrDefault())},
+		{"job-segments", fmt.Sprint(before.JobSegmentsOrDefault()), fmt.Sprint(after.JobSegmentsOrDefault())},
+		{"job-bytes", jobBytes(before), jobBytes(after)},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))
