@@ -57,7 +57,11 @@ func (l guardedLog) SaveSnapshots(updates []raftpb.Update) error {
 
 // SaveRaftState implements raftio.ILogDB.
 func (l guardedLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
-	return l.host.fatal(l.Log.SaveRaftState(updates, worker))
+	err := l.Log.SaveRaftState(updates, worker)
+	if err == nil && l.host.mailbox != nil {
+		l.host.mailbox.durable.saved(updates)
+	}
+	return l.host.fatal(err)
 }
 
 // IterateEntries implements raftio.ILogDB. Dragonboat survives an error in one case: when it reads entries from before the

@@ -24,6 +24,7 @@ const redialAfter = 250 * time.Millisecond
 //   - takes the groups' names off addresses, see registry;
 //   - keeps from dragonboat that a node cannot be reached: it would try with the name of
 //     one group after the other;
+//   - holds back commits that are not on disk yet, see durableIndexes;
 //   - has what comes looked at, see intake.
 type mailbox struct {
 	config.TransportFactory
@@ -32,6 +33,7 @@ type mailbox struct {
 	log     *zap.Logger
 	deliver atomic.Pointer[raftio.MessageHandler]
 	outages outages
+	durable durableIndexes
 }
 
 // outages counts the connections to each address that fail: there are several, and one
@@ -121,7 +123,7 @@ func (c *mailConnection) drop() {
 // SendMessageBatch implements raftio.IConnection. It fails only once the connection's
 // context has ended.
 func (c *mailConnection) SendMessageBatch(batch raftpb.MessageBatch) error {
-	if c.conn == nil && time.Now().Before(c.again) {
+	if c.conn == nil && time.Now().Before(c.again) || !c.mailbox.durable.await(c.ctx, batch.Requests) {
 		c.mailbox.dropped.Add(float64(len(batch.Requests)))
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,6 +38,11 @@ type site struct {
 	// Messages of group 1 that Raft wanted to send, and that reached the transport.
 	wanted, sent atomic.Int64
 	streams      atomic.Int64 // that failed
+	mailbox      *mailbox
+	// No entry is saved while disk is locked.
+	disk sync.Mutex
+	// The last entry that the log took, and the last commit index that a Replicate message carried.
+	lastSaved, lastCommit atomic.Uint64
 }
 
 func (s *site) Create(c config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
@@ -67,6 +73,9 @@ func (c *siteConnection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	for i := range batch.Requests {
 		if batch.Requests[i].ShardID == 1 {
 			c.site.sent.Add(1)
+		}
+		if batch.Requests[i].Type == raftpb.Replicate {
+			c.site.lastCommit.Store(batch.Requests[i].Commit)
 		}
 	}
 	return c.IConnection.SendMessageBatch(batch)
@@ -106,16 +115,18 @@ func startSites(t *testing.T, n int) []*site {
 		if s.TransportFactory, err = transport.NewFactory(transport.Options{}, zap.NewNop(), prometheus.NewRegistry()); err != nil {
 			t.Fatal(err)
 		}
+		s.mailbox = &mailbox{
+			TransportFactory: s, intake: newIntake(&Host{}), log: zap.NewNop(),
+			dropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "dropped"}),
+		}
 		s.NodeHost, err = dragonboat.NewNodeHost(config.NodeHostConfig{
 			NodeHostDir: filepath.Join(t.TempDir(), "raft"), RTTMillisecond: 20, RaftAddress: s.address, NodeHostID: s.id, DeploymentID: 7,
 			Expert: config.ExpertConfig{
 				LogDB:               config.GetTinyMemLogDBConfig(),
 				Engine:              config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 1, SnapshotShards: 1, CloseShards: 1},
 				NodeRegistryFactory: siteRegistry{s.registry, s},
-				TransportFactory: &mailbox{
-					TransportFactory: s, intake: newIntake(&Host{}), log: zap.NewNop(),
-					dropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "dropped"}),
-				},
+				TransportFactory:    s.mailbox,
+				LogDBFactory:        newSiteLogs(s),
 			},
 		})
 		if err != nil {

@@ -129,7 +129,8 @@ func NewMetrics() *Metrics {
 			Name: "skerry_node_refused_snapshots_total", Help: "Attempts to take in a group's data that were given up: it did not fit on the disk, or was damaged. Growth: the log says which.",
 		}),
 		undelivered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_node_undelivered_raft_messages_total", Help: "Raft messages dropped because their node could not be reached. Steady growth: a node is down or cut off.",
+			Name: "skerry_node_undelivered_raft_messages_total",
+			Help: "Raft messages dropped because their node could not be reached, or this node's disk hung. Steady growth: a node is down or cut off.",
 		}),
 	}
 	for _, item := range nodev1.CostItems() {
