@@ -129,6 +129,8 @@ func leads(node *shardgroup.Node) (count int) {
 func TestLeadersSpreadAndDrain(t *testing.T) {
 	t.Parallel() // it waits, most of its time
 	f := newCrew(t)
+	// With the usual short election timeout, a pause of a busy machine makes a leader step down.
+	f.change = func(o *shardgroup.Options) { o.RTT = 100 * time.Millisecond }
 	f.found("a", "b", "c")
 	f.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 4}}})
 	names := []string{"a", "b", "c"}
@@ -141,7 +143,16 @@ func TestLeadersSpreadAndDrain(t *testing.T) {
 		return state != nil && !creating && len(state.GetPlan()) == 0 && leads(f.node("a")) > 0 && leads(f.node("b")) > 0 && leads(f.node("c")) > 0 &&
 			leads(f.node("a"))+leads(f.node("b"))+leads(f.node("c")) == 7
 	}
-	await(t, "the leaders to be spread", settled)
+	// The plan is empty during a transfer, too. No transfer is left once the weights are even; the leader of the streams weighs two.
+	even := func() bool {
+		var weights [3]int
+		for i, name := range names {
+			weights[i] = leads(f.node(name)) + int(min(1, f.node(name).LeaderEpoch(2)))
+		}
+		slices.Sort(weights[:])
+		return weights == [3]int{2, 3, 3}
+	}
+	await(t, "the leaders to be spread", func() bool { return even() && settled() && even() })
 	was := f.state()
 	epochs := func() (all [3][8]uint64) {
 		for i, name := range names {
@@ -151,10 +162,10 @@ func TestLeadersSpreadAndDrain(t *testing.T) {
 		}
 		return all
 	}
-	before := epochs()
+	before, since := epochs(), time.Now()
 	await(t, "some reports", func() bool {
 		state := f.state()
-		return state != nil && state.GetNodes()[0].GetReport() != was.GetNodes()[0].GetReport() && !settled() || time.Now().UnixNano()-was.GetMap().GetCluster().GetCreatedAt() > int64(5*time.Second)
+		return state != nil && state.GetNodes()[0].GetReport() != was.GetNodes()[0].GetReport() && !settled() || time.Since(since) > 4*time.Second
 	})
 	if after := epochs(); after != before || !proto.Equal(f.state().GetMap(), was.GetMap()) {
 		t.Errorf("leaders moved for nothing: %v, were %v; the plan is %v", after, before, f.state().GetPlan())
