@@ -175,7 +175,9 @@ func (s *Scan) Rebuild(ctx context.Context, std cli.Streams, since time.Time) er
 }
 
 // start opens what the command works with.
-func (s *Scan) start(ctx context.Context, std cli.Streams, args []string, do func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error) error {
+func (s *Scan) start(ctx context.Context, std cli.Streams, args []string,
+	do func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error,
+) error {
 	if len(args) > 0 {
 		return flags.Usagef("unexpected argument %q", args[0])
 	}

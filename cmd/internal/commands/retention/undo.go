@@ -46,7 +46,8 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		if err := scan.CheckSettings(); err != nil {
 			return err
 		}
-		answer, err := client.AskOperator(ctx, scan.OperatorClient(), &client.GroupFlags{Limit: 1}, args, adminv1.AdminServiceClient.UndoRetention, func([]uint64) *adminv1.UndoRetentionRequest {
+		undo, oneGroup := adminv1.AdminServiceClient.UndoRetention, &client.GroupFlags{Limit: 1}
+		answer, err := client.AskOperator(ctx, scan.OperatorClient(), oneGroup, args, undo, func([]uint64) *adminv1.UndoRetentionRequest {
 			return &adminv1.UndoRetentionRequest{Since: since.UnixNano(), DryRun: *dryRun}
 		})
 		if err != nil {
