@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -119,7 +120,9 @@ type Loop struct {
 	acking   bool
 	// Pairs that have transfers, or had when they were looked at last, in the order of
 	// their turns.
-	queue []Pair
+	queue []*chain
+	// left is memory that each plan reuses for the pairs that stay in the queue.
+	left [lacks][]*chain
 	// How far pairs were found, by stream.
 	found map[uint32]found
 	// Ranges that have had a batch lately.
@@ -142,6 +145,9 @@ func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
 
 // chain is what the loop remembers of a pair.
 type chain struct {
+	pair Pair
+	// point is where the pair's rows are stored at the destination.
+	point uint64
 	// As the destination said last.
 	accepted Mark
 	// The last ack that was applied.
@@ -206,6 +212,8 @@ type Batch struct {
 	probe    bool
 	// Takes no other transfer.
 	single bool
+	// chains has the chain of each transfer. The transfers of a chain are together.
+	chains []*chain
 }
 
 func (b *Batch) full(config Config) bool {
@@ -214,15 +222,22 @@ func (b *Batch) full(config Config) bool {
 
 func (b *Batch) key() rangeKey { return keyOf(b.Group, b.Range) }
 
-// pairs lists the pairs of a batch. The transfers of each are together.
-func (b *Batch) pairs() []Pair {
-	var pairs []Pair
-	for _, t := range b.Transfers {
-		if pair := (Pair{t.GetStream(), t.GetTenant()}); len(pairs) == 0 || pairs[len(pairs)-1] != pair {
-			pairs = append(pairs, pair)
-		}
+// sort puts the transfers in the order of their rows at the destination. Each command then reads and writes neighbouring
+// rows, which is faster than rows from all over the range. The transfers of a chain keep their order.
+func (b *Batch) sort() {
+	type place struct {
+		point uint64
+		index int
 	}
-	return pairs
+	places := make([]place, len(b.chains))
+	for i, c := range b.chains {
+		places[i] = place{c.point, i}
+	}
+	slices.SortFunc(places, func(a, b place) int { return cmp.Or(cmp.Compare(a.point, b.point), cmp.Compare(a.index, b.index)) })
+	transfers, madeAt, chains := slices.Clone(b.Transfers), slices.Clone(b.MadeAt), slices.Clone(b.chains)
+	for i, from := range places {
+		b.Transfers[i], b.MadeAt[i], b.chains[i] = transfers[from.index], madeAt[from.index], chains[from.index]
+	}
 }
 
 // Plan is what is to be done now.
@@ -264,7 +279,7 @@ var (
 func (l *Loop) chain(pair Pair) *chain {
 	c := l.pairs[pair]
 	if c == nil {
-		c = &chain{}
+		c = &chain{pair: pair, point: clusterv1.TenantPoint(pair.Tenant, pair.Stream)}
 		l.pairs[pair] = c
 	}
 	return c

@@ -10,8 +10,8 @@ import (
 
 // ended takes a batch, and its pairs, off the way.
 func (l *Loop) ended(batch *Batch) {
-	for _, pair := range batch.pairs() {
-		l.chain(pair).inFlight = false
+	for _, c := range batch.chains {
+		c.inFlight = false
 	}
 	delete(l.busy, batch.key())
 	l.group(batch.Group).inFlight--
@@ -33,33 +33,29 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 	l.ended(batch)
 	l.group(batch.Group).trouble = trouble{}
 	accepted := 0
-	faults := map[Pair]error{}
-	for i, transfer := range batch.Transfers {
-		fault := l.take(transfer, outcomes[i])
+	var first error
+	for i, c := range batch.chains {
+		fault := c.take(batch.Transfers[i], outcomes[i])
 		if fault == nil {
 			accepted++
 		}
-		// The last one counts: a gap is closed by those before.
-		faults[Pair{transfer.GetStream(), transfer.GetTenant()}] = fault
-	}
-	var first error
-	for _, pair := range batch.pairs() {
-		c := l.chain(pair)
-		if fault := faults[pair]; fault != nil {
+		switch {
+		case i+1 < len(batch.chains) && batch.chains[i+1] == c:
+			// Only the last transfer of a chain counts, because those before it may have closed a gap.
+		case fault == nil:
+			c.trouble, c.alone = trouble{}, false
+		default:
 			l.fail(&c.trouble, now, fault, l.config.PairBackoffMin, l.config.PairBackoffMax)
 			if first == nil {
-				first = fmt.Errorf("stream %d, tenant %.128q: %w", pair.Stream, pair.Tenant, fault)
+				first = fmt.Errorf("stream %d, tenant %.128q: %w", c.pair.Stream, c.pair.Tenant, fault)
 			}
-			continue
 		}
-		c.trouble, c.alone = trouble{}, false
 	}
 	return accepted, first
 }
 
 // take remembers up to where a chain is accepted, nil if the transfer is.
-func (l *Loop) take(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.AcceptOutcome) error {
-	c := l.chain(Pair{transfer.GetStream(), transfer.GetTenant()})
+func (c *chain) take(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.AcceptOutcome) error {
 	told := Mark{outcome.GetIncarnation(), outcome.GetAccepted()}
 	if told.Incarnation > transfer.GetIncarnation() {
 		return ErrIncarnation
@@ -86,14 +82,13 @@ func (l *Loop) Failed(now time.Time, batch *Batch, err error) {
 	if g := l.gathering[batch.key()]; g != nil {
 		g.behind = true
 	}
-	pairs := batch.pairs()
 	switch {
 	case errors.Is(err, ErrInvalid) && len(batch.Transfers) == 1:
-		l.fail(&l.chain(pairs[0]).trouble, now, err, l.config.PairBackoffMin, l.config.PairBackoffMax)
+		l.fail(&batch.chains[0].trouble, now, err, l.config.PairBackoffMin, l.config.PairBackoffMax)
 	case errors.Is(err, ErrInvalid):
 		// One of them must not hold up the others.
-		for _, pair := range pairs {
-			l.chain(pair).alone = true
+		for _, c := range batch.chains {
+			c.alone = true
 		}
 	default:
 		l.fail(&l.group(batch.Group).trouble, now, err, l.config.BackoffMin, l.config.BackoffMax)

@@ -52,6 +52,9 @@ func (l *Loop) Plan(now time.Time, outbox Outbox, route Route) (Plan, error) {
 		return Plan{}, err
 	}
 	l.forget()
+	for _, batch := range p.plan.Batches {
+		batch.sort()
+	}
 	p.plan.More, p.plan.Empty = !found || !served, found && len(l.queue) == 0
 	p.startGathering()
 	l.acking = l.acking || len(p.plan.Acks) > 0
@@ -102,44 +105,49 @@ func (l *Loop) wait(pair Pair) *chain {
 	c := l.chain(pair)
 	if !c.queued {
 		c.queued = true
-		l.queue = append(l.queue, pair)
+		l.queue = append(l.queue, c)
 	}
 	return c
 }
 
 // serve looks at the pairs in the queue. It reports whether it saw all.
 func (p *planner) serve() (bool, error) {
-	var left [lacks][]Pair
+	left := &p.left
 	var failed error
 	seen := 0
 	for ; seen < len(p.queue); seen++ {
 		if p.rows++; p.rows > p.config.ScanRows && seen > 0 {
 			break
 		}
-		pair := p.queue[seen]
-		waits, lacking, err := p.look(pair)
+		c := p.queue[seen]
+		waits, lacking, err := p.look(c)
 		if err != nil {
 			failed = err
 			break
 		}
 		if waits {
-			left[lacking] = append(left[lacking], pair)
+			left[lacking] = append(left[lacking], c)
 		} else {
-			delete(p.pairs, pair)
+			delete(p.pairs, c.pair)
 		}
 	}
 	// Groups that work come first: any number of those that failed may wait.
 	all := seen == len(p.queue)
 	p.plan.Crowded = p.plan.Crowded || len(left[room]) > 0 || len(p.plan.Acks) == p.config.Acks
-	p.queue = slices.Concat(p.queue[seen:], left[room], left[attempt], left[nothing])
+	p.queue = slices.Delete(p.queue, 0, seen)
+	for _, lacking := range []lack{room, attempt, nothing} {
+		p.queue = append(p.queue, left[lacking]...)
+		clear(left[lacking])
+		left[lacking] = left[lacking][:0]
+	}
 	return all, failed
 }
 
 // look decides about the transfers of a pair, and reports whether there are any. It
 // tells what those that were left lack, if none was sent: a pair that had its turn lets
 // others have theirs.
-func (p *planner) look(pair Pair) (waiting bool, lacking lack, err error) {
-	c := p.chain(pair)
+func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
+	pair := c.pair
 	waits := c.inFlight || p.pausing(&c.trouble)
 	switch {
 	case waits:
@@ -284,7 +292,7 @@ func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 		p.start(key, batch)
 	}
 	batch.Transfers = append(batch.Transfers, transfer)
-	batch.MadeAt = append(batch.MadeAt, row.GetMadeAt())
+	batch.MadeAt, batch.chains = append(batch.MadeAt, row.GetMadeAt()), append(batch.chains, c)
 	batch.Bytes += size
 	c.inFlight = true
 	return batch, nothing, nil
