@@ -162,6 +162,11 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 // keep puts a block into a transfer, with the block itself or with its place in the index.
 // It reports false if the index has it already.
 func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
+	if d.bundles {
+		encoded, err := d.blocks.Encode(block)
+		outbox.PackEncoded(transfer, block, encoded)
+		return true, err
+	}
 	if d.packs {
 		return true, outbox.Pack(transfer, block)
 	}

@@ -23,13 +23,18 @@ func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
 	if err != nil {
 		return err
 	}
+	PackEncoded(transfer, block, encoded)
+	return nil
+}
+
+// PackEncoded is Pack for a block whose encoding is at hand. The transfer keeps those bytes.
+func PackEncoded(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta, encoded []byte) {
 	if len(transfer.Packed) == 0 {
 		transfer.MinTime, transfer.MaxTime = block.GetMinTime(), block.GetMaxTime()
 	}
 	transfer.MinTime, transfer.MaxTime = min(transfer.MinTime, block.GetMinTime()), max(transfer.MaxTime, block.GetMaxTime())
 	transfer.Blocks, transfer.Packed = append(transfer.Blocks, block.GetId()), append(transfer.Packed, encoded)
 	transfer.Bytes += uint64(len(encoded))
-	return nil
 }
 
 // Unpack returns the blocks of a packed transfer; none of others. They are as valid as when

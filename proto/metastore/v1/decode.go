@@ -27,6 +27,7 @@ type BlockDecoder struct {
 	ShareStrings bool
 	// Of DecodeMore.
 	borrowed []*blockMemory
+	sources  map[*BlockMeta][]byte
 }
 
 // Decode is UnmarshalVT.
@@ -48,7 +49,24 @@ func (d *BlockDecoder) DecodeMore(data []byte) (*BlockMeta, error) {
 	if d.ShareStrings {
 		memory.whole = string(data)
 	}
-	return memory.decode(data)
+	block, err := memory.decode(data)
+	if block == &memory.block {
+		if d.sources == nil {
+			d.sources = map[*BlockMeta][]byte{}
+		}
+		d.sources[block] = data
+	}
+	return block, err
+}
+
+// Encode returns the encoding of a block that has not been changed. For most blocks of DecodeMore that is the data
+// which they were decoded from, and no copy.
+func (d *BlockDecoder) Encode(block *BlockMeta) ([]byte, error) {
+	source, known := d.sources[block]
+	if known {
+		return source, nil
+	}
+	return block.MarshalVT()
 }
 
 // CloneStrings gives each string of the block's table memory of its own.
@@ -64,6 +82,7 @@ func (d *BlockDecoder) Release() {
 		spareMemory.Put(memory)
 	}
 	d.borrowed = nil
+	clear(d.sources)
 }
 
 var spareMemory = sync.Pool{New: func() any { return &blockMemory{} }}

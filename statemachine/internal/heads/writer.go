@@ -82,32 +82,27 @@ func (h *Open) blockKey(id ulid.ULID) []byte {
 }
 
 // Add stores a block that the head does not list, and queues it at a log time. It reports false, and changes nothing,
-// if the block must be indexed instead.
-func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, at int64) (bool, error) {
+// if the block must be indexed instead. The decoder is the one that made the block.
+func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastorev1.BlockDecoder, at int64) (bool, error) {
 	if !h.Started || h.Indexing || len(h.Blocks) >= MaxBlocks || block.GetCompactionLevel() != Level {
 		return false, nil
 	}
-	w, size := h.writer, block.SizeVT()
-	if size > MaxBlockBytes {
-		return false, nil
-	}
-	w.value = slices.Grow(w.value[:0], size)[:size]
-	_, err := block.MarshalToSizedBufferVT(w.value)
-	if err != nil {
+	encoded, err := decoder.Encode(block)
+	if err != nil || len(encoded) > MaxBlockBytes {
 		return false, err
 	}
-	rows, err := w.tx.CreateBucketIfNotExists(blocksName)
+	rows, err := h.writer.tx.CreateBucketIfNotExists(blocksName)
 	if err != nil {
 		return false, err
 	}
 	entry := Block{
 		ID: id, At: at, MinTime: block.GetMinTime(), MaxTime: block.GetMaxTime(),
-		ObjectBytes: block.GetSize(), Bytes: uint32(size), Queued: true,
+		ObjectBytes: block.GetSize(), Bytes: uint32(len(encoded)), Queued: true,
 	}
 	place, _ := slices.BinarySearchFunc(h.Blocks, entry, compareBlocks)
 	h.Blocks = slices.Insert(h.Blocks, place, entry)
 	h.Changed()
-	return true, rows.Put(h.blockKey(id), w.value)
+	return true, rows.Put(h.blockKey(id), encoded)
 }
 
 // Take takes blocks out of the queue. They stay listed until they are removed.
