@@ -167,6 +167,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 	if err := u.enter(known.format); err != nil {
 		return nil, err
 	}
+	u.blocks.Seal = u.usesHeads()
 	defer u.blocks.Release()
 	return known.handle(u, command)
 }

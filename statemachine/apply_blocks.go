@@ -115,6 +115,10 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 	if head != nil {
 		head.Raise(id)
 	}
+	block, err = u.blocks.Whole(block)
+	if err != nil {
+		return false, err
+	}
 	size := block.GetSize()
 	added, err := u.index.Add(key, id, block, u.header.applied)
 	if added && err == nil {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
@@ -117,9 +116,6 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 		if err != nil {
 			return err
 		}
-		if !d.packs || block.TenantName() == job.GetTenant() {
-			block.CloneStrings() // the block is indexed, and caches keep its strings
-		}
 		tenant, level := block.TenantName(), block.GetCompactionLevel()
 		deletion, err := d.deletion(clusterv1.Keyspace_KEYSPACE_STREAM, tenant)
 		if err != nil {
@@ -139,7 +135,7 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 			if kept, err := d.keep(transfer, id, block); err != nil {
 				return err
 			} else if kept {
-				transfers[strings.Clone(tenant)] = transfer // the outbox's cache keeps the name
+				transfers[tenant] = transfer
 			}
 			continue
 		}
@@ -162,13 +158,10 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 // keep puts a block into a transfer, with the block itself or with its place in the index.
 // It reports false if the index has it already.
 func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
-	if d.bundles {
+	if d.packs {
 		encoded, err := d.blocks.Encode(block)
 		outbox.PackEncoded(transfer, block, encoded)
 		return true, err
-	}
-	if d.packs {
-		return true, outbox.Pack(transfer, block)
 	}
 	size := block.SizeVT() // filing uses it up
 	added, err := d.fileBlock(index.OutboxKey(id, block.TenantName(), block.GetShard()), id, block)

@@ -192,7 +192,6 @@ func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.Blo
 			return err
 		}
 	}
-	block.CloneStrings() // caches keep them
 	tenant, shard, level := block.TenantName(), block.GetShard(), block.GetCompactionLevel()
 	added, err := u.fileBlock(index.KeyOf(id, tenant, shard), id, block)
 	if err != nil || !added || level >= queue.Levels {

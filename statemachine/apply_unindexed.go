@@ -120,19 +120,19 @@ func (u *update) hasBlock(tenant string, shard uint32, id ulid.ULID) (bool, erro
 // their places.
 func (u *update) indexBlocksOf(head *heads.Open) error {
 	u.indexed += len(head.Blocks)
+	var decoder metastorev1.BlockDecoder // the update's own may hold the block that is being added
 	for _, entry := range slices.Clone(head.Blocks) {
 		encoded, err := head.Read(entry.ID)
 		if err != nil {
 			return err
 		}
-		block, err := metastorev1.DecodeBlock(encoded)
+		block, err := decoder.Decode(encoded)
 		if err == nil {
 			err = metastorev1.ValidateBlock(block)
 		}
 		if err != nil {
 			return fmt.Errorf("unindexed block %s of tenant %q: %w", entry.ID, head.Tenant, err)
 		}
-		block.CloneStrings() // caches keep them
 		key := index.KeyOf(entry.ID, head.Tenant, head.Shard)
 		_, err = u.removeBlock(key, entry.ID)
 		if err != nil {

@@ -70,7 +70,7 @@ type groupState struct {
 }
 
 func newMemory(db *kv.DB, cache *Cache) *memory {
-	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{ShareStrings: true}}
+	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
 	m.incarnations.Store(&incarnations{})
 	m.settled.Store(&outbox.Settled{})
 	return m
@@ -131,7 +131,7 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 	switch {
 	case !committed:
 	case m.off:
-		m.blocks = &metastorev1.BlockDecoder{ShareStrings: true}
+		m.blocks = &metastorev1.BlockDecoder{}
 	default:
 		m.group = known
 		m.left.Store(&leftRanges{known.header.applied, known.ranges, len(known.moves) > 0})

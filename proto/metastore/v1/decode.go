@@ -1,9 +1,6 @@
 package metastorev1
 
-import (
-	"strings"
-	"sync"
-)
+import "sync"
 
 // DecodeBlock is UnmarshalVT into a new block with a tenth of its allocations: datasets,
 // lists and strings lie in one piece of memory each. Who keeps one string keeps all of
@@ -22,12 +19,18 @@ func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: dat
 // few MiB at most between calls, and is not safe for concurrent use.
 type BlockDecoder struct {
 	memory blockMemory
-	// ShareStrings makes the strings of each block of DecodeMore parts of one copy of the block, which saves an allocation
-	// for each. A string that is kept then keeps the whole copy: call CloneStrings first.
-	ShareStrings bool
+	// Seal has DecodeMore leave the datasets of most level-1 blocks encoded. Such a block is valid and encodes to the
+	// whole block, but only its scalar fields and its tenant can be read. Whole returns the rest.
+	Seal bool
 	// Of DecodeMore.
 	borrowed []*blockMemory
-	sources  map[*BlockMeta][]byte
+	sources  map[*BlockMeta]source
+}
+
+// source is what a block was decoded from.
+type source struct {
+	data   []byte
+	sealed bool
 }
 
 // Decode is UnmarshalVT.
@@ -39,41 +42,45 @@ func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 }
 
 // DecodeMore is Decode for blocks that are needed together: they are valid until Release.
-func (d *BlockDecoder) DecodeMore(data []byte) (*BlockMeta, error) {
+func (d *BlockDecoder) DecodeMore(data []byte) (block *BlockMeta, err error) {
+	var memory *blockMemory
 	if len(data) > reusedBytes {
-		return new(blockMemory).decode(data)
+		memory = new(blockMemory)
+	} else {
+		memory = spareMemory.Get().(*blockMemory)
+		d.borrowed = append(d.borrowed, memory)
 	}
-	memory := spareMemory.Get().(*blockMemory)
-	d.borrowed = append(d.borrowed, memory)
-	memory.whole = ""
-	if d.ShareStrings {
-		memory.whole = string(data)
+	if !d.Seal {
+		return memory.decode(data)
 	}
-	block, err := memory.decode(data)
-	if block == &memory.block {
-		if d.sources == nil {
-			d.sources = map[*BlockMeta][]byte{}
-		}
-		d.sources[block] = data
+	block, sealed := &memory.block, memory.seal(data)
+	if !sealed {
+		block, err = memory.decode(data)
 	}
+	if d.sources == nil {
+		d.sources = map[*BlockMeta]source{}
+	}
+	d.sources[block] = source{data, sealed}
 	return block, err
 }
 
-// Encode returns the encoding of a block that has not been changed. For most blocks of DecodeMore that is the data
-// which they were decoded from, and no copy.
+// Encode returns the encoding of a block that has not been changed. If DecodeMore made the block while Seal was set,
+// that is the data which it was decoded from, and no copy.
 func (d *BlockDecoder) Encode(block *BlockMeta) ([]byte, error) {
-	source, known := d.sources[block]
+	from, known := d.sources[block]
 	if known {
-		return source, nil
+		return from.data, nil
 	}
 	return block.MarshalVT()
 }
 
-// CloneStrings gives each string of the block's table memory of its own.
-func (b *BlockMeta) CloneStrings() {
-	for i, text := range b.GetStringTable() {
-		b.StringTable[i] = strings.Clone(text)
+// Whole returns a block with all its fields. That is the block itself, unless DecodeMore has sealed it.
+func (d *BlockDecoder) Whole(block *BlockMeta) (*BlockMeta, error) {
+	from := d.sources[block]
+	if !from.sealed {
+		return block, nil
 	}
+	return new(blockMemory).decode(from.data)
 }
 
 // Release lets any decoder use the memory of the blocks that DecodeMore returned.
@@ -102,6 +109,8 @@ type blockMemory struct {
 	table    []string
 	labels   []int32
 	contents []uint64
+	// rest holds the fields of a sealed block that stay encoded.
+	rest []byte
 }
 
 func (d *blockMemory) decode(data []byte) (*BlockMeta, error) {
@@ -126,9 +135,11 @@ const (
 	wireVarint = 0
 	wireBytes  = 2
 
-	blockID       = 2<<3 | wireBytes
-	blockDatasets = 10<<3 | wireBytes
-	blockStrings  = 11<<3 | wireBytes
+	blockID        = 2<<3 | wireBytes
+	blockTenant    = 3<<3 | wireVarint
+	blockCreatedBy = 8<<3 | wireVarint
+	blockDatasets  = 10<<3 | wireBytes
+	blockStrings   = 11<<3 | wireBytes
 
 	datasetContents = 5<<3 | wireBytes
 	datasetLabels   = 8<<3 | wireBytes
@@ -156,24 +167,8 @@ func (d *blockMemory) fill(data []byte) bool {
 	r := fieldReader{data: data}
 	for r.next() {
 		switch r.tag {
-		case 1<<3 | wireVarint:
-			b.FormatVersion = uint32(r.number)
 		case blockID:
 			b.Id = d.string(&r)
-		case 3<<3 | wireVarint:
-			b.Tenant = int32(r.number)
-		case 4<<3 | wireVarint:
-			b.Shard = uint32(r.number)
-		case 5<<3 | wireVarint:
-			b.CompactionLevel = uint32(r.number)
-		case 6<<3 | wireVarint:
-			b.MinTime = int64(r.number)
-		case 7<<3 | wireVarint:
-			b.MaxTime = int64(r.number)
-		case 8<<3 | wireVarint:
-			b.CreatedBy = int32(r.number)
-		case 9<<3 | wireVarint:
-			b.Size = r.number
 		case blockDatasets:
 			dataset := &d.datasets[len(b.Datasets)]
 			*dataset = Dataset{}
@@ -181,9 +176,36 @@ func (d *blockMemory) fill(data []byte) bool {
 			b.Datasets = append(b.Datasets, dataset)
 		case blockStrings:
 			b.StringTable = append(b.StringTable, d.string(&r))
-		case 12<<3 | wireVarint:
-			b.MetadataOffset = r.number
+		default:
+			b.setNumber(r.tag, r.number)
 		}
+	}
+	return true
+}
+
+// setNumber sets the numeric field of a tag. It reports false if there is no such field.
+func (b *BlockMeta) setNumber(tag byte, number uint64) bool {
+	switch tag {
+	case 1<<3 | wireVarint:
+		b.FormatVersion = uint32(number)
+	case blockTenant:
+		b.Tenant = int32(number)
+	case 4<<3 | wireVarint:
+		b.Shard = uint32(number)
+	case 5<<3 | wireVarint:
+		b.CompactionLevel = uint32(number)
+	case 6<<3 | wireVarint:
+		b.MinTime = int64(number)
+	case 7<<3 | wireVarint:
+		b.MaxTime = int64(number)
+	case blockCreatedBy:
+		b.CreatedBy = int32(number)
+	case 9<<3 | wireVarint:
+		b.Size = number
+	case 12<<3 | wireVarint:
+		b.MetadataOffset = number
+	default:
+		return false
 	}
 	return true
 }

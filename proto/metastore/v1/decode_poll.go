@@ -11,10 +11,27 @@ const (
 
 // DecodePoll is UnmarshalVT into an empty request, with blocks as DecodeBlock makes them.
 func DecodePoll(data []byte, request *PollCompactionJobsRequest) error {
+	return decodePoll(data, request, DecodeBlock)
+}
+
+// DecodeSealedPoll is DecodePoll for a server that passes the new blocks on. Most blocks of level 1 are valid and encode
+// to the whole block, but only their scalar fields and their tenant can be read.
+func DecodeSealedPoll(data []byte, request *PollCompactionJobsRequest) error {
+	return decodePoll(data, request, func(data []byte) (*BlockMeta, error) {
+		memory := new(blockMemory)
+		if memory.seal(data) {
+			return &memory.block, nil
+		}
+		memory.whole, memory.rest = string(data), nil
+		return memory.decode(data)
+	})
+}
+
+func decodePoll(data []byte, request *PollCompactionJobsRequest, decode func([]byte) (*BlockMeta, error)) error {
 	if apart.Decode(data, request, pollUpdates, func(data []byte) bool {
 		update := &CompactionJobStatusUpdate{}
 		request.StatusUpdates = append(request.StatusUpdates, update)
-		return apart.Decode(data, update, updateResult, update.decodeResult)
+		return apart.Decode(data, update, updateResult, func(data []byte) bool { return update.decodeResult(data, decode) })
 	}) {
 		return nil
 	}
@@ -22,13 +39,13 @@ func DecodePoll(data []byte, request *PollCompactionJobsRequest) error {
 	return request.UnmarshalVT(data)
 }
 
-func (x *CompactionJobStatusUpdate) decodeResult(data []byte) bool {
+func (x *CompactionJobStatusUpdate) decodeResult(data []byte, decode func([]byte) (*BlockMeta, error)) bool {
 	if x.CompactedBlocks == nil {
 		x.CompactedBlocks = &CompactedBlocks{}
 	}
 	result := x.CompactedBlocks
 	return apart.Decode(data, result, resultBlocks, func(data []byte) bool {
-		block, err := DecodeBlock(data)
+		block, err := decode(data)
 		result.NewBlocks = append(result.NewBlocks, block)
 		return err == nil
 	})

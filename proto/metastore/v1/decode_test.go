@@ -46,6 +46,7 @@ func FuzzDecodeBlock(f *testing.F) {
 	add([]byte{0x88, 0x00, 0x05}, []byte{0x0b}, []byte{0x0c}, []byte{0x00, 0x00})
 	var decoder metastorev1.BlockDecoder
 	f.Fuzz(func(t *testing.T, encoded []byte) {
+		checkSealing(t, encoded)
 		want := &metastorev1.BlockMeta{}
 		wantErr := want.UnmarshalVT(encoded)
 		for name, decode := range map[string]func([]byte) (*metastorev1.BlockMeta, error){"once": metastorev1.DecodeBlock, "again": decoder.Decode} {

@@ -62,7 +62,7 @@ func (c *call) unmarshal(data []byte, request proto.Message) error {
 				return nil
 			}
 		case *metastorev1.PollCompactionJobsRequest:
-			if metastorev1.DecodePoll(data, request) == nil {
+			if metastorev1.DecodeSealedPoll(data, request) == nil {
 				return nil
 			}
 			request.Reset()

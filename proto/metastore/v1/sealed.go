@@ -1,0 +1,151 @@
+package metastorev1
+
+import (
+	"encoding/binary"
+	"unicode/utf8"
+)
+
+// A block of level 1 passes through a poll, a decision and a transfer, and none of them reads its datasets. So such a
+// block is checked while it is encoded, and only its header is decoded. The result is called a sealed block.
+//
+// A sealed block has its scalar fields, and its strings up to those that they refer to. The datasets and the other
+// strings are among its unknown fields, so it still encodes to the whole block. Only a block that passes ValidateBlock
+// and CheckLimits is ever sealed. Sealing changes no result, so what is sealed may differ between releases.
+
+const (
+	sealedLevel = 1
+	// sealedBytes is too small for a block to exceed any bound of CheckLimits.
+	sealedBytes = 32 << 10
+)
+
+// seal reads a block as a sealed one. It reports false for a block that must be decoded whole.
+func (d *blockMemory) seal(data []byte) bool {
+	if len(data) > sealedBytes {
+		return false
+	}
+	d.block = BlockMeta{}
+	b := &d.block
+	d.table, d.rest = d.table[:0], room(d.rest, len(data))
+	// The block has so many strings, and refers to none above highest. The header refers to none above header.
+	var strings, highest, header uint64
+	for at := 0; at < len(data); {
+		tag, number, content, next := strictField(data, at)
+		switch {
+		case next < 0:
+			return false
+		case tag == blockDatasets:
+			refs, valid := highestRef(content)
+			if !valid || b.CompactionLevel != sealedLevel {
+				return false
+			}
+			highest, d.rest = max(highest, refs), append(d.rest, data[at:next]...)
+		case tag == blockStrings:
+			if len(content) > MaxTenantBytes || strings == 0 && len(content) > 0 || !utf8.Valid(content) {
+				return false
+			}
+			if strings <= header {
+				d.table = append(d.table, string(content))
+			} else {
+				d.rest = append(d.rest, data[at:next]...)
+			}
+			strings++
+		case tag == blockID:
+			b.Id = string(content)
+		case tag == blockTenant || tag == blockCreatedBy:
+			// The table must have all strings up to this one, and some may have been set aside already.
+			if number > header && strings > uint64(len(d.table)) {
+				return false
+			}
+			header = max(header, number)
+			b.setNumber(tag, number)
+		case !b.setNumber(tag, number):
+			return false
+		}
+		at = next
+	}
+	_, err := ParseID(b.Id)
+	if err != nil || b.CompactionLevel != sealedLevel || max(highest, header) >= strings {
+		return false
+	}
+	b.StringTable, b.unknownFields = d.table, d.rest
+	return true
+}
+
+// highestRef returns the highest string reference of an encoded dataset. It reports false for a dataset that is
+// malformed or unusual.
+func highestRef(data []byte) (highest uint64, valid bool) {
+	var labels, contents bool
+	for at := 0; at < len(data); {
+		tag, number, content, next := strictField(data, at)
+		switch {
+		case next < 0:
+			return 0, false
+		case tag == 1<<3|wireVarint || tag == 2<<3|wireVarint:
+			highest = max(highest, number)
+		case tag == 3<<3|wireVarint || tag == 4<<3|wireVarint || tag == 6<<3|wireVarint || tag == 9<<3|wireVarint:
+		case tag == datasetLabels && !labels:
+			refs, whole := highestLabel(content)
+			if !whole {
+				return 0, false
+			}
+			labels, highest = true, max(highest, refs)
+		case tag == datasetContents && !contents:
+			for contents = true; len(content) > 0; {
+				_, size := binary.Uvarint(content)
+				if size <= 0 {
+					return 0, false
+				}
+				content = content[size:]
+			}
+		default:
+			return 0, false
+		}
+		at = next
+	}
+	return highest, true
+}
+
+// highestLabel returns the highest reference in packed label sets, and whether they are an exact sequence of sets.
+func highestLabel(packed []byte) (highest uint64, whole bool) {
+	var left uint64 // references of the current set
+	for at := 0; at < len(packed); at++ {
+		number := uint64(packed[at])
+		if number >= 0x80 {
+			at++
+			if at == len(packed) || packed[at] >= 0x80 {
+				return 0, false // no sealed block has numbers of three bytes here
+			}
+			number = number&0x7f | uint64(packed[at])<<7
+		}
+		if left == 0 {
+			left = 2 * number
+		} else {
+			left, highest = left-1, max(highest, number)
+		}
+	}
+	return highest, left == 0
+}
+
+// strictField reads the field at a position, and returns the position behind it, or -1. Unlike fieldReader it refuses
+// numbers of more than 64 bits: they would be passed on, and other protobuf libraries refuse them.
+func strictField(data []byte, at int) (tag byte, number uint64, content []byte, next int) {
+	if at+1 >= len(data) {
+		return 0, 0, nil, -1
+	}
+	tag, number, next = data[at], uint64(data[at+1]), at+2
+	if number >= 0x80 {
+		var size int
+		number, size = binary.Uvarint(data[at+1:])
+		if size <= 0 {
+			return 0, 0, nil, -1
+		}
+		next = at + 1 + size
+	}
+	if tag&7 != wireBytes {
+		return tag, number, nil, next
+	}
+	if number > uint64(len(data)-next) {
+		return 0, 0, nil, -1
+	}
+	return tag, 0, data[next : next+int(number)], next + int(number)
+}
