@@ -23,10 +23,40 @@ import (
 // View shows one state of a group to the planner. Lists are read row by row,
 // as far as the planner goes. It must not be used after Inspect's function
 // returned.
-type View struct{ statemachine.View }
+type View struct {
+	statemachine.View
+	read *jobsRead
+}
+
+// jobsRead is what a view has read of jobs. One poll asks for the same job as a report, a plan and an assignment.
+type jobsRead struct {
+	states map[string]*raftlogv1.JobState
+	// totals is nil until it is read.
+	totals []jobs.Total
+}
+
+// jobsKept bounds the jobs that a view remembers.
+const jobsKept = 1024
+
+func (r *jobsRead) keep(state *raftlogv1.JobState) *raftlogv1.JobState {
+	if state != nil && len(r.states) < jobsKept {
+		r.states[state.GetJob().GetName()] = state
+	}
+	return state
+}
+
+// jobState returns a job, or nil if there is none of the name. The caller must not change it.
+func (v View) jobState(name string) (*raftlogv1.JobState, error) {
+	state := v.read.states[name]
+	if state != nil {
+		return state, nil
+	}
+	state, err := v.View.Jobs.Get(name)
+	return v.read.keep(state), err
+}
 
 // Of returns the view of a state.
-func Of(v statemachine.View) View { return View{v} }
+func Of(v statemachine.View) View { return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}} }
 
 var (
 	_ schedule.View       = View{}
@@ -168,7 +198,7 @@ func JobOf(state *raftlogv1.JobState) schedule.Job {
 
 // Job is for planning.
 func (v View) Job(name string) (schedule.Job, bool, error) {
-	state, err := v.View.Jobs.Get(name)
+	state, err := v.jobState(name)
 	if state == nil || err != nil {
 		return schedule.Job{}, false, err
 	}
@@ -185,7 +215,7 @@ func (v View) JobPlan(name string) (compaction.Job, error) {
 }
 
 func (v View) job(name string) (*raftlogv1.CompactionJob, error) {
-	state, err := v.View.Jobs.Get(name)
+	state, err := v.jobState(name)
 	if err == nil && state == nil {
 		err = fmt.Errorf("there is no job %.128q", name)
 	}
@@ -200,13 +230,16 @@ func (v View) Completed(name string) (uint64, bool, error) {
 
 // Jobs is for planning.
 func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) iter.Seq2[schedule.Job, error] {
-	totals, err := v.View.Jobs.Totals()
-	if err != nil {
-		return Failing[schedule.Job](err)
+	if v.read.totals == nil {
+		totals, err := v.View.Jobs.Totals()
+		if err != nil {
+			return Failing[schedule.Job](err)
+		}
+		v.read.totals = append([]jobs.Total{}, totals...)
 	}
 	inProgress := status == schedule.InProgress
 	// The totals spare most looks: few jobs have failed, and some levels have none.
-	if !slices.ContainsFunc(totals, func(t jobs.Total) bool {
+	if !slices.ContainsFunc(v.read.totals, func(t jobs.Total) bool {
 		return t.Level == level && t.InProgress == inProgress && t.Failures >= failuresMin
 	}) {
 		return func(func(schedule.Job, error) bool) {}
@@ -214,7 +247,7 @@ func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) ite
 	list := Settled(v, v.View.Jobs.List(level, inProgress, failuresMin), func(s *raftlogv1.JobState) (string, uint32) {
 		return s.GetJob().GetTenant(), s.GetJob().GetShard()
 	})
-	return Listed(list, JobOf)
+	return Listed(list, func(state *raftlogv1.JobState) schedule.Job { return JobOf(v.read.keep(state)) })
 }
 
 // JobsCount is for planning.

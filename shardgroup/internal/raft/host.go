@@ -163,8 +163,9 @@ func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error
 // left to compact comes after it has applied its log.
 const CompactAfter = 3 * time.Second
 
-// CompactPace is that of the store of states. A round of records writes out several tables in a row, most of them small.
-var CompactPace = compactions.Pace{Gather: 3 * time.Second, Rest: 20}
+// CompactPace is that of the store of states. Each merge rewrites the level below, and a busy node makes a round of
+// records every few seconds, so the tables of several rounds are merged together.
+var CompactPace = compactions.Pace{Gather: 15 * time.Second, Rest: 20}
 
 // raftQueueBytes bounds the entries that wait in one connection's queue, and in
 // that of a replica for what it receives; one message may exceed it. It must hold
