@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"syscall"
 
@@ -46,7 +47,12 @@ const (
 	exitPending = 3
 )
 
+// heapSampleBytes is how much is allocated between two samples of the heap profile. Go's default is a quarter of it, and
+// then the samples take more than 1 % of a busy server's CPU time.
+const heapSampleBytes = 2 << 20
+
 func main() {
+	runtime.MemProfileRate = heapSampleBytes
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// A second signal ends the process, should the first one take too long.
 	context.AfterFunc(ctx, stop)
