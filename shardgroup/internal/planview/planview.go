@@ -56,7 +56,9 @@ func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 }
 
 // Of returns the view of a state.
-func Of(v statemachine.View) View { return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}} }
+func Of(v statemachine.View) View {
+	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}}
+}
 
 var (
 	_ schedule.View       = View{}
