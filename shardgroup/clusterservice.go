@@ -50,6 +50,12 @@ func (s service) Found(ctx context.Context, request *nodev1.FoundRequest) (*node
 	if joined || founding != nil && proto.Equal(founding, request.GetMap()) {
 		return &nodev1.FoundResponse{}, nil
 	}
+	if request.GetNeedsFreeBucket() {
+		err := n.bucket.CheckFree(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
 	if err := n.member.Found(ctx, request.GetMap()); err != nil {
 		return nil, fault.ToStatus(err, clusterv1.DirectoryGroup)
 	}
@@ -114,7 +120,9 @@ func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) 
 	if err := c.Hear(request.GetReport()); err != nil {
 		return nil, fault.ToStatus(err, clusterv1.DirectoryGroup)
 	}
-	return &nodev1.HeartbeatResponse{MapVersion: s.node.cluster.Maps.Version(), Clock: c.Compare()}, nil
+	return &nodev1.HeartbeatResponse{
+		MapVersion: s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
+	}, nil
 }
 
 func (s service) ClusterState(ctx context.Context, _ *nodev1.ClusterStateRequest) (*nodev1.ClusterStateResponse, error) {

@@ -146,7 +146,11 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	x := f.start("x", at("c"))
+	// The new node stays unready, because the replicas of a node that lives are not made anew.
+	x, err := f.open("x", at("c"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	placeOf := func(m *clusterv1.RangeMap, id string) string {
 		for _, node := range m.GetNodes() {
 			if node.GetNodeId() == id {

@@ -146,7 +146,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 		return err
 	}
 	record := &clusterv1.Node{
-		NodeId: id.NodeID, RaftAddress: n.options.RaftAddress, ApiAddress: n.options.APIAddress, Zone: n.options.Zone,
+		NodeId: id.NodeID, RaftAddress: n.options.RaftAddress, ApiAddress: n.options.APIAddress, Ip: n.options.IP, Zone: n.options.Zone,
 		Boots: boots + 1, Version: n.options.Version, MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat,
 	}
 	n.cluster = cluster.New(cluster.Options{
@@ -273,6 +273,10 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
+// AwaitStop returns nil when the node can stop without taking the quorum from a group, or when waiting cannot help. The
+// node serves meanwhile, and must be closed afterwards. If the context ends first, the error says what it waited for.
+func (n *Node) AwaitStop(ctx context.Context) error { return n.member.AwaitStop(ctx) }
+
 // Drain gives the leadership of all groups away, before a stop: writers then wait
 // for a transfer, which takes milliseconds, and not for an election. It returns
 // when the node leads no group that has another voter, or an error that names the
@@ -305,7 +309,7 @@ func (n *Node) control(ctx context.Context) {
 	c := controller.New(g, controller.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, HeartbeatInterval: n.options.HeartbeatInterval, RTT: n.options.RTT,
 		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Health: &n.metrics.health,
-		Peers: n.peers, Placement: &n.adaptive,
+		Peers: n.peers, Placement: &n.adaptive, SilentBefore: n.member.Silences(),
 	}, n.log.Named("controller"))
 	n.controller.Store(c)
 	defer n.controller.CompareAndSwap(c, nil)

@@ -34,6 +34,9 @@ type Options struct {
 	RaftListenAddress string
 	// Where routers and other nodes reach this node's API; recorded in the directory.
 	APIAddress string
+	// IP is the address that the host names in RaftAddress and APIAddress stand for. Others use it until their
+	// nameservers have caught up. It may be empty.
+	IP string
 	// Failure domain of the node; recorded in the directory.
 	Zone string
 	// Of the build, for people; recorded in the directory.

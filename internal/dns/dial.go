@@ -21,30 +21,68 @@ const (
 // An earlier address may have passed to another node, where the connection would stay for ever. So a connection to such an
 // address is closed if the next successful lookup does not list the address.
 func (r *Resolver) DialNode(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
-	conn, unconfirmed, err := r.dial(ctx, dialer, address)
-	if tcp, ok := conn.(*net.TCPConn); ok && unconfirmed != nil {
-		host, _, _ := splitName(address)
+	host, _, named := splitName(address)
+	if !named {
+		return dialer.DialContext(ctx, "tcp", address)
+	}
+	for {
+		expected := r.expected(host)
+		conn, err := r.dialExpecting(ctx, dialer, address, expected)
+		if err == nil || ctx.Err() != nil || expected.current.Err() == nil {
+			return conn, err
+		}
+	}
+}
+
+// dialExpecting is one attempt of DialNode. It ends early if the node announces another address, because packets to the
+// old one may vanish without an error.
+func (r *Resolver) dialExpecting(ctx context.Context, dialer net.Dialer, address string, expected *expectation) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(expected.current, cancel)()
+	var first netip.Addr
+	if expected.holds() {
+		first = expected.ip
+	}
+	conn, unconfirmed, err := r.dial(ctx, dialer, address, first)
+	tcp, connected := conn.(*net.TCPConn)
+	host, _, _ := splitName(address)
+	switch {
+	case !connected:
+	case first.IsValid() && remoteIP(tcp) == first:
+		go r.confirmExpected(tcp, host, expected)
+	case unconfirmed != nil:
 		go r.confirm(tcp, host, unconfirmed)
 	}
 	return conn, err
+}
+
+func remoteIP(conn *net.TCPConn) netip.Addr {
+	remote, _ := conn.RemoteAddr().(*net.TCPAddr)
+	return remote.AddrPort().Addr().Unmap()
 }
 
 // HTTPDialer returns a DialContext for an http.Transport. The dialer's timeout starts after the lookup. Connections are never
 // closed because of a lookup, since the name of a cloud service lists other addresses each time.
 func (r *Resolver) HTTPDialer(dialer net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
-		conn, _, err := r.dial(ctx, dialer, address)
+		conn, _, err := r.dial(ctx, dialer, address, netip.Addr{})
 		return conn, err
 	}
 }
 
-func (r *Resolver) dial(ctx context.Context, dialer net.Dialer, address string) (conn net.Conn, unconfirmed *query, err error) {
+// dial connects to one of a host's addresses. If first is valid, it is tried before them.
+func (r *Resolver) dial(ctx context.Context, dialer net.Dialer, address string, first netip.Addr) (conn net.Conn, unconfirmed *query, err error) {
 	host, port, named := splitName(address)
 	if !named {
 		conn, err = dialer.DialContext(ctx, "tcp", address)
 		return conn, nil, err
 	}
 	ips, unconfirmed, err := r.resolve(ctx, host)
+	if first.IsValid() {
+		others := slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip == first })
+		ips, err = append([]netip.Addr{first}, others...), nil
+	}
 	if err != nil {
 		return nil, nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
@@ -117,8 +155,7 @@ func (r *Resolver) confirm(conn *net.TCPConn, host string, q *query) {
 		}
 		q, _ = r.start(host)
 	}
-	remote, ok := conn.RemoteAddr().(*net.TCPAddr)
-	if ok && !slices.Contains(q.addresses, remote.AddrPort().Addr().Unmap()) {
+	if !slices.Contains(q.addresses, remoteIP(conn)) {
 		_ = conn.Close() // its user connects again
 	}
 }

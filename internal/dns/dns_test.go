@@ -109,7 +109,7 @@ func TestConnectionToAnEarlierAddress(t *testing.T) {
 		if _, err := r.LookupNetIP(t.Context(), "ip", "a.test"); err != nil {
 			t.Fatal(err)
 		}
-		conn, unconfirmed, err := r.dial(t.Context(), net.Dialer{}, address)
+		conn, unconfirmed, err := r.dial(t.Context(), net.Dialer{}, address, netip.Addr{})
 		if err != nil || unconfirmed == nil {
 			t.Fatalf("with a silent nameserver: %v, pending lookup %v", err, unconfirmed)
 		}

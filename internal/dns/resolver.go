@@ -46,6 +46,7 @@ type name struct {
 	running  *query       // nil if no lookup is running
 	last     *query       // the last lookup that has ended; nil before the first
 	lastGood []netip.Addr // from the last lookup that succeeded
+	expected *expectation
 }
 
 // query is one lookup. Its results are set before done is closed.
@@ -115,18 +116,24 @@ func (r *Resolver) resolve(ctx context.Context, host string) (addresses []netip.
 func (r *Resolver) start(host string) (*query, name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	n := r.names[host]
-	if n == nil {
-		r.makeRoom()
-		n = &name{}
-		r.names[host] = n
-	}
-	n.used = time.Now()
+	n := r.name(host)
 	if n.running == nil {
 		n.running = &query{started: n.used, done: make(chan struct{})}
 		go r.run(host, n, n.running)
 	}
 	return n.running, *n
+}
+
+// name returns what is known of a host, and marks it as used. The caller holds the mutex.
+func (r *Resolver) name(host string) *name {
+	n := r.names[host]
+	if n == nil {
+		r.makeRoom()
+		n = &name{expected: newExpectation(netip.Addr{}, time.Time{})}
+		r.names[host] = n
+	}
+	n.used = time.Now()
+	return n
 }
 
 // makeRoom forgets a name if there are too many. The caller holds the mutex.

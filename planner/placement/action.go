@@ -24,6 +24,8 @@ const (
 	ActivateGroup
 	// RemoveNode makes a node REMOVED.
 	RemoveNode
+	// GiveUpNode makes a node LOST.
+	GiveUpNode
 )
 
 // Changes of a Raft group, for which the node and ConfigID are given.
@@ -40,6 +42,7 @@ const (
 
 var kinds = map[Kind]string{
 	AddReplica: "add replica", SetRole: "set role", RemoveReplica: "remove replica", ActivateGroup: "activate group", RemoveNode: "remove node",
+	GiveUpNode:     "give up node",
 	RaftAddLearner: "raft add learner", RaftPromote: "raft promote", RaftRemove: "raft remove", TransferLeader: "transfer leader",
 }
 

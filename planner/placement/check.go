@@ -195,7 +195,11 @@ func (v *verdict) retire(w, after *world, n *node) {
 		case then == 0:
 			why := after.noTarget(after.groups[i])[len(noTarget):]
 			nowhere[why] = append(nowhere[why], g.id)
-		case v.changeable(g, r, lost) && then < now:
+		case !v.changeable(g, r, lost) || then >= now:
+		case !lost && g.id == DirectoryGroup && w.settings.GetDirectoryReplicas() == 0 && then >= max(3, Factor(w.settings, 0)):
+			// Nobody asked for the voters beyond those of a data group: the directory grew by itself.
+			v.step("the directory has %d voters instead of %d, until there are more nodes again", then, now)
+		default:
 			fewer[[2]int{now, then}] = append(fewer[[2]int{now, then}], g.id)
 		}
 	}

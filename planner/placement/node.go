@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -16,10 +17,12 @@ type node struct {
 	state  clusterv1.NodeState
 	zone   string
 	report *nodev1.NodeReport
-	// Since the last report, or since the controller began.
+	// Since the last report, as far as this controller and the one before know.
 	silent time.Duration
 	// Heard of lately; silent for so long that it will not come back.
 	alive, dead bool
+	// An empty node has taken its address, so its data is gone.
+	replaced bool
 	// One of its replicas runs, but does not answer its leader.
 	cutOff bool
 	// Reports for long enough to be given leaders for balance.
@@ -35,7 +38,7 @@ type node struct {
 	arrivingLoad, arrivingStreams int
 }
 
-func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration) *node {
+func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration, replaced bool) *node {
 	n := &node{id: row.GetNodeId(), state: row.StateOrUp(), zone: row.GetZone()}
 	if n.zone == "" {
 		// No zone has a name with this byte.
@@ -46,7 +49,11 @@ func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration
 	heard = heard && view.Report != nil
 	n.silent = max(0, p.Now.Sub(max(view.LastHeard, p.Since)))
 	n.alive = heard && p.Now.Sub(view.LastHeard) <= c.AliveWithin
-	n.dead = !n.alive && n.silent >= repairAfter
+	if !heard {
+		n.silent += p.SilentBefore[n.id]
+	}
+	n.replaced = replaced && !n.alive
+	n.dead = !n.alive && n.silent >= repairAfter || n.replaced && repairAfter != math.MaxInt64
 	// The wait is for nodes that come and go. A node that has reported ever since it joined has not done that.
 	fresh := row.GetJoinedAt() != 0 && view.HeardSince.Sub(planner.Time(row.GetJoinedAt())).Abs() <= 2*c.AliveWithin
 	n.seasoned = n.alive && (view.HeardSince == 0 || fresh || p.Now.Sub(view.HeardSince) >= c.Seasoned)
@@ -113,6 +120,8 @@ func (n *node) trouble() string {
 	switch {
 	case n.gone():
 		return fmt.Sprintf("node %s is %s", n.id, stateName(n.state))
+	case n.dead && n.replaced:
+		return fmt.Sprintf("an empty node has taken the place of node %s", n.id)
 	case n.dead:
 		return fmt.Sprintf("node %s is silent for %v", n.id, rounded(n.silent))
 	}

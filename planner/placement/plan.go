@@ -69,8 +69,17 @@ func newWorld(p Picture, c Config) *world {
 		byID: map[string]*node{}, busy: map[uint64]bool{}, open: map[string]bool{},
 	}
 	reports := map[uint64]map[uint64]*nodev1.GroupReplica{}
+	replaced := map[string]bool{}
 	for _, row := range p.Map.GetNodes() {
-		n := newNode(row, p, c, w.settings.RepairAfterOrDefault())
+		if row.Gone() {
+			continue
+		}
+		for _, other := range p.Map.Replaced(row) {
+			replaced[other.GetNodeId()] = true
+		}
+	}
+	for _, row := range p.Map.GetNodes() {
+		n := newNode(row, p, c, w.settings.RepairAfterOrDefault(), replaced[row.GetNodeId()])
 		w.nodes = append(w.nodes, n)
 		w.byID[n.id] = n
 		for _, r := range n.report.GetReplicas() {
@@ -173,17 +182,21 @@ func (w *world) raft(kind Kind, g *group, r *replica, format string, args ...any
 	w.act(Action{Kind: kind, Group: g.id, Replica: r.id, Node: r.nodeID, ConfigID: g.members.GetConfigId()}, format, args...)
 }
 
-// removeNodes ends what a decommission or a loss began.
+// removeNodes ends what a decommission, a loss or a replacement began.
 func (w stepper) removeNodes() {
 	if !w.settled {
 		return
 	}
 	for _, n := range w.nodes {
-		if n.state != clusterv1.NodeState_NODE_STATE_DECOMMISSIONING && n.state != clusterv1.NodeState_NODE_STATE_LOST {
-			continue
-		}
-		if !slices.ContainsFunc(w.groups, func(g *group) bool { return g.occupied(n.id) }) {
+		leaves := n.state == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING || n.state == clusterv1.NodeState_NODE_STATE_LOST
+		switch {
+		case !leaves && !(n.replaced && n.dead):
+		case slices.ContainsFunc(w.groups, func(g *group) bool { return g.occupied(n.id) }):
+		case leaves:
 			w.act(Action{Kind: RemoveNode, Node: n.id}, "it is %s and has no replica any more", stateName(n.state))
+		default:
+			// LOST is for ever, so it waits until no group could need the node's data.
+			w.act(Action{Kind: GiveUpNode, Node: n.id}, "an empty node has taken its place, and it has no replica any more")
 		}
 	}
 }
@@ -197,6 +210,8 @@ type Picture struct {
 	Now   planner.Time
 	// Since when the controller gathers reports: silence counts from there on.
 	Since planner.Time
+	// How long nodes had been silent before Since, by node id. It counts until a node is heard of.
+	SilentBefore map[string]time.Duration
 	// Groups between which a range moves.
 	Moving map[uint64]bool
 	// The last one; nil for none.

@@ -1,6 +1,7 @@
 package placement_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -16,7 +17,7 @@ import (
 var rewrite = flag.Bool("rewrite", false, "write what the scripts print into them")
 
 // TestScripts runs testdata/*.txt: paragraphs of a drawing, commands, "----", and
-// what they print. Commands: plan; check NODE STATE; choose; spreading. The drawing's lines
+// what they print. Commands: plan; check NODE STATE; choose; spreading; stop NODE. The drawing's lines
 // come first, and hold for the paragraph only.
 func TestScripts(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txt")
@@ -48,7 +49,7 @@ func runScript(content string) string {
 		var lines, commands []string
 		for line := range strings.SplitSeq(input, "\n") {
 			switch word, _, _ := strings.Cut(line, " "); word {
-			case "plan", "check", "choose", "spreading":
+			case "plan", "check", "choose", "spreading", "stop":
 				commands = append(commands, line)
 			default:
 				lines = append(lines, line)
@@ -94,6 +95,8 @@ func runCommands(lines string, commands []string) string {
 		case "spreading":
 			left, blocked := placement.Spreading(d.Picture, placement.Defaults())
 			fmt.Fprintf(&b, "left: %q, blocked: %q\n", left, blocked)
+		case "stop":
+			fmt.Fprintln(&b, cmp.Or(placement.StopObstacle(d.Picture, placement.Defaults(), words[1]), "it may stop"))
 		case "choose":
 			nodes, err := placement.ChooseNodes(d.Picture, placement.Defaults())
 			fmt.Fprintln(&b, nodes, err)

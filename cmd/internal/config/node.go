@@ -17,10 +17,16 @@ type Node struct {
 	RaftAddress string
 	// How others reach that; empty for RaftAddress itself. See RaftAdvertised.
 	RaftAdvertiseAddress string
+	// The IP address that the advertised host names stand for; may be empty.
+	AdvertiseIP string
 	// Failure domain; empty for none.
 	Zone string
 	// A node that was removed joins as a new one if it is started this long afterwards; 0 for never.
 	RejoinAfter time.Duration
+	// A node that was removed joins as a new one if this file does not exist. The process creates it once it is ready.
+	RejoinUnless string
+	// How long a node that is told to stop waits for that to be safe.
+	QuorumWait time.Duration
 	// Where the object store is.
 	Objects
 	// Pebble's block cache, shared by all groups of the node; 0 means automatic, here and
@@ -120,6 +126,20 @@ func (n *Node) cluster() settings {
 			(*text)(&n.RaftAddress), raftAddress(n)},
 		{"raft.advertise-address", "HOST:PORT", "how other nodes reach -raft.address, if under another address",
 			(*text)(&n.RaftAdvertiseAddress), optional(&n.RaftAdvertiseAddress, dialAddress)},
+		{"node.advertise-ip", "IP", "the address that the advertised host names stand for; others use it until their nameservers have caught up",
+			(*text)(&n.AdvertiseIP), optional(&n.AdvertiseIP, ipAddress)},
+	}
+}
+
+// leaving is how a node stops, and how it comes back after it was removed.
+func (n *Node) leaving() settings {
+	return settings{
+		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; 0: end the process",
+			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
+		{"rejoin-unless", "FILE", "if the cluster removed this node and this file does not exist, join as a new node at once; the process creates the file when it is ready",
+			(*text)(&n.RejoinUnless), nil},
+		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, serve on for up to this long while stopping would take the quorum from a group",
+			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},
 	}
 }
 

@@ -30,6 +30,8 @@ type Process struct {
 	LogFormat string
 	// How long a stop may take before it is forced.
 	ShutdownTimeout time.Duration
+	// How long the process serves on after it is told to stop.
+	ShutdownDelay time.Duration
 }
 
 // TLS names the files that connections are secured with, inwards and outwards.
@@ -93,6 +95,8 @@ func (p *Process) process() settings {
 			oneOf(&p.LogLevel, "debug", "info", "warn", "error"), nil},
 		{"log.format", "FORMAT", "format of the log: console or json",
 			oneOf(&p.LogFormat, "console", "json"), nil},
+		{"shutdown.delay", "DURATION", "after SIGTERM, serve on for this long, so that load balancers can take the process out first",
+			(*duration)(&p.ShutdownDelay), between(&p.ShutdownDelay, 0, time.Hour)},
 		{"shutdown.timeout", "DURATION", "how long a stop may take before it is forced",
 			(*duration)(&p.ShutdownTimeout), between(&p.ShutdownTimeout, time.Millisecond, time.Hour)},
 	}

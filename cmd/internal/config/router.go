@@ -46,8 +46,7 @@ func (s *Server) joining() settings {
 		row.check = both(filledList(&s.Join), eachDialled(&s.Join))
 	}
 	if s.Command == CommandNode {
-		return settings{row, {"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; 0: end the process",
-			(*duration)(&s.RejoinAfter), between(&s.RejoinAfter, 0, 30*24*time.Hour)}}
+		return append(settings{row}, s.leaving()...)
 	}
 	return settings{row}
 }

@@ -69,6 +69,9 @@ func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64
 		dns.Default.Prefetch(node.GetApiAddress())
 		if s.node != nil {
 			dns.Default.Prefetch(node.GetRaftAddress())
+		} else {
+			// A node does this in its address book, which hears of a start before the map does.
+			dns.Default.Expect(node.GetIp(), node.GetApiAddress())
 		}
 	}
 	return boots

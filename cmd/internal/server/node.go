@@ -26,6 +26,8 @@ type clusterNode interface {
 	Ready() error
 	// ClockFault says what is wrong with the clock of a node that can serve; nil for nothing.
 	ClockFault() error
+	// AwaitStop returns nil once the node can stop without taking the quorum from a group.
+	AwaitStop(ctx context.Context) error
 	// Drain gives leaders away, as far as the context lets it.
 	Drain(ctx context.Context) error
 	// Failed tells of a fault after which the process must exit.
@@ -90,7 +92,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 	}
 	return shardgroup.Options{
 		DataDir: s.settings.DataDir, RaftAddress: s.settings.RaftAdvertised(), RaftListenAddress: s.settings.RaftAddress,
-		APIAddress: s.ports.nodeAdvertised, Zone: s.settings.Zone, Version: build.Read().Version,
+		APIAddress: s.ports.nodeAdvertised, IP: s.settings.AdvertiseIP, Zone: s.settings.Zone, Version: build.Read().Version,
 		Found: s.settings.Command == config.CommandServe, Join: s.settings.Join, Resolve: s.pool.Resolve, Transport: raft,
 		Peers: s.pool.Client, NamedPeers: s.pool.NamedClient,
 		Disk: diskOptions(s.settings.Disk), ObjectsUnset: !s.settings.ObjectsChosen(),

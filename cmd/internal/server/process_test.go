@@ -263,6 +263,8 @@ type brokenNode struct {
 	ready  error
 	closed bool
 	drains int
+	// mayStop ends AwaitStop, and waits is closed when that has begun.
+	mayStop, waits chan struct{}
 }
 
 func (n *brokenNode) Service() nodev1.NodeServiceServer                      { return n }
@@ -275,6 +277,16 @@ func (n *brokenNode) ID() string                                             { r
 func (n *brokenNode) ServerOptions() []grpc.ServerOption                     { return nil }
 func (n *brokenNode) RecoverDeadLetters(objects.Bucket, time.Duration) error { return nil }
 func (n *brokenNode) Close() error                                           { n.closed = true; return nil }
+
+func (n *brokenNode) AwaitStop(ctx context.Context) error {
+	close(n.waits)
+	select {
+	case <-n.mayStop:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
 
 func startBroken(t *testing.T, node *brokenNode) *server {
 	t.Helper()

@@ -46,7 +46,7 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 			return nil
 		}
 		w.greeted = true
-		return s.greetReady(stdout)
+		return errors.Join(markServed(s.settings), s.greetReady(stdout))
 	}
 	if w.said.IsZero() {
 		w.said = now // what takes a moment is not worth a line

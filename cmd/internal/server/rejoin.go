@@ -1,6 +1,10 @@
 package server
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
 	"time"
 
 	"go.uber.org/zap"
@@ -10,12 +14,13 @@ import (
 )
 
 // rejoins makes the data directory of a node that was removed ready for a new one, if the
-// settings say so and the removal was long enough ago. A process that is about to be shut
-// down for good, after its node was decommissioned, may be started once more: it must not
-// join again.
+// settings say so. A process that is about to be shut down for good, after its node was
+// decommissioned, may be started once more, and must not join again. Either the time since
+// the removal tells such a start from a later one, or a file that lives as long as the pod.
 func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logger) (bool, error) {
 	at, known := shardgroup.RemovedAt(refusal)
 	switch {
+	case settings.RejoinUnless != "" && isMissing(settings.RejoinUnless):
 	case settings.RejoinAfter <= 0:
 		return false, nil
 	case !known:
@@ -33,4 +38,21 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 	log.Info("this node was removed: its data is set aside, and it joins as a new one. Delete the folder when nobody needs it",
 		zap.Time("removed", at), zap.String("folder", aside))
 	return true, nil
+}
+
+func isMissing(file string) bool {
+	_, err := os.Stat(file)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// markServed creates the file of -rejoin-unless.
+func markServed(settings config.Server) error {
+	if settings.RejoinUnless == "" {
+		return nil
+	}
+	err := os.WriteFile(settings.RejoinUnless, nil, 0o600)
+	if err != nil {
+		return fmt.Errorf("-rejoin-unless must name a file that the process can create: %w", err)
+	}
+	return nil
 }

@@ -205,9 +205,11 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 	look := time.NewTimer(lookInterval)
 	defer look.Stop()
 	watch := readyWatch{server: s}
+	mayStop, cancel := s.awaitStop(ctx)
+	defer cancel()
 	for {
 		select {
-		case <-ctx.Done():
+		case <-mayStop:
 			s.log.Info("stopping", zap.Duration("at_most", s.settings.ShutdownTimeout))
 			return nil
 		case err := <-failed:

@@ -11,6 +11,35 @@ import (
 	"go.uber.org/zap"
 )
 
+// awaitStop returns a channel that is closed when the context has ended and the process may stop. The process serves
+// until then. The function gives up waiting.
+func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	mayStop := make(chan struct{})
+	forget := context.AfterFunc(told, func() {
+		defer close(mayStop)
+		select {
+		case <-time.After(s.settings.ShutdownDelay):
+		case <-ctx.Done():
+		}
+		if s.node == nil || s.settings.QuorumWait == 0 {
+			return
+		}
+		limited, cancel := context.WithTimeout(ctx, s.settings.QuorumWait)
+		defer cancel()
+		err := s.node.AwaitStop(limited)
+		if err != nil && ctx.Err() == nil {
+			s.log.Error("the node stops although that is not safe, because -shutdown.wait-for-quorum is over", zap.Error(err))
+		}
+	})
+	return mayStop, func() {
+		cancel()
+		if !forget() {
+			<-mayStop
+		}
+	}
+}
+
 // stop undoes the start, as far as it came, in reverse order: no new clients,
 // leaders away, calls in progress, router, node, listeners. It is forced after
 // the timeout, of which each part may take its share.

@@ -16,6 +16,7 @@
 // reads=acme/blocks/900/1200/7: of the 1.2 processors that reads keep busy, blocks for acme take 0.9; 7 were refused.
 // stopped=2:7 is a replica that has stopped at entry 7, damaged=2 one that runs on, again=2 not the first on its node.
 // silent=2:30s is a replica that has not answered its leader for 30 seconds.
+// A node may be asking to stop, be silent since before=1m under the last controller, or have come back after another one replaces= it.
 // A group has a million blocks, unless it is small.
 // weight=20/5 is what a group's replicas, and its leader, weigh more; in a cluster that is unsteady this is about to change.
 // A cluster's backup= is so old, failed or full; a node may have its folder unmounted.

@@ -30,7 +30,7 @@ type Drawing struct {
 // Read reads lines; empty ones, and those that begin with #, are skipped.
 func Read(text string) (*Drawing, error) {
 	d := &Drawing{Picture: placement.Picture{
-		Now: Now, Since: Now.Add(-24 * time.Hour), Nodes: map[string]placement.NodeView{},
+		Now: Now, Since: Now.Add(-24 * time.Hour), Nodes: map[string]placement.NodeView{}, SilentBefore: map[string]time.Duration{},
 		Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextReplicaId: 1000, ActiveVersion: 1, Settings: &clusterv1.Settings{}}},
 	}}
 	for line := range strings.SplitSeq(text, "\n") {
@@ -172,6 +172,14 @@ func (d *Drawing) node(id string, words []string) error {
 			}
 		case "stopping":
 			view.Report.Stopping = true
+		case "asking": // to stop
+			view.Report.WantsToStop = true
+		case "before": // silent under the last controller
+			d.SilentBefore[id] = span(value)
+		case "replaces":
+			row.Replaces = []*clusterv1.ReplacedNode{{NodeId: value}}
+		case "back": // in a later start than the one that was replaced
+			row.Boots++
 		case "never": // heard of
 			never = true
 		case "keeps":

@@ -399,7 +399,7 @@ func (x Operation_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Operation_Kind.Descriptor instead.
 func (Operation_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{6, 0}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type Operation_State int32
@@ -461,7 +461,7 @@ func (x Operation_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Operation_State.Descriptor instead.
 func (Operation_State) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{6, 1}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{7, 1}
 }
 
 type RouteError_Reason int32
@@ -528,7 +528,7 @@ func (x RouteError_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouteError_Reason.Descriptor instead.
 func (RouteError_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{12, 0}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{13, 0}
 }
 
 // Cluster is the directory's root record. All ids are monotone and never reused.
@@ -898,8 +898,13 @@ type Node struct {
 	// Unix nanoseconds, of the proposer.
 	JoinedAt int64 `protobuf:"varint,10,opt,name=joined_at,json=joinedAt,proto3" json:"joined_at,omitempty"`
 	// Who wanted the state, and why; for people.
-	StateReason   string `protobuf:"bytes,11,opt,name=state_reason,json=stateReason,proto3" json:"state_reason,omitempty"`
-	StateSince    int64  `protobuf:"varint,12,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
+	StateReason string `protobuf:"bytes,11,opt,name=state_reason,json=stateReason,proto3" json:"state_reason,omitempty"`
+	StateSince  int64  `protobuf:"varint,12,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
+	// The IP address that the host names of this start's addresses stand for. It may be empty. Others use it until their
+	// nameservers have caught up.
+	Ip string `protobuf:"bytes,13,opt,name=ip,proto3" json:"ip,omitempty"`
+	// The nodes whose address this one took when it came with an empty data directory.
+	Replaces      []*ReplacedNode `protobuf:"bytes,14,rep,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1018,6 +1023,73 @@ func (x *Node) GetStateSince() int64 {
 	return 0
 }
 
+func (x *Node) GetIp() string {
+	if x != nil {
+		return x.Ip
+	}
+	return ""
+}
+
+func (x *Node) GetReplaces() []*ReplacedNode {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
+}
+
+// ReplacedNode is the last start of a node whose place another one has taken.
+type ReplacedNode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Boots         uint64                 `protobuf:"varint,2,opt,name=boots,proto3" json:"boots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplacedNode) Reset() {
+	*x = ReplacedNode{}
+	mi := &file_cluster_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplacedNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplacedNode) ProtoMessage() {}
+
+func (x *ReplacedNode) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplacedNode.ProtoReflect.Descriptor instead.
+func (*ReplacedNode) Descriptor() ([]byte, []int) {
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReplacedNode) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *ReplacedNode) GetBoots() uint64 {
+	if x != nil {
+		return x.Boots
+	}
+	return 0
+}
+
 // Replica is a group's copy on a node.
 type Replica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1030,7 +1102,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[3]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1114,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[3]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1127,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Replica) GetReplicaId() uint64 {
@@ -1099,7 +1171,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[4]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1183,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[4]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1196,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Group) GetGroupId() uint64 {
@@ -1191,7 +1263,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[5]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1275,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[5]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1288,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Range) GetRangeId() uint64 {
@@ -1303,7 +1375,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[6]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1387,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[6]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1400,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Operation) GetOperationId() uint64 {
@@ -1458,7 +1530,7 @@ type MoveProgress struct {
 
 func (x *MoveProgress) Reset() {
 	*x = MoveProgress{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[7]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1542,7 @@ func (x *MoveProgress) String() string {
 func (*MoveProgress) ProtoMessage() {}
 
 func (x *MoveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[7]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1555,7 @@ func (x *MoveProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveProgress.ProtoReflect.Descriptor instead.
 func (*MoveProgress) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MoveProgress) GetPhase() string {
@@ -1558,7 +1630,7 @@ type RangeRef struct {
 
 func (x *RangeRef) Reset() {
 	*x = RangeRef{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[8]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1642,7 @@ func (x *RangeRef) String() string {
 func (*RangeRef) ProtoMessage() {}
 
 func (x *RangeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[8]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1655,7 @@ func (x *RangeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeRef.ProtoReflect.Descriptor instead.
 func (*RangeRef) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RangeRef) GetKeyspace() Keyspace {
@@ -1630,7 +1702,7 @@ type RangeMap struct {
 
 func (x *RangeMap) Reset() {
 	*x = RangeMap{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[9]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1714,7 @@ func (x *RangeMap) String() string {
 func (*RangeMap) ProtoMessage() {}
 
 func (x *RangeMap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[9]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1727,7 @@ func (x *RangeMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeMap.ProtoReflect.Descriptor instead.
 func (*RangeMap) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RangeMap) GetCluster() *Cluster {
@@ -1700,7 +1772,7 @@ type MapUpdate struct {
 
 func (x *MapUpdate) Reset() {
 	*x = MapUpdate{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[10]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1784,7 @@ func (x *MapUpdate) String() string {
 func (*MapUpdate) ProtoMessage() {}
 
 func (x *MapUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[10]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1797,7 @@ func (x *MapUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapUpdate.ProtoReflect.Descriptor instead.
 func (*MapUpdate) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MapUpdate) GetUpdate() isMapUpdate_Update {
@@ -1791,7 +1863,7 @@ type MapDelta struct {
 
 func (x *MapDelta) Reset() {
 	*x = MapDelta{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[11]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +1875,7 @@ func (x *MapDelta) String() string {
 func (*MapDelta) ProtoMessage() {}
 
 func (x *MapDelta) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[11]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +1888,7 @@ func (x *MapDelta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapDelta.ProtoReflect.Descriptor instead.
 func (*MapDelta) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MapDelta) GetFromVersion() uint64 {
@@ -1891,7 +1963,7 @@ type RouteError struct {
 
 func (x *RouteError) Reset() {
 	*x = RouteError{}
-	mi := &file_cluster_v1_cluster_proto_msgTypes[12]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1903,7 +1975,7 @@ func (x *RouteError) String() string {
 func (*RouteError) ProtoMessage() {}
 
 func (x *RouteError) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_cluster_proto_msgTypes[12]
+	mi := &file_cluster_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1916,7 +1988,7 @@ func (x *RouteError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteError.ProtoReflect.Descriptor instead.
 func (*RouteError) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_cluster_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RouteError) GetReason() RouteError_Reason {
@@ -1991,7 +2063,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"backupKeep\x12#\n" +
 	"\rcompare_every\x18\r \x01(\x03R\fcompareEvery\x12!\n" +
 	"\fjob_segments\x18\x0e \x01(\rR\vjobSegments\x12\x1b\n" +
-	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\"\xfa\x02\n" +
+	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +
@@ -2009,7 +2081,12 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	" \x01(\x03R\bjoinedAt\x12!\n" +
 	"\fstate_reason\x18\v \x01(\tR\vstateReason\x12\x1f\n" +
 	"\vstate_since\x18\f \x01(\x03R\n" +
-	"stateSince\"u\n" +
+	"stateSince\x12\x0e\n" +
+	"\x02ip\x18\r \x01(\tR\x02ip\x12;\n" +
+	"\breplaces\x18\x0e \x03(\v2\x1f.skerry.cluster.v1.ReplacedNodeR\breplaces\"=\n" +
+	"\fReplacedNode\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
+	"\x05boots\x18\x02 \x01(\x04R\x05boots\"u\n" +
 	"\aReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\x04R\treplicaId\x12\x17\n" +
@@ -2158,7 +2235,7 @@ func file_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_cluster_v1_cluster_proto_goTypes = []any{
 	(Keyspace)(0),          // 0: skerry.cluster.v1.Keyspace
 	(HashFunction)(0),      // 1: skerry.cluster.v1.HashFunction
@@ -2172,57 +2249,59 @@ var file_cluster_v1_cluster_proto_goTypes = []any{
 	(*Cluster)(nil),        // 9: skerry.cluster.v1.Cluster
 	(*Settings)(nil),       // 10: skerry.cluster.v1.Settings
 	(*Node)(nil),           // 11: skerry.cluster.v1.Node
-	(*Replica)(nil),        // 12: skerry.cluster.v1.Replica
-	(*Group)(nil),          // 13: skerry.cluster.v1.Group
-	(*Range)(nil),          // 14: skerry.cluster.v1.Range
-	(*Operation)(nil),      // 15: skerry.cluster.v1.Operation
-	(*MoveProgress)(nil),   // 16: skerry.cluster.v1.MoveProgress
-	(*RangeRef)(nil),       // 17: skerry.cluster.v1.RangeRef
-	(*RangeMap)(nil),       // 18: skerry.cluster.v1.RangeMap
-	(*MapUpdate)(nil),      // 19: skerry.cluster.v1.MapUpdate
-	(*MapDelta)(nil),       // 20: skerry.cluster.v1.MapDelta
-	(*RouteError)(nil),     // 21: skerry.cluster.v1.RouteError
-	(*BackupRecord)(nil),   // 22: skerry.cluster.v1.BackupRecord
-	(*Restoration)(nil),    // 23: skerry.cluster.v1.Restoration
-	(*Comparison)(nil),     // 24: skerry.cluster.v1.Comparison
+	(*ReplacedNode)(nil),   // 12: skerry.cluster.v1.ReplacedNode
+	(*Replica)(nil),        // 13: skerry.cluster.v1.Replica
+	(*Group)(nil),          // 14: skerry.cluster.v1.Group
+	(*Range)(nil),          // 15: skerry.cluster.v1.Range
+	(*Operation)(nil),      // 16: skerry.cluster.v1.Operation
+	(*MoveProgress)(nil),   // 17: skerry.cluster.v1.MoveProgress
+	(*RangeRef)(nil),       // 18: skerry.cluster.v1.RangeRef
+	(*RangeMap)(nil),       // 19: skerry.cluster.v1.RangeMap
+	(*MapUpdate)(nil),      // 20: skerry.cluster.v1.MapUpdate
+	(*MapDelta)(nil),       // 21: skerry.cluster.v1.MapDelta
+	(*RouteError)(nil),     // 22: skerry.cluster.v1.RouteError
+	(*BackupRecord)(nil),   // 23: skerry.cluster.v1.BackupRecord
+	(*Restoration)(nil),    // 24: skerry.cluster.v1.Restoration
+	(*Comparison)(nil),     // 25: skerry.cluster.v1.Comparison
 }
 var file_cluster_v1_cluster_proto_depIdxs = []int32{
 	1,  // 0: skerry.cluster.v1.Cluster.hash_function:type_name -> skerry.cluster.v1.HashFunction
 	10, // 1: skerry.cluster.v1.Cluster.settings:type_name -> skerry.cluster.v1.Settings
-	22, // 2: skerry.cluster.v1.Cluster.backup:type_name -> skerry.cluster.v1.BackupRecord
-	23, // 3: skerry.cluster.v1.Cluster.restoration:type_name -> skerry.cluster.v1.Restoration
+	23, // 2: skerry.cluster.v1.Cluster.backup:type_name -> skerry.cluster.v1.BackupRecord
+	24, // 3: skerry.cluster.v1.Cluster.restoration:type_name -> skerry.cluster.v1.Restoration
 	2,  // 4: skerry.cluster.v1.Settings.rebalance:type_name -> skerry.cluster.v1.RebalanceMode
 	3,  // 5: skerry.cluster.v1.Node.state:type_name -> skerry.cluster.v1.NodeState
-	5,  // 6: skerry.cluster.v1.Replica.role:type_name -> skerry.cluster.v1.ReplicaRole
-	4,  // 7: skerry.cluster.v1.Group.state:type_name -> skerry.cluster.v1.GroupState
-	12, // 8: skerry.cluster.v1.Group.replicas:type_name -> skerry.cluster.v1.Replica
-	12, // 9: skerry.cluster.v1.Group.founders:type_name -> skerry.cluster.v1.Replica
-	24, // 10: skerry.cluster.v1.Group.comparison:type_name -> skerry.cluster.v1.Comparison
-	0,  // 11: skerry.cluster.v1.Range.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	6,  // 12: skerry.cluster.v1.Operation.kind:type_name -> skerry.cluster.v1.Operation.Kind
-	7,  // 13: skerry.cluster.v1.Operation.state:type_name -> skerry.cluster.v1.Operation.State
-	14, // 14: skerry.cluster.v1.Operation.before:type_name -> skerry.cluster.v1.Range
-	14, // 15: skerry.cluster.v1.Operation.after:type_name -> skerry.cluster.v1.Range
-	14, // 16: skerry.cluster.v1.Operation.kept:type_name -> skerry.cluster.v1.Range
-	16, // 17: skerry.cluster.v1.Operation.progress:type_name -> skerry.cluster.v1.MoveProgress
-	0,  // 18: skerry.cluster.v1.RangeRef.keyspace:type_name -> skerry.cluster.v1.Keyspace
-	9,  // 19: skerry.cluster.v1.RangeMap.cluster:type_name -> skerry.cluster.v1.Cluster
-	11, // 20: skerry.cluster.v1.RangeMap.nodes:type_name -> skerry.cluster.v1.Node
-	13, // 21: skerry.cluster.v1.RangeMap.groups:type_name -> skerry.cluster.v1.Group
-	14, // 22: skerry.cluster.v1.RangeMap.ranges:type_name -> skerry.cluster.v1.Range
-	18, // 23: skerry.cluster.v1.MapUpdate.snapshot:type_name -> skerry.cluster.v1.RangeMap
-	20, // 24: skerry.cluster.v1.MapUpdate.delta:type_name -> skerry.cluster.v1.MapDelta
-	9,  // 25: skerry.cluster.v1.MapDelta.cluster:type_name -> skerry.cluster.v1.Cluster
-	11, // 26: skerry.cluster.v1.MapDelta.nodes:type_name -> skerry.cluster.v1.Node
-	13, // 27: skerry.cluster.v1.MapDelta.groups:type_name -> skerry.cluster.v1.Group
-	14, // 28: skerry.cluster.v1.MapDelta.ranges:type_name -> skerry.cluster.v1.Range
-	8,  // 29: skerry.cluster.v1.RouteError.reason:type_name -> skerry.cluster.v1.RouteError.Reason
-	14, // 30: skerry.cluster.v1.RouteError.current:type_name -> skerry.cluster.v1.Range
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	12, // 6: skerry.cluster.v1.Node.replaces:type_name -> skerry.cluster.v1.ReplacedNode
+	5,  // 7: skerry.cluster.v1.Replica.role:type_name -> skerry.cluster.v1.ReplicaRole
+	4,  // 8: skerry.cluster.v1.Group.state:type_name -> skerry.cluster.v1.GroupState
+	13, // 9: skerry.cluster.v1.Group.replicas:type_name -> skerry.cluster.v1.Replica
+	13, // 10: skerry.cluster.v1.Group.founders:type_name -> skerry.cluster.v1.Replica
+	25, // 11: skerry.cluster.v1.Group.comparison:type_name -> skerry.cluster.v1.Comparison
+	0,  // 12: skerry.cluster.v1.Range.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	6,  // 13: skerry.cluster.v1.Operation.kind:type_name -> skerry.cluster.v1.Operation.Kind
+	7,  // 14: skerry.cluster.v1.Operation.state:type_name -> skerry.cluster.v1.Operation.State
+	15, // 15: skerry.cluster.v1.Operation.before:type_name -> skerry.cluster.v1.Range
+	15, // 16: skerry.cluster.v1.Operation.after:type_name -> skerry.cluster.v1.Range
+	15, // 17: skerry.cluster.v1.Operation.kept:type_name -> skerry.cluster.v1.Range
+	17, // 18: skerry.cluster.v1.Operation.progress:type_name -> skerry.cluster.v1.MoveProgress
+	0,  // 19: skerry.cluster.v1.RangeRef.keyspace:type_name -> skerry.cluster.v1.Keyspace
+	9,  // 20: skerry.cluster.v1.RangeMap.cluster:type_name -> skerry.cluster.v1.Cluster
+	11, // 21: skerry.cluster.v1.RangeMap.nodes:type_name -> skerry.cluster.v1.Node
+	14, // 22: skerry.cluster.v1.RangeMap.groups:type_name -> skerry.cluster.v1.Group
+	15, // 23: skerry.cluster.v1.RangeMap.ranges:type_name -> skerry.cluster.v1.Range
+	19, // 24: skerry.cluster.v1.MapUpdate.snapshot:type_name -> skerry.cluster.v1.RangeMap
+	21, // 25: skerry.cluster.v1.MapUpdate.delta:type_name -> skerry.cluster.v1.MapDelta
+	9,  // 26: skerry.cluster.v1.MapDelta.cluster:type_name -> skerry.cluster.v1.Cluster
+	11, // 27: skerry.cluster.v1.MapDelta.nodes:type_name -> skerry.cluster.v1.Node
+	14, // 28: skerry.cluster.v1.MapDelta.groups:type_name -> skerry.cluster.v1.Group
+	15, // 29: skerry.cluster.v1.MapDelta.ranges:type_name -> skerry.cluster.v1.Range
+	8,  // 30: skerry.cluster.v1.RouteError.reason:type_name -> skerry.cluster.v1.RouteError.Reason
+	15, // 31: skerry.cluster.v1.RouteError.current:type_name -> skerry.cluster.v1.Range
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_cluster_v1_cluster_proto_init() }
@@ -2231,7 +2310,7 @@ func file_cluster_v1_cluster_proto_init() {
 		return
 	}
 	file_cluster_v1_safety_proto_init()
-	file_cluster_v1_cluster_proto_msgTypes[10].OneofWrappers = []any{
+	file_cluster_v1_cluster_proto_msgTypes[11].OneofWrappers = []any{
 		(*MapUpdate_Snapshot)(nil),
 		(*MapUpdate_Delta)(nil),
 	}
@@ -2241,7 +2320,7 @@ func file_cluster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_v1_cluster_proto_rawDesc), len(file_cluster_v1_cluster_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

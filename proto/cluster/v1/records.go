@@ -98,3 +98,16 @@ func (s *Settings) RepairAfterOrDefault() time.Duration {
 	}
 	return defaultRepairAfter
 }
+
+// Replaced returns those of the nodes that a node has replaced which have neither come back nor been removed.
+func (m *RangeMap) Replaced(by *Node) (away []*ReplacedNode) {
+	for _, replaced := range by.GetReplaces() {
+		for _, node := range m.GetNodes() {
+			same := node.GetNodeId() == replaced.GetNodeId() && node.GetBoots() == replaced.GetBoots()
+			if same && (node.GetRaftAddress() == "" || node.Gone()) && node.GetState() != NodeState_NODE_STATE_REMOVED {
+				away = append(away, replaced)
+			}
+		}
+	}
+	return away
+}

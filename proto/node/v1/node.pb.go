@@ -2418,9 +2418,11 @@ type FoundRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
 	// The node of the map that is meant: it must be the one that is asked.
-	NodeId        string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The node refuses unless it can read its bucket, and no other cluster owns it.
+	NeedsFreeBucket bool `protobuf:"varint,3,opt,name=needs_free_bucket,json=needsFreeBucket,proto3" json:"needs_free_bucket,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FoundRequest) Reset() {
@@ -2465,6 +2467,13 @@ func (x *FoundRequest) GetNodeId() string {
 		return x.NodeId
 	}
 	return ""
+}
+
+func (x *FoundRequest) GetNeedsFreeBucket() bool {
+	if x != nil {
+		return x.NeedsFreeBucket
+	}
+	return false
 }
 
 type FoundResponse struct {
@@ -2710,7 +2719,11 @@ type HeartbeatResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	// Missing from the first release, which compares no clocks.
-	Clock         *ClockReference `protobuf:"bytes,2,opt,name=clock,proto3" json:"clock,omitempty"`
+	Clock *ClockReference `protobuf:"bytes,2,opt,name=clock,proto3" json:"clock,omitempty"`
+	// How long each silent node has been silent, in nanoseconds, by node id.
+	Silent map[string]int64 `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Why a node that wants to stop should wait. It is empty if the node may stop.
+	StopObstacle  string `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2757,6 +2770,20 @@ func (x *HeartbeatResponse) GetClock() *ClockReference {
 		return x.Clock
 	}
 	return nil
+}
+
+func (x *HeartbeatResponse) GetSilent() map[string]int64 {
+	if x != nil {
+		return x.Silent
+	}
+	return nil
+}
+
+func (x *HeartbeatResponse) GetStopObstacle() string {
+	if x != nil {
+		return x.StopObstacle
+	}
+	return ""
 }
 
 // ClockReference is what the directory's leader has nodes compare their clocks by: a
@@ -2975,7 +3002,9 @@ type NodeReport struct {
 	// Why the node could not write scheduled backups to their folder if it led the directory; empty if it could.
 	BackupFolderError string `protobuf:"bytes,15,opt,name=backup_folder_error,json=backupFolderError,proto3" json:"backup_folder_error,omitempty"`
 	// The settings, such as grpc.address, of the ports that other machines can use without authentication.
-	OpenPorts     []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts,proto3" json:"open_ports,omitempty"`
+	OpenPorts []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts,proto3" json:"open_ports,omitempty"`
+	// The node was told to stop, and waits until that costs no group its quorum.
+	WantsToStop   bool `protobuf:"varint,21,opt,name=wants_to_stop,json=wantsToStop,proto3" json:"wants_to_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3120,6 +3149,13 @@ func (x *NodeReport) GetOpenPorts() []string {
 		return x.OpenPorts
 	}
 	return nil
+}
+
+func (x *NodeReport) GetWantsToStop() bool {
+	if x != nil {
+		return x.WantsToStop
+	}
+	return false
 }
 
 // BucketReport says why a node hands out no deletions, takes no dead letters and writes no placement rules.
@@ -9781,10 +9817,11 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\fpredecessors\x18\t \x03(\tR\fpredecessors\"3\n" +
 	"\tWallClock\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\x03R\x03now\x12\x14\n" +
-	"\x05fault\x18\x02 \x01(\tR\x05fault\"V\n" +
+	"\x05fault\x18\x02 \x01(\tR\x05fault\"\x82\x01\n" +
 	"\fFoundRequest\x12-\n" +
 	"\x03map\x18\x01 \x01(\v2\x1b.skerry.cluster.v1.RangeMapR\x03map\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\x0f\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12*\n" +
+	"\x11needs_free_bucket\x18\x03 \x01(\bR\x0fneedsFreeBucket\"\x0f\n" +
 	"\rFoundResponse\"\x96\x01\n" +
 	"\vJoinRequest\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9798,11 +9835,16 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x0fWatchMapRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\"F\n" +
 	"\x10HeartbeatRequest\x122\n" +
-	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\"j\n" +
+	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\"\x91\x02\n" +
 	"\x11HeartbeatResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x124\n" +
-	"\x05clock\x18\x02 \x01(\v2\x1e.skerry.node.v1.ClockReferenceR\x05clock\"\x9e\x01\n" +
+	"\x05clock\x18\x02 \x01(\v2\x1e.skerry.node.v1.ClockReferenceR\x05clock\x12E\n" +
+	"\x06silent\x18\x03 \x03(\v2-.skerry.node.v1.HeartbeatResponse.SilentEntryR\x06silent\x12#\n" +
+	"\rstop_obstacle\x18\x04 \x01(\tR\fstopObstacle\x1a9\n" +
+	"\vSilentEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x9e\x01\n" +
 	"\x0eClockReference\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
 	"\aelapsed\x18\x02 \x01(\x03R\aelapsed\x12\x1a\n" +
@@ -9821,7 +9863,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\xde\x05\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\x82\x06\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -9843,7 +9885,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06bucket\x18\x0e \x01(\v2\x1c.skerry.node.v1.BucketReportR\x06bucket\x12.\n" +
 	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\x12\x1d\n" +
 	"\n" +
-	"open_ports\x18\x14 \x03(\tR\topenPorts\"{\n" +
+	"open_ports\x18\x14 \x03(\tR\topenPorts\x12\"\n" +
+	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\"{\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +
@@ -10444,7 +10487,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(ClockReport_Verdict)(0),                   // 1: skerry.node.v1.ClockReport.Verdict
@@ -10586,289 +10629,291 @@ var file_node_v1_node_proto_goTypes = []any{
 	nil,                                        // 137: skerry.node.v1.GroupReplica.SilentFollowersEntry
 	nil,                                        // 138: skerry.node.v1.Membership.VotersEntry
 	nil,                                        // 139: skerry.node.v1.Membership.LearnersEntry
-	(*v1.RangeRef)(nil),                        // 140: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 141: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 142: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 143: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 144: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 145: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 146: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 147: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 148: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 149: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 150: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 151: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 152: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 153: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 154: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 155: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 156: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 157: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 158: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 159: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 160: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 161: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 162: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 163: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 164: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 165: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 166: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 167: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 168: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 169: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 170: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 171: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 172: adaptive_placement.DatasetPlacement
-	(*MeasureLoadRequest)(nil),                 // 173: skerry.node.v1.MeasureLoadRequest
-	(*PlanRebalanceRequest)(nil),               // 174: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 175: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 176: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 177: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 178: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 179: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 180: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 181: skerry.node.v1.MeasureLoadResponse
-	(*PlanRebalanceResponse)(nil),              // 182: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 183: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 184: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 185: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 186: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 187: skerry.node.v1.DigestReplicaResponse
+	nil,                                        // 140: skerry.node.v1.HeartbeatResponse.SilentEntry
+	(*v1.RangeRef)(nil),                        // 141: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 142: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 143: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 144: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 145: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 146: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 147: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 148: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 149: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 150: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 151: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 152: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 153: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 154: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 155: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 156: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 157: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 158: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 159: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 160: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 161: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 162: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 163: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 164: metastore.v1.PollCompactionJobsResponse
+	(*v12.Tombstones)(nil),                     // 165: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 166: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 167: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 168: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 169: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 170: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 171: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 172: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 173: adaptive_placement.DatasetPlacement
+	(*MeasureLoadRequest)(nil),                 // 174: skerry.node.v1.MeasureLoadRequest
+	(*PlanRebalanceRequest)(nil),               // 175: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 176: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 177: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 178: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 179: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 180: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 181: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 182: skerry.node.v1.MeasureLoadResponse
+	(*PlanRebalanceResponse)(nil),              // 183: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 184: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 185: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 186: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 187: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 188: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	140, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	140, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	140, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	141, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	141, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	141, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	13,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	19,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	141, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	142, // 6: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	19,  // 7: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	16,  // 8: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	17,  // 9: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	18,  // 10: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	140, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	140, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	142, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	141, // 11: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	141, // 12: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	143, // 13: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 14: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	140, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	142, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	141, // 15: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	143, // 16: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	16,  // 17: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	143, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	144, // 18: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	30,  // 19: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	52,  // 20: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	144, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	145, // 21: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	32,  // 22: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 23: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	145, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	146, // 24: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	31,  // 25: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
 	137, // 26: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
 	138, // 27: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
 	139, // 28: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	146, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	146, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	146, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	143, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	147, // 29: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	147, // 30: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	147, // 31: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	144, // 32: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	35,  // 33: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	143, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	146, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	143, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	144, // 34: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	147, // 35: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	144, // 36: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 37: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	43,  // 38: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	1,   // 39: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	146, // 40: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
-	30,  // 41: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	52,  // 42: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
-	49,  // 43: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
-	44,  // 44: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
-	48,  // 45: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
-	47,  // 46: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
-	46,  // 47: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
-	51,  // 48: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	50,  // 49: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	2,   // 50: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	3,   // 51: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	143, // 52: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	147, // 53: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	55,  // 54: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	56,  // 55: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	148, // 56: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	45,  // 57: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	4,   // 58: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	149, // 59: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	58,  // 60: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	59,  // 61: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	60,  // 62: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	70,  // 63: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	150, // 64: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	151, // 65: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	152, // 66: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	61,  // 67: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	63,  // 68: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	62,  // 69: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	153, // 70: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	154, // 71: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	155, // 72: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	155, // 73: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	156, // 74: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	5,   // 75: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	157, // 76: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	158, // 77: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	147, // 78: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	159, // 79: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	145, // 80: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	160, // 81: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	6,   // 82: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	32,  // 83: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	161, // 84: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	144, // 85: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	162, // 86: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	163, // 87: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	84,  // 88: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	82,  // 89: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	83,  // 90: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	84,  // 91: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	87,  // 92: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	88,  // 93: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	91,  // 94: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	164, // 95: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	100, // 96: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	100, // 97: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	51,  // 98: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	94,  // 99: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	95,  // 100: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	165, // 101: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	166, // 102: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	51,  // 103: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	7,   // 104: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	140, // 105: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	167, // 106: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	168, // 107: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	107, // 108: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	140, // 109: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	164, // 110: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	169, // 111: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	140, // 112: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	170, // 113: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	171, // 114: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	140, // 115: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	116, // 116: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	117, // 117: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	118, // 118: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	118, // 119: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	127, // 120: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	127, // 121: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	132, // 122: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	135, // 123: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	172, // 124: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	136, // 125: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	8,   // 126: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	10,  // 127: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	12,  // 128: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	12,  // 129: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	20,  // 130: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	22,  // 131: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	24,  // 132: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	26,  // 133: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	28,  // 134: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	80,  // 135: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	85,  // 136: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	89,  // 137: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	92,  // 138: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	96,  // 139: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	97,  // 140: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	112, // 141: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	101, // 142: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	103, // 143: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	108, // 144: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	110, // 145: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	105, // 146: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	114, // 147: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	119, // 148: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	121, // 149: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	123, // 150: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	125, // 151: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	128, // 152: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	33,  // 153: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	36,  // 154: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	38,  // 155: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	40,  // 156: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	41,  // 157: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	53,  // 158: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	57,  // 159: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	72,  // 160: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	74,  // 161: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	76,  // 162: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	78,  // 163: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	64,  // 164: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	66,  // 165: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	68,  // 166: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	173, // 167: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	174, // 168: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	175, // 169: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	176, // 170: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	177, // 171: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	110, // 172: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	178, // 173: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	179, // 174: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	130, // 175: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	133, // 176: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 177: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 178: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 179: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 180: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 181: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 182: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 183: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 184: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 185: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	81,  // 186: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	86,  // 187: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	90,  // 188: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	93,  // 189: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	99,  // 190: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	98,  // 191: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	113, // 192: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	102, // 193: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	104, // 194: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	109, // 195: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	111, // 196: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	106, // 197: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	115, // 198: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	120, // 199: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	122, // 200: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	124, // 201: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	126, // 202: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	129, // 203: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	34,  // 204: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	37,  // 205: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	39,  // 206: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	180, // 207: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	42,  // 208: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	54,  // 209: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	71,  // 210: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	73,  // 211: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	75,  // 212: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	77,  // 213: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	79,  // 214: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	65,  // 215: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	67,  // 216: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	69,  // 217: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	181, // 218: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	182, // 219: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	183, // 220: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	184, // 221: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	185, // 222: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	111, // 223: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	186, // 224: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	187, // 225: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	131, // 226: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	134, // 227: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	177, // [177:228] is the sub-list for method output_type
-	126, // [126:177] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	140, // 39: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	1,   // 40: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
+	147, // 41: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	30,  // 42: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
+	52,  // 43: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	49,  // 44: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
+	44,  // 45: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
+	48,  // 46: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
+	47,  // 47: skerry.node.v1.NodeReport.reads:type_name -> skerry.node.v1.ReadReport
+	46,  // 48: skerry.node.v1.NodeReport.bucket:type_name -> skerry.node.v1.BucketReport
+	51,  // 49: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	50,  // 50: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	2,   // 51: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	3,   // 52: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	144, // 53: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	148, // 54: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	55,  // 55: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	56,  // 56: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	149, // 57: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	45,  // 58: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	4,   // 59: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	150, // 60: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	58,  // 61: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	59,  // 62: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	60,  // 63: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	70,  // 64: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	151, // 65: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	152, // 66: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	153, // 67: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	61,  // 68: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	63,  // 69: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	62,  // 70: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	154, // 71: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	155, // 72: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	156, // 73: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	156, // 74: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	157, // 75: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	5,   // 76: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	158, // 77: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	159, // 78: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	148, // 79: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	160, // 80: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	146, // 81: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	161, // 82: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	6,   // 83: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	32,  // 84: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	162, // 85: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	145, // 86: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	163, // 87: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	164, // 88: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	84,  // 89: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	82,  // 90: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	83,  // 91: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	84,  // 92: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	87,  // 93: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	88,  // 94: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	91,  // 95: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	165, // 96: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	100, // 97: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	100, // 98: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	51,  // 99: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	94,  // 100: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	95,  // 101: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	166, // 102: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	167, // 103: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	51,  // 104: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	7,   // 105: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	141, // 106: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	168, // 107: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	169, // 108: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	107, // 109: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	141, // 110: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	165, // 111: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	170, // 112: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	141, // 113: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	171, // 114: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	172, // 115: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	141, // 116: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	116, // 117: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	117, // 118: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	118, // 119: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	118, // 120: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	127, // 121: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	127, // 122: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	132, // 123: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	135, // 124: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	173, // 125: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	136, // 126: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	8,   // 127: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	10,  // 128: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	12,  // 129: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	12,  // 130: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	20,  // 131: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	22,  // 132: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	24,  // 133: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	26,  // 134: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	28,  // 135: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	80,  // 136: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	85,  // 137: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	89,  // 138: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	92,  // 139: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	96,  // 140: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	97,  // 141: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	112, // 142: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	101, // 143: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	103, // 144: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	108, // 145: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	110, // 146: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	105, // 147: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	114, // 148: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	119, // 149: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	121, // 150: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	123, // 151: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	125, // 152: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	128, // 153: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	33,  // 154: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	36,  // 155: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	38,  // 156: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	40,  // 157: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	41,  // 158: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	53,  // 159: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	57,  // 160: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	72,  // 161: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	74,  // 162: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	76,  // 163: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	78,  // 164: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	64,  // 165: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	66,  // 166: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	68,  // 167: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	174, // 168: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	175, // 169: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	176, // 170: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	177, // 171: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	178, // 172: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	110, // 173: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	179, // 174: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	180, // 175: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	130, // 176: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	133, // 177: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 178: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 179: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 180: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 181: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 182: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 183: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 184: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 185: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 186: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	81,  // 187: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	86,  // 188: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	90,  // 189: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	93,  // 190: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	99,  // 191: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	98,  // 192: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	113, // 193: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	102, // 194: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	104, // 195: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	109, // 196: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	111, // 197: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	106, // 198: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	115, // 199: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	120, // 200: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	122, // 201: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	124, // 202: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	126, // 203: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	129, // 204: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	34,  // 205: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	37,  // 206: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	39,  // 207: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	181, // 208: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	42,  // 209: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	54,  // 210: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	71,  // 211: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	73,  // 212: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	75,  // 213: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	77,  // 214: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	79,  // 215: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	65,  // 216: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	67,  // 217: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	69,  // 218: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	182, // 219: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	183, // 220: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	184, // 221: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	185, // 222: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	186, // 223: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	111, // 224: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	187, // 225: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	188, // 226: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	131, // 227: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	134, // 228: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	178, // [178:229] is the sub-list for method output_type
+	127, // [127:178] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -10902,7 +10947,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   132,
+			NumMessages:   133,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/skerrydb/skerry/internal/dns"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -62,6 +63,9 @@ func (b *addressBook) take(node *clusterv1.Node) {
 		return
 	}
 	b.nodes[id] = node
+	if node.GetIp() != known.GetIp() && !node.Gone() {
+		dns.Default.Expect(node.GetIp(), node.GetApiAddress(), node.GetRaftAddress())
+	}
 	if address := node.GetRaftAddress(); address != known.GetRaftAddress() {
 		b.setAddress(id, address)
 	}

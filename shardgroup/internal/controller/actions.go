@@ -74,6 +74,9 @@ func directoryChange(a placement.Action) *raftlogv1.DirectoryChange {
 	case placement.ActivateGroup:
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateGroup{
 			ActivateGroup: &raftlogv1.ActivateGroup{GroupId: a.Group}}}
+	case placement.GiveUpNode:
+		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SetNodeState{
+			SetNodeState: &raftlogv1.SetNodeState{NodeId: a.Node, State: clusterv1.NodeState_NODE_STATE_LOST}}}
 	case placement.RemoveNode:
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SetNodeState{
 			SetNodeState: &raftlogv1.SetNodeState{NodeId: a.Node, State: clusterv1.NodeState_NODE_STATE_REMOVED}}}

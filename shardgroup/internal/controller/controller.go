@@ -71,6 +71,8 @@ type Options struct {
 	Health    *Health
 	Peers     peers.Peers
 	Placement Placement
+	// SilentBefore is how long nodes had been silent under the leader before, by node id.
+	SilentBefore map[string]time.Duration
 }
 
 // Placement is adaptive placement, whose manager runs beside the controller.
@@ -117,6 +119,8 @@ type Controller struct {
 	balancer *balancer
 
 	steps sync.WaitGroup
+	// stops is held while one node's wish to stop is decided.
+	stops sync.Mutex
 }
 
 type transfer struct {
@@ -311,6 +315,7 @@ func (c *Controller) picture() (placement.Picture, []*clusterv1.Operation, error
 		return placement.Picture{}, nil, fmt.Errorf("%w: the directory is empty", fault.ErrNotReady)
 	}
 	p := placement.Picture{Map: directory.Map, Nodes: map[string]placement.NodeView{}, Now: c.now(), Since: c.since, Rebalance: directory.Rebalance}
+	p.SilentBefore = c.options.SilentBefore
 	c.balancer.weigh(&p)
 	p.Moving = movingGroups(pausedWith(p, directory.Operations))
 	c.mu.Lock()

@@ -36,6 +36,27 @@ type reporter struct {
 	mu     sync.Mutex
 	leader string // node that took the last one
 	behind int    // answers in a row that told of a younger map
+	// The silent nodes of the last response, and when it came.
+	silent   map[string]int64
+	silentAt time.Time
+}
+
+// silencesLast is how long a node believes what the directory's leader told it of silent nodes. They may return meanwhile.
+const silencesLast = time.Minute
+
+// Silences returns how long nodes had been silent when the directory's leader last answered, by node id.
+func (m *Member) Silences() map[string]time.Duration {
+	r := &m.reporter
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.silentAt) > silencesLast {
+		return nil
+	}
+	silences := map[string]time.Duration{}
+	for id, nanoseconds := range r.silent {
+		silences[id] = time.Duration(nanoseconds)
+	}
+	return silences
 }
 
 // sendHeartbeats reports to the directory's leader, again and again. A new leader hears
@@ -93,6 +114,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatRound)
 	defer cancel()
 	request := &nodev1.HeartbeatRequest{Report: r.options.Node.Report(ctx)}
+	request.Report.WantsToStop = r.wantsToStop.Load()
 	var candidates []string
 	r.mu.Lock()
 	last := r.leader
@@ -119,7 +141,10 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 		if err == nil {
 			r.options.Clock.Compare(sent, answer.GetClock())
 			r.options.Node.ClockCompared()
-			r.heard(ctx, id, answer.GetMapVersion())
+			if request.GetReport().GetWantsToStop() {
+				r.answeredStop(answer.GetStopObstacle())
+			}
+			r.heard(ctx, id, answer)
 			r.options.Node.Reported(true)
 			return true
 		}
@@ -152,9 +177,10 @@ func (r *reporter) heartbeatTo(ctx context.Context, nodeID string, request *node
 
 // heard notes who leads the directory. A node that stays behind its map, say for
 // a replica of the directory that was removed while nobody could tell, asks.
-func (r *reporter) heard(ctx context.Context, leader string, version uint64) {
+func (r *reporter) heard(ctx context.Context, leader string, response *nodev1.HeartbeatResponse) {
+	version := response.GetMapVersion()
 	r.mu.Lock()
-	r.leader = leader
+	r.leader, r.silent, r.silentAt = leader, response.GetSilent(), time.Now()
 	if version > r.cluster.Maps.Version() {
 		r.behind++
 	} else {

@@ -97,13 +97,16 @@ type common struct {
 	registered atomic.Bool
 	// The node gives its leaders away and takes no new ones.
 	stopping atomic.Bool
+	// The node waits for the directory's leader to let it stop, and gets the responses here.
+	wantsToStop   atomic.Bool
+	stopObstacles chan string
 }
 
 // New returns a member that does nothing before Start. It goes on for as long as the life that it is given.
 func New(life context.Context, options Options, c *cluster.Cluster, host *raft.Host, log *zap.Logger) *Member {
 	shared := &common{
 		options: options, cluster: c, host: host, log: log, life: life,
-		kick: make(chan struct{}, 1), beat: make(chan struct{}, 1), applied: make(chan struct{}, 1),
+		kick: make(chan struct{}, 1), beat: make(chan struct{}, 1), applied: make(chan struct{}, 1), stopObstacles: make(chan string, 1),
 	}
 	m := &Member{
 		common: shared, follower: follower{shared}, reporter: reporter{common: shared}, reconciler: reconciler{common: shared, faults: map[uint64]error{}},

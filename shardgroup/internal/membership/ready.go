@@ -99,6 +99,10 @@ func (m *Member) judge() error {
 				return fmt.Errorf("%w: the replica of group %d has not caught up%s", fault.ErrNotReady, g.GroupID, because(reason))
 			}
 		}
+		err := m.checkTakenOver()
+		if err != nil {
+			return err
+		}
 		r.once = true
 	}
 	if led > 0 || len(groups) == 0 {
@@ -110,6 +114,22 @@ func (m *Member) judge() error {
 	}
 	if lonely := time.Since(r.lonely); lonely > cutOff {
 		return fmt.Errorf("%w: no group has had a leader for %s: the node is cut off, or a majority of the nodes is away", fault.ErrNotReady, lonely.Round(time.Second))
+	}
+	return nil
+}
+
+// checkTakenOver keeps a node that has taken the place of another one unready until that one's replicas are made anew.
+// Whoever restarts nodes goes on as soon as this one is ready, and a group that still lacks a voter would lose its quorum.
+func (m *Member) checkTakenOver() error {
+	known := m.cluster.Map()
+	self := known.Node(m.cluster.ID())
+	for _, replaced := range known.Proto().Replaced(self) {
+		for _, group := range known.Proto().GetGroups() {
+			if group.ReplicaOn(replaced.GetNodeId()) != nil {
+				return fmt.Errorf("%w: this node has taken the place of node %s, whose replica of group %d is not made anew yet; see: skerry operations",
+					fault.ErrNotReady, replaced.GetNodeId(), group.GetGroupId())
+			}
+		}
 	}
 	return nil
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/dns"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -36,6 +38,10 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	}
 	record := proto.CloneOf(request.GetNode())
 	record.State, record.JoinedAt, record.StateReason, record.StateSince = 0, 0, "", 0
+	_, err := netip.ParseAddr(record.GetIp())
+	if err != nil {
+		record.Ip = "" // the directory stores this field unchecked
+	}
 	m, err := readDirectory(ctx, g)
 	if err == nil {
 		err = cluster.Outlived(m, record)
@@ -43,6 +49,7 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	if err != nil {
 		return nil, err
 	}
+	record.Replaces = replacedBy(m, record)
 	change, err := r.registration(ctx, m, record, request.GetProcessId())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
@@ -58,8 +65,8 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	case err == nil:
 		r.cluster.Book.Learn(record)
 		for _, start := range change.GetAdmitNode().GetOver() {
-			r.log.Info("a node is where another one was: if that one lost its disk, say so with skerry replace",
-				zap.String("node", record.GetNodeId()), zap.String("address", record.GetApiAddress()), zap.String("replace", start.GetNodeId()))
+			r.log.Info("a node is where another one was: if it came with an empty data directory, that one's replicas are made anew",
+				zap.String("node", record.GetNodeId()), zap.String("address", record.GetApiAddress()), zap.String("replaces", start.GetNodeId()))
 		}
 		return m, nil
 	case refusedForGood(m, record):
@@ -67,6 +74,23 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	default:
 		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
 	}
+}
+
+// replacedBy returns the nodes whose place a node has taken. Only a node that is new to the cluster takes a place: nodes
+// that come back with their data may have swapped addresses.
+func replacedBy(m *clusterv1.Map, came *clusterv1.Node) (replaced []*clusterv1.ReplacedNode) {
+	known := m.Node(came.GetNodeId())
+	if known != nil {
+		return known.GetReplaces()
+	}
+	for _, other := range m.Proto().GetNodes() {
+		if statemachine.SharedAddress(other, came) != "" && other.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			replaced = append(replaced, &clusterv1.ReplacedNode{NodeId: other.GetNodeId(), Boots: other.GetBoots()})
+			// That one may have been lost before it had taken over from its own predecessor.
+			replaced = append(replaced, m.Proto().Replaced(other)...)
+		}
+	}
+	return replaced
 }
 
 func readDirectory(ctx context.Context, g *raft.Replica) (*clusterv1.Map, error) {
@@ -115,6 +139,7 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 // that comes answers at its address. Who only has its Raft address must not meet it at
 // the address of its API.
 func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, processID string) error {
+	dns.Default.Expect(came.GetIp(), came.GetApiAddress())
 	answer, err := r.helloAt(ctx, came.GetApiAddress())
 	switch {
 	case err != nil:

@@ -69,6 +69,26 @@ func (b *Bucket) CheckOwner() error {
 	return nil
 }
 
+// CheckFree refuses to create a cluster over a bucket that has an owner, or that may have one.
+func (b *Bucket) CheckFree(ctx context.Context) error {
+	store := b.Store()
+	if store == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	found, err := read(ctx, store)
+	switch {
+	case err != nil:
+		return status.Errorf(codes.FailedPrecondition, "%s in %s cannot be read, so the bucket may belong to another cluster: %v; run skerry check bucket with the node's settings",
+			RecordName, store, err)
+	case found != nil:
+		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would have an empty index of it: "+
+			"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)
+	}
+	return nil
+}
+
 // CompleteTakeOver completes an operator's takeover, which the directory has accepted, by writing the owner record.
 func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRequest, response *nodev1.OperateResponse) (*nodev1.OperateResponse, error) {
 	guard := b.guard.Load()

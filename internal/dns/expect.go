@@ -1,0 +1,71 @@
+package dns
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"time"
+)
+
+// expectFor is how long an expected address is preferred. Kubernetes' nameservers cache an old address for 30 s, and a
+// cache on the machine may add as much.
+const expectFor = time.Minute
+
+// expectation is the address that a node has announced for its name.
+type expectation struct {
+	ip    netip.Addr // invalid if none was announced
+	until time.Time
+	// current ends when another address is announced.
+	current context.Context
+	replace context.CancelFunc
+}
+
+func newExpectation(ip netip.Addr, until time.Time) *expectation {
+	current, replace := context.WithCancel(context.Background())
+	return &expectation{ip: ip, until: until, current: current, replace: replace}
+}
+
+func (e *expectation) holds() bool { return e.ip.IsValid() && time.Now().Before(e.until) }
+
+// Expect notes that the hosts of some HOST:PORT addresses have just moved to an IP address. For a minute DialNode tries
+// that address first, because nameservers may still answer with the old one. Repeating a call changes nothing, and
+// neither does an empty or malformed IP address.
+func (r *Resolver) Expect(ip string, addresses ...string) {
+	parsed, err := netip.ParseAddr(ip)
+	if err != nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, address := range addresses {
+		host, _, named := splitName(address)
+		if !named {
+			continue
+		}
+		n := r.name(host)
+		if n.expected.ip != parsed.Unmap() {
+			n.expected.replace()
+			n.expected = newExpectation(parsed.Unmap(), time.Now().Add(expectFor))
+		}
+	}
+}
+
+func (r *Resolver) expected(host string) *expectation {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.name(host).expected
+}
+
+// confirmExpected watches a connection to an expected address, which may have passed to another node. It closes the
+// connection if another address is announced, or if the nameservers have not learned this one in time.
+func (r *Resolver) confirmExpected(conn *net.TCPConn, host string, e *expectation) {
+	select {
+	case <-e.current.Done():
+		_ = conn.Close() // its user connects again
+	case <-time.After(time.Until(e.until)):
+		if !isClosed(conn) {
+			q, _ := r.start(host)
+			r.confirm(conn, host, q)
+		}
+	}
+}
