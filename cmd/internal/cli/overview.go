@@ -19,7 +19,7 @@ const More = " ..."
 // Sections order the commands by what people want to do. Each command has its
 // place here.
 var Sections = []section{
-	{"Serve", []string{"serve", "node", "router", "init", "config check"}},
+	{"Serve", []string{"serve", "node", "router", "init", "config check", "kubernetes"}},
 	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "upgrade status", "audit"}},
 	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations" + More, "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
@@ -38,6 +38,7 @@ var Families = map[string]string{
 	"check":      "see that all works and agrees",
 	"backup":     "backups that there are",
 	"operations": "steer the move of a range",
+	"kubernetes": "what the jobs of the Helm chart run",
 	"dlq":        "dead letters",
 	"bench":      "measure",
 	"inspect":    "a stopped node's store",

@@ -82,7 +82,7 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	})
 	step("list from a name on", lists && both, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix, After: a}, b) })
 	step("list directories", lists && written, func() error { return t.lists(ctx, objects.ListOptions{Prefix: stem, Delimited: true}, t.Prefix) })
-	step("replace", written, func() error { return store.Put(ctx, a, nil) })
+	step("replace", written, func() error { return store.Put(ctx, a, content[:1]) })
 	// Also after an interruption. With nothing written it still shows a missing permission.
 	t.step("delete", len(t.Left) > 0 || !t.hopeless && ctx.Err() == nil, 2*trialSlowAfter, func() error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), trialCleanUpTimeout)

@@ -2,6 +2,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -220,6 +221,10 @@ func (s State) find(name string) (*clusterv1.Node, error) {
 	}
 	if len(present) == 0 {
 		present = removed
+		// Several nodes may have had an address one after the other. It means the last of them.
+		if len(removed) > 1 && !slices.ContainsFunc(removed, func(node *clusterv1.Node) bool { return !isAt(node, name) }) {
+			return slices.MaxFunc(removed, func(a, b *clusterv1.Node) int { return cmp.Compare(a.GetStateSince(), b.GetStateSince()) }), nil
+		}
 	}
 	switch len(present) {
 	case 0:

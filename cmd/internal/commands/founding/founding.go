@@ -39,6 +39,9 @@ Where callers have roles it takes the role node, as nodes themselves do.
 With 1 node a cluster is as good as its disk. Nodes that come later join by
 themselves: skerry node -join.
 
+With -unattended it can run again and again, as a job does: it succeeds whenever one of the
+nodes has a cluster, and creates none if the nodes' bucket belongs to another cluster.
+
 With -restore the cluster begins with what a backup holds, and with its settings. It has
 the old cluster's number of groups and replicas, unless flags say otherwise. The -storage
 flags are for a backup in a bucket; see: skerry backup -help
@@ -61,6 +64,7 @@ func Command() cli.Command {
 			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for that, and for each node to take its part")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
 			set.StringVar(&i.restore, "restore", "", "`BACKUP` fill the cluster from it: PLACE/ID, or a PLACE for its newest")
+			set.BoolVar(&i.unattended, "unattended", false, "succeed if there is a cluster already, and refuse a bucket that another cluster owns")
 			i.flags = set
 			i.takeOver, i.places = bucket.TakeOverFlags(set)
 			i.client.Security.Declare(set)
@@ -74,7 +78,7 @@ type initialization struct {
 	client                                  client.Client
 	nodes                                   string
 	groups, streamGroups, replicationFactor int
-	wait                                    bool
+	wait, unattended                        bool
 	waitTimeout                             time.Duration
 
 	// What to restore, as it was given, and once it is found; nil for nothing.
@@ -121,6 +125,11 @@ func (i *initialization) establish(ctx context.Context, std cli.Streams, address
 		return err
 	}
 	plan, err := planFounding(nodes, i.layout)
+	var exists *existsError
+	if i.unattended && errors.As(err, &exists) {
+		_, err := fmt.Fprintf(std.Out, "\nCluster %s exists: nothing to do.\n", exists.clusterID)
+		return err
+	}
 	if err != nil {
 		return err
 	}
@@ -146,6 +155,9 @@ func (i *initialization) establish(ctx context.Context, std cli.Streams, address
 	if i.backup != nil {
 		return i.fill(ctx, std, peers, nodes, plan)
 	}
+	if i.unattended {
+		return nil
+	}
 	return nextSteps(std.Out, nodes, i.client.Security.Given())
 }
 
@@ -165,6 +177,9 @@ func (i *initialization) check(args []string) ([]string, error) {
 	}
 	if i.takeOver.Wanted() && i.restore == "" {
 		return nil, flags.Usagef("-take-over needs -restore")
+	}
+	if i.unattended && i.restore != "" {
+		return nil, flags.Usagef("-unattended does not go with -restore")
 	}
 	if i.nodes == "" {
 		return nil, flags.Usagef("-nodes is missing: want the addresses of the founding nodes, HOST:PORT,...")
@@ -253,7 +268,7 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 		// It answers when its replicas have been made, which many groups or a busy disk
 		// make long.
 		err := i.persist(ctx, peer, "Found", i.waitTimeout, func(ctx context.Context) error {
-			_, err := peer.node.Found(ctx, &nodev1.FoundRequest{Map: m, NodeId: node.id()})
+			_, err := peer.node.Found(ctx, &nodev1.FoundRequest{Map: m, NodeId: node.id(), NeedsFreeBucket: i.unattended && at == 0 && !plan.again})
 			if status.Code(err) != codes.FailedPrecondition {
 				return err
 			}

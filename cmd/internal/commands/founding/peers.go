@@ -2,6 +2,7 @@ package founding
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -123,4 +124,10 @@ func (e *peerError) Error() string {
 		return fmt.Sprintf("%s is no port for nodes: give the -node.address of a node, not its -grpc.address, nor a router", e.address)
 	}
 	return fmt.Sprintf("%s refuses %s: %s", e.address, e.what, failed.Error())
+}
+
+// Refused reports whether an error of skerry init is a node's refusal, which another attempt would get too.
+func Refused(err error) bool {
+	var failed *peerError
+	return errors.As(err, &failed) && (failed.status.Code() == codes.FailedPrecondition || failed.status.Code() == codes.PermissionDenied)
 }

@@ -63,9 +63,15 @@ func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.Ran
 	}
 	layout := begun(members)
 	if err := checkBegun(cluster, layout, nodes, rest); err != nil {
-		return founding{}, err
+		return founding{}, &existsError{cluster, err}
 	}
 	return founding{clusterID: cluster, layout: layout, rest: rest, again: true}, nil
+}
+
+// existsError says that the nodes are not those that created their cluster.
+type existsError struct {
+	clusterID string
+	error
 }
 
 // begun is the map that a founding began with, or nil.

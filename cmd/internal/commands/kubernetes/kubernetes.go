@@ -1,0 +1,132 @@
+// Package kubernetes has the commands that the jobs of the Helm chart run. deploy/helm/DESIGN.md says why they exist.
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
+	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+)
+
+// Commands returns skerry kubernetes setup and skerry kubernetes shrink.
+func Commands() []cli.Command { return []cli.Command{setupCommand(), shrinkCommand()} }
+
+const connectionHelp = `It finds the cluster by SKERRY_ADDR and the SKERRY_TLS variables. It can be repeated.
+`
+
+// pollInterval is the pause between two looks at Kubernetes or the cluster.
+const pollInterval = time.Second
+
+// release is a stateful set of nodes, as one run of a command sees it.
+type release struct {
+	name string
+	// hosts is the host name of each pod, with # for its number.
+	hosts    string
+	replicas int
+	timeout  time.Duration
+	std      cli.Streams
+	// said is the last line of progress, which is not repeated.
+	said string
+}
+
+func (r *release) declare(set *flag.FlagSet) {
+	set.StringVar(&r.name, "statefulset", "", "`NAME` of the nodes' stateful set")
+	set.StringVar(&r.hosts, "hosts", "", "`HOST` that the node of each pod advertises, with # for the pod's number")
+	set.IntVar(&r.replicas, "replicas", 0, "`N` pods that it is to have")
+	set.DurationVar(&r.timeout, "wait-timeout", time.Hour, "`DURATION` how long each step may take")
+}
+
+func (r *release) begin(std cli.Streams, args []string) error {
+	r.std = std
+	switch {
+	case len(args) > 0:
+		return flags.Usagef("unexpected argument %q", args[0])
+	case r.name == "" || strings.Count(r.hosts, "#") != 1 || r.replicas < 1 || r.timeout <= 0:
+		return flags.Usagef("-statefulset is needed, -hosts must have one #, and -replicas and -wait-timeout must be more than 0")
+	}
+	return nil
+}
+
+func (r *release) pod(ordinal int) string { return fmt.Sprintf("%s-%d", r.name, ordinal) }
+
+func (r *release) host(ordinal int) string {
+	return strings.Replace(r.hosts, "#", strconv.Itoa(ordinal), 1)
+}
+
+func (r *release) address(ordinal int) string {
+	return net.JoinHostPort(r.host(ordinal), signpost.NodePort)
+}
+
+// ordinal returns the number of the pod at a node's address, or -1 if the address is not that of a pod of the set.
+func (r *release) ordinal(address string) int {
+	before, after, _ := strings.Cut(net.JoinHostPort(r.hosts, signpost.NodePort), "#")
+	ordinal, err := strconv.Atoi(strings.TrimSuffix(strings.TrimPrefix(address, before), after))
+	if err != nil || r.address(ordinal) != address {
+		return -1
+	}
+	return ordinal
+}
+
+// say writes a line of progress, unless it is the same as the last one.
+func (r *release) say(format string, args ...any) {
+	line := fmt.Sprintf(format, args...)
+	if line != r.said {
+		r.said = line
+		fmt.Fprintln(r.std.Out, line)
+	}
+}
+
+// run runs another skerry command, as an operator would.
+func (r *release) run(ctx context.Context, args ...string) error {
+	return cli.Dispatch(ctx, r.std, append(cluster.Commands(), founding.Command()), args)
+}
+
+// state asks the cluster for its state. Each call makes a new connection, which may lead to another pod.
+func (r *release) state(ctx context.Context) (cluster.State, error) {
+	set := flags.New("kubernetes")
+	c := client.Flags(set)
+	err := cli.FromEnvironment(set, r.std.Env)
+	if err != nil {
+		return cluster.State{}, err
+	}
+	conn, err := c.Dial()
+	if err != nil {
+		return cluster.State{}, err
+	}
+	defer conn.Close()
+	return cluster.Ask(ctx, c, conn)
+}
+
+// retry repeats an attempt until it succeeds. After the timeout it returns the last error. An attempt that is running
+// then is not cut short.
+func retry(ctx context.Context, timeout time.Duration, attempt func() error) error {
+	deadline := time.Now().Add(timeout)
+	for {
+		err := attempt()
+		if err == nil || time.Now().After(deadline) || final(err) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return client.ErrInterrupted
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// final reports whether an error would only be repeated by another attempt.
+func final(err error) bool {
+	var usage *flags.UsageError
+	return errors.As(err, &usage) || founding.Refused(err)
+}

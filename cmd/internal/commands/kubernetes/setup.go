@@ -1,0 +1,188 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+const setupDetail = `The Helm chart runs this with each install and upgrade. Until all pods are updated and ready, it
+deletes those that are neither, because the stateful set would get to them only after healthy
+ones. With -groups it creates the cluster if there is none, as skerry init -unattended does.
+With -rebalance it ends with skerry rebalance start -wait, if nodes have joined or left.
+
+` + connectionHelp
+
+// rebalanceRetry is how long a rebalance may be refused, as it is right after nodes have restarted.
+const rebalanceRetry = 2 * time.Minute
+
+type setup struct {
+	release
+	groups, streamGroups int
+	rebalance            bool
+	accountFolder        string
+
+	api     *api
+	founded bool
+	// revived has the pods that were deleted because their node was removed. That is done only once for each, in case an
+	// operator is removing the node on purpose.
+	revived map[string]bool
+}
+
+func setupCommand() cli.Command {
+	return cli.Command{
+		Name: "kubernetes setup", Summary: "bring a Helm release up: replace broken pods, create the cluster, scale out", Detail: setupDetail,
+		Setup: func(set *flag.FlagSet) cli.Action {
+			s := &setup{revived: map[string]bool{}}
+			s.declare(set)
+			set.IntVar(&s.groups, "groups", 0, "`N` data groups of a new cluster; 0 never creates one")
+			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` of them that share the streams; 0 is automatic")
+			set.BoolVar(&s.rebalance, "rebalance", false, "fit the groups to the nodes if nodes have joined or left")
+			set.StringVar(&s.accountFolder, "service-account", accountFolder, "`DIR` with the token, ca.crt and namespace for the API of Kubernetes")
+			return s.run
+		},
+	}
+}
+
+func (s *setup) run(ctx context.Context, std cli.Streams, args []string) (err error) {
+	err = s.begin(std, args)
+	if err == nil {
+		s.api, err = openAPI(std.Env, s.accountFolder)
+	}
+	if err != nil {
+		return err
+	}
+	err = retry(ctx, s.timeout, func() error {
+		err := s.step(ctx)
+		if err != nil && !final(err) {
+			s.say("waiting: %v", err)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	s.say("all pods are updated and ready")
+	if !s.rebalance {
+		return nil
+	}
+	return retry(ctx, rebalanceRetry, func() error { return s.scaleOut(ctx) })
+}
+
+// step does what can be done now. It returns nil once all pods are updated and ready.
+func (s *setup) step(ctx context.Context) error {
+	set, err := s.api.statefulSet(ctx, s.name)
+	if err != nil {
+		return err
+	}
+	if set.Status.ObservedGeneration < set.Metadata.Generation {
+		return errors.New("the stateful set's controller has not seen the change yet")
+	}
+	pods, err := s.api.pods(ctx, set)
+	if err != nil {
+		return err
+	}
+	var missing []string
+	running := 0 // of the first pods, those that run the new revision
+	for ordinal := range set.Spec.Replicas {
+		p, exists := pods[s.pod(ordinal)]
+		stays := exists && p.Metadata.DeletionTimestamp == ""
+		updated := stays && p.revision() == set.Status.UpdateRevision
+		s.founded = s.founded || p.ready()
+		if updated && p.node().State.Running != nil && running == ordinal {
+			running++
+		}
+		if !updated || !p.ready() {
+			missing = append(missing, s.pod(ordinal))
+		}
+		if stays && !p.ready() {
+			err = errors.Join(err, s.replace(ctx, p, updated))
+		}
+	}
+	if err == nil && !s.founded && s.groups > 0 && running >= s.founders() {
+		err = s.found(ctx)
+	}
+	if err == nil && len(missing) > 0 {
+		err = fmt.Errorf("not updated or not ready: %s; see kubectl describe pod, and its log", strings.Join(missing, ", "))
+	}
+	return err
+}
+
+// replace deletes a pod that is not ready, if a new pod would be different.
+func (s *setup) replace(ctx context.Context, p pod, updated bool) error {
+	name := p.Metadata.Name
+	switch {
+	case !updated:
+		s.say("deleting pod %s: it is not ready, and of an earlier revision", name)
+	case p.removed() && !s.revived[name]:
+		s.revived[name] = true
+		s.say("deleting pod %s: its node was removed, and joins again only in a new pod", name)
+	default:
+		return nil
+	}
+	return s.api.delete(ctx, p)
+}
+
+// founders returns the number of pods that create the cluster. The others join it.
+func (s *setup) founders() int {
+	if s.replicas < 3 {
+		return 1
+	}
+	return 3
+}
+
+func (s *setup) found(ctx context.Context) error {
+	var nodes []string
+	for ordinal := range s.founders() {
+		nodes = append(nodes, s.address(ordinal))
+	}
+	err := s.release.run(ctx, "init", "-unattended", "-wait=false", "-nodes", strings.Join(nodes, ","),
+		"-groups", strconv.Itoa(s.groups), "-streams.groups", strconv.Itoa(s.streamGroups))
+	s.founded = err == nil
+	return err
+}
+
+func (s *setup) scaleOut(ctx context.Context) error {
+	state, err := s.state(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !state.Whole():
+		return errors.New("the directory does not answer; see: skerry doctor")
+	case !resized(state):
+		s.say("no node has joined or left since the last rebalance")
+		return nil
+	}
+	err = clusterv1.CanRebalance(state.GetMap().GetCluster().FormatOrFirst())
+	if err != nil {
+		s.say("the groups stay as they are: %v", err)
+		return nil
+	}
+	return s.release.run(ctx, "rebalance", "start", "-wait", "-wait-timeout", s.timeout.String(), "-reason", "the Helm release has another number of replicas")
+}
+
+// resized reports whether the cluster has another number of nodes than when it was created, or when its last rebalance
+// began. It also reports true while that rebalance is running, so that a repeated job waits for it.
+func resized(state cluster.State) bool {
+	last := state.GetRebalance().GetRebalance()
+	since := max(state.GetMap().GetCluster().GetCreatedAt(), last.GetStartedAt())
+	change := 0
+	for _, node := range state.GetMap().GetNodes() {
+		if node.GetJoinedAt() > since {
+			change++
+		}
+		// A node that was replaced has no address, and is about to be removed.
+		if node.Gone() && node.GetStateSince() > since || !node.Gone() && node.GetApiAddress() == "" {
+			change--
+		}
+	}
+	return change != 0 || last.GetState() == clusterv1.Rebalance_STATE_RUNNING && !last.GetAutomatic()
+}

@@ -1,0 +1,178 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+)
+
+const shrinkDetail = `The Helm chart runs this before each upgrade and rollback. It removes the nodes of the pods
+that -replicas leaves out. It checks the whole change first, and changes nothing if the
+remaining nodes cannot take all replicas. If the cluster does not answer, it fails only if
+the first of those pods exists, so that an upgrade can repair a cluster that is down.
+
+` + connectionHelp
+
+// settleTimeout is how long the command waits for an election, or for a node that has just stopped to count as silent.
+const settleTimeout = 10 * time.Second
+
+const shrinkReason = "fewer replicas in the Helm release"
+
+type shrink struct{ release }
+
+func shrinkCommand() cli.Command {
+	return cli.Command{
+		Name: "kubernetes shrink", Summary: "remove the nodes that a smaller Helm release leaves out", Detail: shrinkDetail,
+		Setup: func(set *flag.FlagSet) cli.Action {
+			s := &shrink{}
+			s.declare(set)
+			return s.run
+		},
+	}
+}
+
+func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error {
+	err := s.begin(std, args)
+	if err != nil {
+		return err
+	}
+	var leaving []*clusterv1.Node
+	err = retry(ctx, settleTimeout, func() (err error) {
+		leaving, err = s.check(ctx)
+		return err
+	})
+	if err != nil && len(leaving) == 0 && ctx.Err() == nil && !s.exists(ctx, s.replicas) {
+		s.say("there is no pod %s, so no node has to leave; the cluster did not answer: %v", s.pod(s.replicas), err)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
+	// All nodes begin to leave before any is waited for, so that no replica moves to a node that leaves next.
+	for _, node := range leaving {
+		err = retry(ctx, settleTimeout, func() error { return s.remove(ctx, node.GetNodeId()) })
+		if err != nil {
+			return err
+		}
+	}
+	err = retry(ctx, s.timeout, func() error { return s.left(ctx) })
+	if err != nil {
+		return &cli.PendingError{Text: fmt.Sprintf("%v; the removal goes on: repeat the upgrade, or see: skerry operations", err)}
+	}
+	s.say("no node is left beyond the first %d pods", s.replicas)
+	return nil
+}
+
+// exists reports whether a pod may exist. Only a nameserver's clear no counts as a no.
+func (s *shrink) exists(ctx context.Context, ordinal int) bool {
+	_, err := net.DefaultResolver.LookupHost(ctx, s.host(ordinal))
+	var lookup *net.DNSError
+	return !errors.As(err, &lookup) || !lookup.IsNotFound
+}
+
+func (s *shrink) leaving(state cluster.State) (nodes []*clusterv1.Node) {
+	for _, node := range state.GetMap().GetNodes() {
+		if s.ordinal(node.GetApiAddress()) >= s.replicas && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// check returns the nodes that must leave, and an error if the others cannot take their replicas.
+func (s *shrink) check(ctx context.Context) ([]*clusterv1.Node, error) {
+	state, err := s.state(ctx)
+	if err == nil && len(state.GetMap().GetNodes()) == 0 {
+		err = errors.New("the node that answered knows no cluster")
+	}
+	if err != nil {
+		return nil, err
+	}
+	leaving := s.leaving(state)
+	if len(leaving) == 0 {
+		return nil, nil
+	}
+	return leaving, checkRemaining(state, leaving)
+}
+
+func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
+	if !state.Whole() {
+		return errors.New("the directory does not answer, so no node can be removed; see: skerry doctor")
+	}
+	groups, remaining := state.GetMap().GetGroups(), 0
+	for _, node := range state.GetMap().GetNodes() {
+		id := node.GetNodeId()
+		switch {
+		case slices.Contains(leaving, node) || node.StateOrUp() != clusterv1.NodeState_NODE_STATE_UP:
+		case state.Live(id).GetAlive():
+			remaining++
+		case slices.ContainsFunc(groups, func(g *clusterv1.Group) bool { return g.ReplicaOn(id) != nil }):
+			return fmt.Errorf("node %s at %q is to stay, but is down: repair it first, with the old number of replicas", id, node.GetApiAddress())
+		}
+	}
+	settings := state.GetMap().GetCluster().GetSettings()
+	for _, g := range groups {
+		setting, wanted := "replication-factor", settings.ReplicationFactorOrDefault()
+		if g.GetGroupId() == clusterv1.DirectoryGroup {
+			setting, wanted = "directory-replicas", int(settings.GetDirectoryReplicas())
+			if wanted == 0 {
+				wanted = 3 // it has more by default, and gives them up by itself
+			}
+		}
+		needed := min(wanted, len(g.Voters()))
+		if needed > remaining {
+			return fmt.Errorf("group %d needs %d nodes, and %d that are UP would remain: keep more replicas, or first lower the setting %s with skerry settings set",
+				g.GetGroupId(), needed, remaining, setting)
+		}
+	}
+	return nil
+}
+
+// remove has the cluster begin to remove a node. One that is down cannot hand anything over, and is given up instead.
+func (s *shrink) remove(ctx context.Context, id string) error {
+	state, err := s.state(ctx)
+	if err != nil {
+		return err
+	}
+	node, command := state.Node(id), "decommission"
+	if node.Gone() || node.GetState() == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING {
+		return nil
+	}
+	if !state.Live(id).GetAlive() {
+		command = "replace"
+	}
+	s.say("skerry %s %s", command, node.GetApiAddress())
+	return s.release.run(ctx, command, id, "-reason", shrinkReason)
+}
+
+// left returns nil once all nodes that must leave are removed.
+func (s *shrink) left(ctx context.Context) error {
+	state, err := s.state(ctx)
+	if err != nil {
+		return err
+	}
+	leaving, replicas := s.leaving(state), 0
+	if len(leaving) == 0 && state.Whole() {
+		return nil
+	}
+	for _, node := range leaving {
+		for _, g := range state.GetMap().GetGroups() {
+			if g.ReplicaOn(node.GetNodeId()) != nil {
+				replicas++
+			}
+		}
+		// A pod that was replaced meanwhile has joined as a new node.
+		err = errors.Join(err, s.remove(ctx, node.GetNodeId()))
+	}
+	progress := fmt.Errorf("nodes to be removed: %d, with replicas left: %d", len(leaving), replicas)
+	s.say("%v", progress)
+	return errors.Join(progress, err)
+}
