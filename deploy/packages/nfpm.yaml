@@ -21,6 +21,10 @@ contents:
     dst: /etc/skerry/skerry.yaml
     type: config|noreplace
     file_info: {mode: 0640, group: skerry}
+  - src: deploy/packages/skerry.env
+    dst: /etc/skerry/skerry.env
+    type: config|noreplace
+    file_info: {mode: 0600}
   - src: deploy/monitoring/alerts.yaml
     dst: /usr/share/skerry/alerts.yaml
     file_info: {mode: 0644}
