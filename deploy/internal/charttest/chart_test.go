@@ -48,7 +48,8 @@ config:
 podLabels: {azure.workload.identity/use: "true"}
 serviceAccountName: profiles
 `,
-	"routers": tlsValues + "routers: {enabled: true, config: {grpc.max-connection-age: 10m}, autoscaling: {enabled: true}}\n",
+	"routers":  tlsValues + "routers: {enabled: true, config: {grpc.max-connection-age: 10m}, autoscaling: {enabled: true}}\n",
+	"extended": extendedValues,
 	"one node": `
 replicas: 1
 oneNodePerHost: false
@@ -198,7 +199,7 @@ func checkVolumes(t *testing.T, owner string, pod corev1.PodTemplateSpec, there 
 		case volume.ConfigMap != nil:
 			source = "config map " + volume.ConfigMap.Name
 		}
-		if !there[source] {
+		if volume.EmptyDir == nil && !there[source] {
 			t.Errorf("%s: volume %s is %q, which is not there", owner, volume.Name, source)
 		}
 		mountable[volume.Name] = true
@@ -252,19 +253,6 @@ func checkPorts(t *testing.T, owner string, pod corev1.PodTemplateSpec) {
 	}
 }
 
-func TestFoundedAtInstallOnly(t *testing.T) {
-	for values, founders := range map[string]int{"replicas: 1": 1, "replicas: 2": 1, "replicas: 3": 3, "replicas: 7": 3} {
-		r := skerry(t, values, nil)
-		jobs := all[*batchv1.Job](r)
-		if len(jobs) != 1 || strings.Count(fmt.Sprint(jobs[0].Spec.Template.Spec.Containers[0].Args), ":9097") != founders {
-			t.Errorf("%s: want one job with %d founders, got %v", values, founders, jobs)
-		}
-		if jobs := all[*batchv1.Job](skerry(t, values, all[*appsv1.StatefulSet](r)[0])); len(jobs) != 0 {
-			t.Errorf("%s: an upgrade runs %v", values, jobs)
-		}
-	}
-}
-
 func TestPodLabels(t *testing.T) {
 	nodes := all[*appsv1.StatefulSet](skerry(t, cases["Azure"], nil))[0]
 	if got := nodes.Spec.Template.Labels; got["azure.workload.identity/use"] != "true" {
@@ -275,12 +263,14 @@ func TestPodLabels(t *testing.T) {
 // Mistakes are found before anything is installed.
 func TestWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"replica: 3":                          "replica",
-		"config: {runtime_config: {file: x}}": "the value overrides",
-		"replicas: 0":                         "minimum",
-		"tls: {secret: x}":                    "secret",
-		"routers: {autoscaling: {on: 1}}":     "on",
-		"auth: {secretName: roles}":           "auth.secretName needs tls.secretName",
+		"replica: 3":                                  "replica",
+		"config: {runtime_config: {file: x}}":         "the value overrides",
+		"replicas: 0":                                 "minimum",
+		"tls: {secret: x}":                            "secret",
+		"routers: {autoscaling: {on: 1}}":             "on",
+		"image: {digest: abc}":                        "digest",
+		"bucketCA: {secretName: a, configMapName: b}": "not both",
+		"auth: {secretName: roles}":                   "auth.secretName needs tls.secretName",
 	} {
 		if _, err := render(chartDir, "skerry", values, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", values, err, want)

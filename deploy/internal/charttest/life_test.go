@@ -8,14 +8,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 )
 
@@ -40,7 +41,13 @@ type machine struct {
 	prober      http.Client
 }
 
-func (m machine) host(pod int) string { return fmt.Sprintf("127.62.%d.%d", os.Getpid()%256, pod+1) }
+func (m machine) host(pod int) string { return m.hosts() + strconv.Itoa(pod) }
+
+// hosts is what the addresses of all pods begin with.
+func (m machine) hosts() string { return fmt.Sprintf("127.62.%d.1", os.Getpid()%256) }
+
+// marker is the file that lives as long as a pod.
+func (m machine) marker(pod int) string { return filepath.Join(m.dir, fmt.Sprint("served-", pod)) }
 
 // command is what a container of a pod runs, with names, volumes and variables
 // put in as Kubernetes would.
@@ -61,12 +68,12 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 		config = "skerry-router"
 	}
 	var everybody []string
-	replace := []string{"$(POD_NAME)." + domain, m.host(pod), "$(ZONE)", ""}
+	replace := []string{"$(POD_NAME)." + domain, m.host(pod), "$(ZONE)", "", "$(POD_IP)", m.host(pod), "skerry-#." + domain, m.hosts() + "#"}
+	replace = append(replace, "/run/skerry/served", m.marker(pod))
 	for i := range m.pods {
-		replace = append(replace, fmt.Sprintf("skerry-%d.%s", i, domain), m.host(i))
 		everybody = append(everybody, m.host(i)+":9097")
 	}
-	replacer := strings.NewReplacer(append(replace, domain+":9097", strings.Join(everybody, ","), "address=:", "address="+m.host(pod)+":",
+	replacer := strings.NewReplacer(append(replace, "-join="+domain+":9097", "-join="+strings.Join(everybody, ","), domain, m.host(0), "address=:", "address="+m.host(pod)+":",
 		"/data/", fmt.Sprintf("%s/data-%d/", m.dir, pod), "/etc/skerry/config/", filepath.Join(m.dir, config)+"/",
 		"/etc/skerry/overrides/", m.dir+"/skerry-overrides/", "/etc/skerry/tls/", m.dir+"/", "/etc/skerry/auth/", m.dir+"/")...)
 	var args []string
@@ -92,7 +99,7 @@ func TestSettings(t *testing.T) {
 			r := skerry(t, values, nil)
 			for owner, pod := range r.pods() {
 				container := pod.Spec.Containers[0]
-				if container.Args[0] == "init" {
+				if container.Args[0] == "kubernetes" {
 					continue
 				}
 				container.Args = append(slices.Clone(container.Args), "-print-config")
@@ -104,10 +111,10 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// A release is installed, founded, and made smaller, with TLS and roles. One of its
-// pods never finds a place. Each job may run again.
+// A release with TLS and roles is installed after a wrong start, shrinks from 5 nodes to 3, and grows again over a volume
+// that was kept. Each job may run again. The end-to-end test in ../e2e does this and more on a real Kubernetes.
 func TestLife(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	m := machine{binary: binary(t), dir: t.TempDir(), pods: 5}
 	var hosts []string
@@ -115,32 +122,62 @@ func TestLife(t *testing.T) {
 		hosts = append(hosts, m.host(pod))
 	}
 	m.prober.Transport = &http.Transport{TLSClientConfig: secrets(t, m.dir, hosts)}
-	r := skerry(t, tlsValues+"replicas: 5", nil)
+	values := tlsValues + "shutdown: {delaySeconds: 0, quorumWaitSeconds: 0}\nrebalance: {enabled: false}\n"
+	r := skerry(t, values+"replicas: 5", nil)
 	set := all[*appsv1.StatefulSet](r)[0]
 	container := set.Spec.Template.Spec.Containers[0]
-	const started, kept = 4, 3
-	var nodes []*exec.Cmd
-	for pod := range started {
-		nodes = append(nodes, m.start(t, pod, m.command(ctx, t, r, pod, container)))
-	}
-	m.await(ctx, t, started, container.LivenessProbe, http.StatusOK)
-	m.await(ctx, t, started, container.ReadinessProbe, http.StatusServiceUnavailable)
-	m.runJob(ctx, t, r)
-	m.await(ctx, t, started, container.ReadinessProbe, http.StatusOK)
-	m.runJob(ctx, t, r)
-
-	smaller := skerry(t, tlsValues+"replicas: 3", set)
-	m.runJob(ctx, t, smaller)
-	if hook := all[*batchv1.Job](smaller)[0].Annotations["helm.sh/hook"]; hook != "pre-upgrade" {
-		t.Errorf("nodes are removed at %q", hook)
-	}
-	for _, node := range nodes[kept:] {
-		if err := node.Wait(); err != nil {
-			t.Errorf("a removed node ends with %v", err)
+	nodes := make([]*exec.Cmd, m.pods)
+	start := func(pod int) { nodes[pod] = m.start(t, pod, m.command(ctx, t, r, pod, container)) }
+	ended := func(pod int) {
+		t.Helper()
+		err := nodes[pod].Wait()
+		if err != nil {
+			t.Errorf("the removed node of pod %d ends with %v", pod, err)
 		}
 	}
-	m.runJob(ctx, t, smaller)
-	m.await(ctx, t, kept, container.ReadinessProbe, http.StatusOK)
+
+	// The stateful set has updated only its last pod, which cannot become ready alone.
+	api := m.serveAPI(ctx, t, container.ReadinessProbe, 0, 1, 2, 3)
+	start(4)
+	setup := m.startJob(ctx, t, r, "setup", api.env...)
+	for range 4 {
+		select {
+		case pod := <-api.deleted:
+			start(pod)
+		case <-ctx.Done():
+			t.Fatal("the pods of the wrong revision were not deleted")
+		}
+	}
+	setup(true)
+	m.startJob(ctx, t, r, "setup", api.env...)(true)
+	m.awaitOutput(ctx, t, container, r, `(?m)^ +1 +active +( [0-9a-f]{8}){5}`, "groups")
+
+	m.startJob(ctx, t, r, "decommission")(true)
+	refused := m.startJob(ctx, t, skerry(t, values+"replicas: 2", nil), "decommission")(false)
+	if !strings.Contains(refused, "nothing was changed") || strings.Contains(m.run(ctx, t, container, r, "nodes"), "decommissioning") {
+		t.Errorf("5 to 2: %s", refused)
+	}
+	smaller := skerry(t, values+"replicas: 3", set)
+	m.startJob(ctx, t, smaller, "decommission")(true)
+	ended(3)
+	ended(4)
+	// Its container is started again, and must not join.
+	start(3)
+	ended(3)
+
+	// A new pod does.
+	err := os.Remove(m.marker(3))
+	if err != nil {
+		t.Fatal(err)
+	}
+	start(3)
+	m.await(ctx, t, 4, container.ReadinessProbe, http.StatusOK)
+	m.awaitOutput(ctx, t, container, r, `(?s)(\sup\s.*){4}`, "nodes")
+	m.startJob(ctx, t, smaller, "decommission")(true)
+	ended(3)
+	m.startJob(ctx, t, smaller, "decommission")(true)
+	m.run(ctx, t, container, r, "decommission", m.host(3), "-if-present")
+	m.await(ctx, t, 3, container.ReadinessProbe, http.StatusOK)
 }
 
 // start runs a node until the test ends.
@@ -163,17 +200,55 @@ func (m machine) start(t *testing.T, pod int, node *exec.Cmd) *exec.Cmd {
 	return node
 }
 
-// runJob runs the containers of a release's only job, one after the other.
-func (m machine) runJob(ctx context.Context, t *testing.T, r release) {
+// startJob starts a job of a release. The function that it returns waits for the end, checks whether the job has succeeded,
+// and returns its log.
+func (m machine) startJob(ctx context.Context, t *testing.T, r release, name string, env ...string) func(succeeds bool) string {
 	t.Helper()
-	jobs := all[*batchv1.Job](r)
-	if len(jobs) != 1 {
-		t.Fatalf("%d jobs", len(jobs))
+	container := r.job(t, name).Spec.Template.Spec.Containers[0]
+	if name == "setup" {
+		container.Args = append(slices.Clone(container.Args), "-service-account", filepath.Join(m.dir, "account"))
 	}
-	pod := jobs[0].Spec.Template.Spec
-	for _, container := range slices.Concat(pod.InitContainers, pod.Containers) {
-		if out, err := m.command(ctx, t, r, 0, container).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", container.Name, err, out)
+	var log bytes.Buffer
+	job := m.command(ctx, t, r, 0, container)
+	job.Stdout, job.Stderr, job.Env = &log, &log, append(job.Env, env...)
+	err := job.Start()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func(succeeds bool) string {
+		t.Helper()
+		err := job.Wait()
+		if (err == nil) != succeeds {
+			t.Fatalf("%s: %v\n%s", name, err, log.String())
+		}
+		return log.String()
+	}
+}
+
+// run runs a command in the first pod.
+func (m machine) run(ctx context.Context, t *testing.T, container corev1.Container, r release, args ...string) string {
+	t.Helper()
+	container.Args = args
+	out, err := m.command(ctx, t, r, 0, container).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %v\n%s", args, err, out)
+	}
+	return string(out)
+}
+
+// awaitOutput repeats a command until its output matches a pattern.
+func (m machine) awaitOutput(ctx context.Context, t *testing.T, container corev1.Container, r release, pattern string, args ...string) {
+	t.Helper()
+	container.Args = args
+	for last := []byte{}; !regexp.MustCompile(pattern).Match(last); {
+		select {
+		case <-ctx.Done():
+			t.Fatalf("%v: no %s in\n%s", args, pattern, last)
+		case <-time.After(200 * time.Millisecond):
+		}
+		out, err := m.command(ctx, t, r, 0, container).Output()
+		if err == nil {
+			last = out
 		}
 	}
 }
@@ -182,7 +257,7 @@ func (m machine) runJob(ctx context.Context, t *testing.T, r release) {
 func (m machine) await(ctx context.Context, t *testing.T, pods int, probe *corev1.Probe, want int) {
 	t.Helper()
 	for pod := range pods {
-		url := fmt.Sprintf("%s://%s:9096%s", strings.ToLower(string(probe.HTTPGet.Scheme)), m.host(pod), probe.HTTPGet.Path)
+		url := m.probeURL(pod, probe)
 		for {
 			got, err := m.ask(ctx, url)
 			if got == want {
@@ -195,6 +270,10 @@ func (m machine) await(ctx context.Context, t *testing.T, pods int, probe *corev
 			}
 		}
 	}
+}
+
+func (m machine) probeURL(pod int, probe *corev1.Probe) string {
+	return fmt.Sprintf("%s://%s:9096%s", strings.ToLower(string(probe.HTTPGet.Scheme)), m.host(pod), probe.HTTPGet.Path)
 }
 
 func (m machine) ask(ctx context.Context, url string) (int, error) {

@@ -13,7 +13,7 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- define "skerry.labels" -}}
 {{- $ := index . 0 -}}
 {{ include "skerry.selector" . }}
-app.kubernetes.io/version: {{ $.Values.image.tag | default $.Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ $.Values.image.tag | splitList "@" | first | default $.Chart.AppVersion | trunc 63 | trimAll "-_." | quote }}
 app.kubernetes.io/managed-by: {{ $.Release.Service }}
 helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
 {{- end }}
@@ -23,40 +23,105 @@ helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
 {{ include "skerry.name" . }}-internal.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
-{{/* What all pods have in common. */}}
-{{- define "skerry.pod" -}}
-automountServiceAccountToken: false
-{{- with .Values.serviceAccountName }}
-serviceAccountName: {{ . }}
+{{/* The service account of nodes and routers, or nothing for the namespace's default. */}}
+{{- define "skerry.serviceAccount" -}}
+{{ .Values.serviceAccountName | default (.Values.serviceAccount.create | ternary (include "skerry.name" .) "") }}
 {{- end }}
-{{- with .Values.imagePullSecrets }}
+
+{{/* What all pods have in common. Call with (list $ VALUES): where these do not say how to schedule, the nodes' values hold. */}}
+{{- define "skerry.pod" -}}
+{{- $ := index . 0 }}
+{{- $own := index . 1 -}}
+securityContext: {{ toJson $.Values.podSecurityContext }}
+{{- with $.Values.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
-{{- with .Values.nodeSelector }}
-nodeSelector: {{ toJson . }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with hasKey $own $key | ternary (get $own $key) (get $.Values $key) }}
+{{ $key }}: {{ toJson . }}
 {{- end }}
-{{- with .Values.tolerations }}
-tolerations: {{ toJson . }}
 {{- end }}
-{{- with .Values.priorityClassName }}
-priorityClassName: {{ . }}
 {{- end }}
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65534
-  runAsGroup: 65534
-  fsGroup: 65534
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+
+{{/* The account of a pod that does not call Kubernetes. */}}
+{{- define "skerry.noToken" -}}
+automountServiceAccountToken: false
+{{- with include "skerry.serviceAccount" . }}
+serviceAccountName: {{ . }}
+{{- end }}
 {{- end }}
 
 {{- define "skerry.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
+{{- with .Values.image.digest }}
+{{- $image = printf "%s@%s" $.Values.image.repository . }}
+{{- end -}}
+image: {{ quote $image }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+securityContext: {{ toJson .Values.securityContext }}
+{{- end }}
+
+{{/* The items of a list that may be empty, each on a line of its own. */}}
+{{- define "skerry.items" -}}
+{{- range . }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The pod template of a job or test. Call with (list $ NAME ARGS). The caller adds the service account. */}}
+{{- define "skerry.jobPod" -}}
+{{- $ := index . 0 }}
+{{- $waits := ne (index . 1) "decommission" -}}
+metadata:
+  labels:
+    {{- include "skerry.selector" (list $ "job") | nindent 4 }}
+    skerry/job: {{ index . 1 }}
+    {{- with $.Values.jobs.podLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- with $.Values.jobs.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- include "skerry.pod" (list $ $.Values.jobs) | nindent 2 }}
+  {{- with $.Values.jobs.affinity }}
+  affinity: {{ toJson . }}
+  {{- end }}
+  # With OnFailure, Kubernetes would delete a failed pod and its log.
+  restartPolicy: Never
+  containers:
+  - name: {{ index . 1 }}
+    {{- include "skerry.container" $ | nindent 4 }}
+    args: {{ toJson (index . 2) }}
+    env: {{- include "skerry.clientEnv" (list $ (include "skerry.domain" $)) | nindent 4 }}
+    resources: {{ toJson $.Values.jobs.resources }}
+    terminationMessagePolicy: FallbackToLogsOnError
+    {{- with $.Values.tls.secretName }}
+    volumeMounts:
+    - {name: tls, mountPath: /etc/skerry/tls, readOnly: true}
+  volumes:
+  # Argo CD runs hooks before its first sync has made the secret.
+  - name: tls
+    secret: {secretName: {{ . }}, defaultMode: 0440, optional: {{ $waits | not }}}
+    {{- end }}
+{{- end }}
+
+{{/* The commands repeat what may pass by themselves, so a job gets another pod only if its pod was evicted. */}}
+{{- define "skerry.jobPolicy" -}}
+backoffLimit: 0
+podFailurePolicy:
+  rules:
+  - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
+{{- end }}
+
+{{/* Flags of the jobs' commands, as a JSON list. */}}
+{{- define "skerry.releaseArgs" -}}
+{{ list (print "-statefulset=" (include "skerry.name" .)) (printf "-hosts=%s-#.%s" (include "skerry.name" .) (include "skerry.domain" .)) (print "-replicas=" .Values.replicas) | toJson }}
+{{- end }}
+
+{{/* Jobs cannot be changed, so their names end with this. It differs whenever anything about the release does. */}}
+{{- define "skerry.suffix" -}}
+{{ print (toJson .Values) .Chart.Version .Chart.AppVersion .Release.Revision | sha256sum | trunc 8 }}
 {{- end }}
 
 {{/* Flags of servers. */}}
@@ -122,13 +187,18 @@ envFrom:
 {{- $scheme := empty .Values.tls.secretName | ternary "HTTP" "HTTPS" -}}
 startupProbe:
   httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
-  periodSeconds: 5
-  failureThreshold: {{ div (add .Values.startupSeconds 4) 5 }}
+  periodSeconds: 1
+  timeoutSeconds: 5
+  failureThreshold: {{ .Values.startupSeconds }}
+  terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 livenessProbe:
   httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
   timeoutSeconds: 5
+  # A process that hangs does not get the time that a node may wait for a safe stop.
+  terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 readinessProbe:
   httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
-  periodSeconds: 5
+  periodSeconds: 2
   timeoutSeconds: 5
+  failureThreshold: 5
 {{- end }}

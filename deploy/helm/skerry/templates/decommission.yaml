@@ -1,46 +1,32 @@
 {{- /*
-Runs before an upgrade to fewer replicas. A preStop hook would run at each restart, too.
-The nodes go one after the other, the last one first. Repeated, it goes on where it was.
+This hook runs before every upgrade and rollback, and asks the cluster whether nodes have to leave. The template cannot know
+that: helm template sees no stateful set, and a rollback uses hooks that were rendered long ago.
 */}}
+{{- if .Values.decommission.enabled }}
 {{- $name := include "skerry.name" . }}
-{{- $domain := include "skerry.domain" . }}
 {{- $present := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) | int }}
-{{- $wanted := int .Values.replicas }}
-{{- if and .Values.decommission.enabled (gt $present $wanted) }}
+{{- if and (ge $present 3) (lt (int .Values.replicas) 3) }}
+{{- fail (printf "replicas: %d nodes cannot become %v, because then none may fail; keep 3 or more, or see \"Fewer than three nodes\" in docs/kubernetes.md" $present .Values.replicas) }}
+{{- end }}
+{{- $args := concat (list "kubernetes" "shrink") (include "skerry.releaseArgs" . | fromJsonArray) (list (print "-wait-timeout=" .Values.decommission.timeout)) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-decommission
+  {{- /* Helm deletes the last job of this name first. kubectl apply does not, so it needs a new name. */}}
+  name: {{ $name }}-decommission{{ if not $present }}-{{ include "skerry.suffix" . }}{{ end }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-upgrade
+    helm.sh/hook: pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  backoffLimit: 5
+  {{- include "skerry.jobPolicy" . | nindent 2 }}
+  # Helm does not delete a failed hook, not even when it uninstalls the release.
+  ttlSecondsAfterFinished: 604800
   template:
-    metadata:
-      labels: {{- include "skerry.selector" (list . "job") | nindent 8 }}
-    spec:
-      {{- include "skerry.pod" . | nindent 6 }}
-      restartPolicy: OnFailure
-      {{- range $i := untilStep (sub $present 1 | int) (sub $wanted 1 | int) -1 }}
-      {{- if eq $i $wanted }}
-      containers:
-      {{- else if eq $i (sub $present 1 | int) }}
-      initContainers:
+    {{- include "skerry.jobPod" (list . "decommission" $args) | nindent 4 }}
+      automountServiceAccountToken: false
+      {{- /* An account that the chart creates may not exist yet. */}}
+      {{- if and .Values.serviceAccountName (not .Values.serviceAccount.create) }}
+      serviceAccountName: {{ .Values.serviceAccountName }}
       {{- end }}
-      - name: node-{{ $i }}
-        {{- include "skerry.container" $ | nindent 8 }}
-        args:
-        - decommission
-        - {{ $name }}-{{ $i }}.{{ $domain }}:9097
-        - -if-present
-        - -wait
-        - -wait-timeout={{ $.Values.decommission.timeout }}
-        - -reason=fewer replicas in the Helm release
-        env: {{- include "skerry.clientEnv" (list $ (printf "%s-0.%s" $name $domain)) | nindent 8 }}
-        resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 128Mi}}
-        volumeMounts: {{- include "skerry.secretMounts" $ | nindent 8 }}
-      {{- end }}
-      volumes: {{- include "skerry.secretVolumes" . | nindent 6 }}
 {{- end }}

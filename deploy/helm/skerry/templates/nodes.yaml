@@ -1,3 +1,8 @@
+{{- if not .Values.jobs }}
+{{- fail "the values lack the defaults of this chart: use --reset-then-reuse-values in place of --reuse-values" }}
+{{- end }}
+{{- $delay := .Values.routers.enabled | ternary 0 (int .Values.shutdown.delaySeconds) }}
+{{- $ca := .Values.bucketCA -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,6 +15,7 @@ spec:
   podManagementPolicy: Parallel
   # Clients find their way back before the next node restarts.
   minReadySeconds: 10
+  persistentVolumeClaimRetentionPolicy: {{ toJson .Values.persistence.retention }}
   selector:
     matchLabels: {{- include "skerry.selector" (list . "node") | nindent 6 }}
   template:
@@ -28,29 +34,32 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      {{- include "skerry.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      {{- include "skerry.pod" (list . .Values) | nindent 6 }}
+      {{- include "skerry.noToken" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ add $delay .Values.shutdown.quorumWaitSeconds .Values.terminationGracePeriodSeconds }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- else }}
       topologySpreadConstraints:
       - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {{- include "skerry.selector" (list . "node") | nindent 12 }}
-      affinity:
-        podAntiAffinity:
-          {{- if .Values.oneNodePerHost }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-          - topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels: {{- include "skerry.selector" (list . "node") | nindent 16 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "skerry.selector" (list . "node") | nindent 18 }}
-          {{- end }}
+      {{- end }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "skerry.selector" (list . "node") | fromYaml)) }}
+      {{- $rule := "requiredDuringSchedulingIgnoredDuringExecution" }}
+      {{- if not .Values.oneNodePerHost }}
+      {{- $rule = "preferredDuringSchedulingIgnoredDuringExecution" }}
+      {{- $apart = dict "weight" 100 "podAffinityTerm" $apart }}
+      {{- end }}
+      {{- $affinity := deepCopy .Values.affinity }}
+      {{- $anti := $affinity.podAntiAffinity | default dict }}
+      {{- $_ := set $anti $rule (prepend (get $anti $rule | default list) $apart) }}
+      affinity: {{ toJson (set $affinity "podAntiAffinity" $anti) }}
+      {{- with .Values.extraInitContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
       - name: metastore # as Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
@@ -63,18 +72,29 @@ spec:
         - -raft.advertise-address=$(POD_NAME).{{ include "skerry.domain" . }}:9099
         - -grpc.address={{ if not .Values.routers.enabled }}:9095{{ end }}
         - -zone=$(ZONE)
-        # A pod whose volume is of a removed node joins as a new one. Not at once: while an upgrade still removes other
-        # nodes, the pods of those that are gone are started again and again.
-        - -rejoin-after=12h
+        # Others would wait up to 30 s for DNS to learn the address of a new pod.
+        - -node.advertise-ip=$(POD_IP)
+        # A new pod whose volume is of a removed node joins as a new node. The pod in which the node was removed does not.
+        - -rejoin-unless=/run/skerry/served
+        - -shutdown.delay={{ $delay }}s
+        # A rolling update does not ask the disruption budget, and does not notice that a pod with a lower number is down.
+        - -shutdown.wait-for-quorum={{ int .Values.shutdown.quorumWaitSeconds }}s
         - -runtime-config.file=/etc/skerry/overrides/overrides.yaml
         {{- include "skerry.serverArgs" . | nindent 8 }}
+        {{- include "skerry.items" .Values.extraArgs | indent 8 }}
         env:
+        - name: POD_IP
+          valueFrom: {fieldRef: {fieldPath: status.podIP}}
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         # Kubernetes copies this label from the machine to the pod from release 1.35 on. Without it the zone is empty.
         - name: ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
         {{- include "skerry.clientEnv" (list . (printf "$(POD_NAME).%s" (include "skerry.domain" .))) | nindent 8 }}
+        {{- if or $ca.secretName $ca.configMapName }}
+        - {name: SSL_CERT_DIR, value: "/etc/skerry/bucket-ca:/etc/ssl/certs"}
+        {{- end }}
+        {{- include "skerry.items" .Values.extraEnv | indent 8 }}
         {{- include "skerry.configEnv" . | nindent 8 }}
         ports:
         {{- if not .Values.routers.enabled }}
@@ -89,18 +109,39 @@ spec:
         - {name: data, mountPath: /data}
         - {name: config, mountPath: /etc/skerry/config, readOnly: true}
         - {name: overrides, mountPath: /etc/skerry/overrides, readOnly: true}
+        - {name: run, mountPath: /run/skerry}
         {{- include "skerry.secretMounts" . | nindent 8 }}
+        {{- if or $ca.secretName $ca.configMapName }}
+        - {name: bucket-ca, mountPath: /etc/skerry/bucket-ca, readOnly: true}
+        {{- end }}
+        {{- include "skerry.items" .Values.extraVolumeMounts | indent 8 }}
+      {{- include "skerry.items" .Values.extraContainers | indent 6 }}
       volumes:
+      - name: run
+        emptyDir: {}
       - name: config
         configMap: {name: {{ include "skerry.name" . }}}
       - name: overrides
         configMap: {name: {{ include "skerry.name" . }}-overrides}
       {{- include "skerry.secretVolumes" . | nindent 6 }}
+      {{- if and $ca.secretName $ca.configMapName }}
+      {{- fail "bucketCA: give secretName or configMapName, not both" }}
+      {{- else if $ca.secretName }}
+      - name: bucket-ca
+        secret: {secretName: {{ quote $ca.secretName }}, defaultMode: 0440, items: [{key: {{ quote $ca.key }}, path: ca.crt}]}
+      {{- else if $ca.configMapName }}
+      - name: bucket-ca
+        configMap: {name: {{ quote $ca.configMapName }}, items: [{key: {{ quote $ca.key }}, path: ca.crt}]}
+      {{- end }}
+      {{- include "skerry.items" .Values.extraVolumes | indent 6 }}
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim
     metadata:
       name: data
+      {{- with .Values.persistence.annotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       accessModes: [ReadWriteOnce]
       {{- with .Values.persistence.storageClassName }}
@@ -109,6 +150,7 @@ spec:
       resources:
         requests:
           storage: {{ .Values.persistence.size }}
+{{- if .Values.disruptionBudget.enabled }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -116,8 +158,21 @@ metadata:
   name: {{ include "skerry.name" . }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
 spec:
-  maxUnavailable: 1
-  # A pod that never becomes ready does not keep its machine from being emptied.
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # Fewer than three nodes have none to spare.
+  maxUnavailable: {{ ge (int .Values.replicas) 3 | ternary 1 0 }}
+  # A pod that is not ready may hold the last copy of data, so it can be evicted only while all others are ready.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {{- include "skerry.selector" (list . "node") | nindent 6 }}
+{{- end }}
+{{- if .Values.serviceAccount.create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "skerry.serviceAccount" . }}
+  labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}

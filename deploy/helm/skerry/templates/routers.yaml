@@ -25,14 +25,27 @@ spec:
       labels:
         {{- include "skerry.selector" (list . "router") | nindent 8 }}
         skerry/serves-clients: "true"
+        {{- with .Values.routers.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         checksum/config: {{ toJson .Values.routers.config | sha256sum }}
-        {{- with .Values.podAnnotations }}
+        {{- with merge (dict) .Values.routers.podAnnotations .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      {{- include "skerry.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      {{- include "skerry.pod" (list . .Values.routers) | nindent 6 }}
+      {{- include "skerry.noToken" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ add .Values.shutdown.delaySeconds .Values.terminationGracePeriodSeconds }}
+      {{- with .Values.routers.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.routers.extraInitContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.routers.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- else }}
       topologySpreadConstraints:
       {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
       - topologyKey: {{ . }}
@@ -41,6 +54,7 @@ spec:
         labelSelector:
           matchLabels: {{- include "skerry.selector" (list $ "router") | nindent 12 }}
       {{- end }}
+      {{- end }}
       containers:
       - name: metastore # as Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
@@ -48,10 +62,14 @@ spec:
         - router
         - -grpc.address=:9095
         - -zone=$(ZONE)
+        - -shutdown.delay={{ int .Values.shutdown.delaySeconds }}s
         {{- include "skerry.serverArgs" . | nindent 8 }}
+        {{- include "skerry.items" .Values.routers.extraArgs | indent 8 }}
         env:
         - name: ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+        {{- include "skerry.clientEnv" (list . (include "skerry.domain" .)) | nindent 8 }}
+        {{- include "skerry.items" .Values.routers.extraEnv | indent 8 }}
         {{- include "skerry.configEnv" . | nindent 8 }}
         ports:
         - {name: grpc, containerPort: 9095}
@@ -61,10 +79,14 @@ spec:
         volumeMounts:
         - {name: config, mountPath: /etc/skerry/config, readOnly: true}
         {{- include "skerry.secretMounts" . | nindent 8 }}
+        {{- include "skerry.items" .Values.routers.extraVolumeMounts | indent 8 }}
+      {{- include "skerry.items" .Values.routers.extraContainers | indent 6 }}
       volumes:
       - name: config
         configMap: {name: {{ $name }}}
       {{- include "skerry.secretVolumes" . | nindent 6 }}
+      {{- include "skerry.items" .Values.routers.extraVolumes | indent 6 }}
+{{- if .Values.disruptionBudget.enabled }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -76,6 +98,7 @@ spec:
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "skerry.selector" (list . "router") | nindent 6 }}
+{{- end }}
 {{- with .Values.routers.autoscaling }}
 {{- if .enabled }}
 ---

@@ -4,6 +4,9 @@ kind: Service
 metadata:
   name: {{ include "skerry.name" . }}-internal
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
+  {{- with .Values.service.internalAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   clusterIP: None
   # Nodes must find each other before they are ready.
@@ -21,6 +24,9 @@ metadata:
   name: {{ include "skerry.name" . }}
   # Prometheus finds the nodes by the service above, and routers by this one.
   labels: {{- include "skerry.labels" (list . (.Values.routers.enabled | ternary "router" "clients")) | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   # By a label of its own, so that nodes serve on until routers take over, and the other way round.
   selector:

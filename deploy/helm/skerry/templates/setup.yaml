@@ -1,39 +1,54 @@
 {{- /*
-An ordinary Job, not a hook: with "helm install --wait" hooks run only after all pods are ready, and none is before
-the cluster is founded. An upgrade leaves it out, so that it never founds a new cluster when all volumes are lost.
-Over volumes that were kept "skerry init" finds the cluster there and changes nothing.
+This is an ordinary job and no hook, because with --wait hooks run only after all pods are ready, and that may need this job.
 */}}
-{{- if and .Values.init.enabled .Release.IsInstall }}
-{{- $domain := include "skerry.domain" . }}
-{{- $nodes := list }}
-{{- /* Founders are one or three. The others join. */}}
-{{- range until (lt (int .Values.replicas) 3 | ternary 1 3) }}
-{{- $nodes = append $nodes (printf "%s-%d.%s:9097" (include "skerry.name" $) . $domain) }}
-{{- end }}
+{{- $name := include "skerry.name" . }}
+{{- $account := .Values.jobs.serviceAccountName | default (print $name "-setup") }}
+{{- $args := concat (list "kubernetes" "setup") (include "skerry.releaseArgs" . | fromJsonArray) }}
+{{- $args = concat $args (list (print "-wait-timeout=" .Values.jobs.timeout) (print "-rebalance=" .Values.rebalance.enabled)) }}
+{{- if .Values.init.enabled }}
+{{- $args = concat $args (list (print "-groups=" .Values.init.groups) (print "-streams.groups=" .Values.init.streamsGroups)) }}
+{{- end -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "skerry.name" . }}-init
+  name: {{ $name }}-setup-{{ include "skerry.suffix" . }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
 spec:
-  backoffLimit: 20
+  {{- include "skerry.jobPolicy" . | nindent 2 }}
   template:
-    metadata:
-      labels: {{- include "skerry.selector" (list . "job") | nindent 8 }}
-    spec:
-      {{- include "skerry.pod" . | nindent 6 }}
-      restartPolicy: OnFailure
-      containers:
-      - name: init
-        {{- include "skerry.container" . | nindent 8 }}
-        args:
-        - init
-        - -nodes={{ join "," $nodes }}
-        - -groups={{ .Values.init.groups }}
-        - -streams.groups={{ .Values.init.streamsGroups }}
-        - -timeout=2m
-        env: {{- include "skerry.clientEnv" (list . (printf "%s-0.%s" (include "skerry.name" .) $domain)) | nindent 8 }}
-        resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 128Mi}}
-        volumeMounts: {{- include "skerry.secretMounts" . | nindent 8 }}
-      volumes: {{- include "skerry.secretVolumes" . | nindent 6 }}
+    {{- include "skerry.jobPod" (list . "setup" $args) | nindent 4 }}
+      serviceAccountName: {{ $account }}
+      automountServiceAccountToken: true
+{{- if not .Values.jobs.serviceAccountName }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $account }}
+  labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $account }}
+  labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
+rules:
+- {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [delete]
+  resourceNames:
+  {{- range until (int .Values.replicas) }}
+  - {{ $name }}-{{ . }}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $account }}
+  labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $account }}}
+subjects:
+- {kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.Namespace }}}
 {{- end }}

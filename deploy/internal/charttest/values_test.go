@@ -1,0 +1,120 @@
+package charttest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+)
+
+const digest = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+
+const extendedValues = `
+image: {tag: v1, digest: "` + digest + `"}
+podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
+serviceAccount: {create: true, annotations: {role: profiles}}
+service: {annotations: {a: clients}, internalAnnotations: {a: nodes}}
+persistence: {annotations: {a: claims}, retention: {whenScaled: Delete}}
+bucketCA: {secretName: certificates}
+nodeSelector: {pool: disks}
+affinity:
+  nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: ssd, operator: Exists}]}]}}
+  podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack}]}
+extraArgs: [-log.format=json]
+extraEnv: [{name: GOMAXPROCS, value: "2"}]
+extraVolumes: [{name: backups, emptyDir: {}}]
+extraVolumeMounts: [{name: backups, mountPath: /backups}]
+extraContainers: [{name: sidecar, image: sidecar}]
+extraInitContainers: [{name: first, image: first}]
+jobs: {podAnnotations: {mesh: "off"}}
+routers: {enabled: true, nodeSelector: {}, tolerations: [{key: spot}], extraArgs: [-log.level=warn], extraContainers: [{name: proxy, image: proxy}]}
+`
+
+// job returns the job with a label.
+func (r release) job(t *testing.T, name string) *batchv1.Job {
+	t.Helper()
+	for _, job := range all[*batchv1.Job](r) {
+		if job.Spec.Template.Labels["skerry/job"] == name {
+			return job
+		}
+	}
+	t.Fatalf("there is no job %s", name)
+	return nil
+}
+
+func TestExtendedValues(t *testing.T) {
+	r := skerry(t, extendedValues, nil)
+	set := all[*appsv1.StatefulSet](r)[0].Spec
+	node, router, setup := set.Template.Spec, all[*appsv1.Deployment](r)[0].Spec.Template.Spec, r.job(t, "setup").Spec.Template
+	hasVariable := func(name string) bool {
+		return slices.ContainsFunc(node.Containers[0].Env, func(v corev1.EnvVar) bool { return v.Name == name })
+	}
+	for what, holds := range map[string]bool{
+		"the digest":            node.Containers[0].Image == "skerry@"+digest && setup.Spec.Containers[0].Image == node.Containers[0].Image,
+		"no fixed user":         node.SecurityContext.RunAsUser == nil && setup.Spec.SecurityContext.FSGroup == nil && *node.SecurityContext.RunAsNonRoot,
+		"the service account":   node.ServiceAccountName == "skerry" && all[*corev1.ServiceAccount](r)[0].Annotations["role"] == "profiles",
+		"services' annotations": all[*corev1.Service](r)[0].Annotations["a"] == "nodes" && all[*corev1.Service](r)[1].Annotations["a"] == "clients",
+		"claims":                set.VolumeClaimTemplates[0].Annotations["a"] == "claims" && set.PersistentVolumeClaimRetentionPolicy.WhenScaled == "Delete",
+		"both anti-affinities":  node.Affinity.NodeAffinity != nil && len(node.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) == 2,
+		"arguments":             slices.Contains(node.Containers[0].Args, "-log.format=json") && slices.Contains(router.Containers[0].Args, "-log.level=warn"),
+		"variables":             hasVariable("GOMAXPROCS") && hasVariable("SSL_CERT_DIR"),
+		"containers":            len(node.Containers) == 2 && len(node.InitContainers) == 1 && len(router.Containers) == 2,
+		"routers' scheduling":   len(router.NodeSelector) == 0 && len(router.Tolerations) == 1 && len(node.Tolerations) == 0,
+		"jobs' pods":            setup.Spec.NodeSelector["pool"] == "disks" && setup.Annotations["mesh"] == "off",
+		"helm test":             all[*corev1.Pod](r)[0].Annotations["helm.sh/hook"] == "test",
+	} {
+		if !holds {
+			t.Errorf("the release lacks %s", what)
+		}
+	}
+	tagged := all[*appsv1.StatefulSet](skerry(t, `image: {tag: "v1@`+digest+`"}`, nil))[0]
+	if tagged.Labels["app.kubernetes.io/version"] != "v1" {
+		t.Errorf("the labels of a tag with a digest are %v", tagged.Labels)
+	}
+}
+
+// kubectl apply cannot change a job, so a job that differs must have another name. A failed job keeps its pod.
+func TestJobsCanBeAppliedAgain(t *testing.T) {
+	first, again, next := skerry(t, "", nil), skerry(t, "", nil), skerry(t, "image: {tag: v2}", nil)
+	for _, name := range []string{"setup", "decommission"} {
+		job := first.job(t, name)
+		if job.Name != again.job(t, name).Name || job.Name == next.job(t, name).Name {
+			t.Errorf("the job is named %s, then %s, and with another image %s", job.Name, again.job(t, name).Name, next.job(t, name).Name)
+		}
+		if job.Spec.Template.Spec.RestartPolicy != corev1.RestartPolicyNever {
+			t.Errorf("%s restarts %s", name, job.Spec.Template.Spec.RestartPolicy)
+		}
+	}
+	upgraded := skerry(t, "", all[*appsv1.StatefulSet](first)[0])
+	if !slices.Contains(upgraded.job(t, "setup").Spec.Template.Spec.Containers[0].Args, "-groups=4") {
+		t.Error("an upgrade cannot create the cluster")
+	}
+	restoring := skerry(t, "init: {enabled: false}", nil).job(t, "setup").Spec.Template.Spec.Containers[0].Args
+	if strings.Contains(fmt.Sprint(restoring), "-groups") {
+		t.Errorf("without init the job runs %v", restoring)
+	}
+}
+
+func TestRoutineWorkKeepsTheMajority(t *testing.T) {
+	for replicas, evictions := range map[int]int{1: 0, 2: 0, 3: 1, 9: 1} {
+		r := skerry(t, fmt.Sprint("replicas: ", replicas), nil)
+		budget := all[*policyv1.PodDisruptionBudget](r)[0].Spec
+		if budget.MaxUnavailable.IntValue() != evictions || *budget.UnhealthyPodEvictionPolicy != policyv1.IfHealthyBudget {
+			t.Errorf("%d nodes have the budget %v", replicas, budget)
+		}
+	}
+	set := all[*appsv1.StatefulSet](skerry(t, "replicas: 4", nil))[0]
+	pod := set.Spec.Template.Spec
+	if !slices.Contains(pod.Containers[0].Args, "-shutdown.wait-for-quorum=86400s") || *pod.TerminationGracePeriodSeconds < 86400+5+10 {
+		t.Errorf("a node runs with %v, and is killed after %d s", pod.Containers[0].Args, *pod.TerminationGracePeriodSeconds)
+	}
+	_, err := render(chartDir, "skerry", "replicas: 2", set)
+	if err == nil || !strings.Contains(err.Error(), "4 nodes cannot become 2") {
+		t.Errorf("4 to 2: %v", err)
+	}
+}
