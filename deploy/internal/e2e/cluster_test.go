@@ -207,15 +207,17 @@ func (n *namespace) upgrade(flags ...string) {
 	n.awaitSetup()
 }
 
-// awaitSetup waits until all setup jobs have succeeded.
+// awaitSetup waits until all setup jobs have succeeded. It looks at the jobs, because the failed pod of a job that Helm has
+// deleted stays for a moment.
 func (n *namespace) awaitSetup() {
 	n.Helper()
 	n.await("the setup job", func() bool {
-		phases := n.kubectl("get", "pods", "-l", "skerry/job=setup", "-o", "jsonpath={.items[*].status.phase}")
-		if strings.Contains(phases, "Failed") {
+		const conditions = `jsonpath={range .items[*]}job {.status.conditions[*].type}{"\n"}{end}`
+		jobs := n.kubectl("get", "jobs", "-l", "skerry/job=setup", "-o", conditions)
+		if strings.Contains(jobs, "Failed") {
 			n.Fatal("the setup job has failed")
 		}
-		return phases != "" && strings.TrimSpace(strings.ReplaceAll(phases, "Succeeded", "")) == ""
+		return jobs != "" && strings.Count(jobs, "job ") == strings.Count(jobs, "Complete")
 	})
 }
 
