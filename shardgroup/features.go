@@ -54,7 +54,7 @@ func (n *Node) wireFeatures() {
 	}, n.log)
 	f.Sweeper = sweeper.New(sweeper.Options{
 		Retention: o.Retention, Interval: o.RetentionInterval, Periods: o.Periods, Overrides: n.overrides,
-		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock,
+		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket,
 	}, n.log)
 	f.Moves = moves.New(moves.Options{Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census, Brake: &n.brake})
 	f.DeadLetters = deadletters.New(deadletters.Options{

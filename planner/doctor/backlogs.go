@@ -39,7 +39,7 @@ func (d *review) examineCompaction() {
 			Command:     "see whether compaction-workers run, reach the metastore and are enough: skerry compaction status; skerry compaction jobs",
 		})
 	}
-	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() { // that has a finding of its own
+	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // those have findings of their own
 		return
 	}
 	d.find(&nodev1.Finding{

@@ -7,7 +7,7 @@ import (
 
 // bucket reports nodes that hold deletions back because of the bucket's owner record.
 func (d *diagnosis) bucket() {
-	superseded, owned, unreadable := alike{}, alike{}, alike{}
+	superseded, mirrored, owned, unreadable := alike{}, alike{}, alike{}, alike{}
 	for _, n := range d.Nodes {
 		report := n.Report.GetBucket()
 		if !n.Alive || report == nil {
@@ -17,6 +17,8 @@ func (d *diagnosis) bucket() {
 		switch {
 		case report.GetSuperseded():
 			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and owns the bucket since %s", report.GetOwner(), since))
+		case report.GetMirror():
+			mirrored.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since)
 		case report.GetOwner() != "":
 			owned.add(n.ID, fmt.Sprintf("cluster %s owns the bucket since %s", report.GetOwner(), since))
 		default:
@@ -28,6 +30,10 @@ func (d *diagnosis) bucket() {
 		d.find(critical, "cluster-superseded", same.subject(), same.text, "blocks that are added here are missing in the new cluster; "+held,
 			"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")
 	}
+	for _, same := range mirrored.all {
+		d.find(warning, "bucket-mirrored", same.subject(), same.text, "compaction and retention do not run; "+held,
+			"nothing while the mirror runs; to complete the switch: skerry mirror finish")
+	}
 	for _, same := range owned.all {
 		d.find(warning, "bucket-not-owned", same.subject(), same.text, held,
 			"nothing if this is a test copy; once the other cluster is stopped for good: skerry dlq take-over")
@@ -36,4 +42,14 @@ func (d *diagnosis) bucket() {
 		d.find(warning, "bucket-owner-unknown", same.subject(), same.text, held+"; adds and queries go on",
 			"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
 	}
+}
+
+// mirrored reports whether a node holds back for a mirror.
+func (d *review) mirrored() bool {
+	for _, n := range d.State.GetNodes() {
+		if n.GetAlive() && n.GetReport().GetBucket().GetMirror() {
+			return true
+		}
+	}
+	return false
 }

@@ -3167,7 +3167,10 @@ type BucketReport struct {
 	// That cluster has superseded this one.
 	Superseded bool `protobuf:"varint,3,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	// Why the owner record cannot be read.
-	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// The owner is no cluster: skerry mirror has reserved the bucket for Pyroscope's metastore. The node also runs no
+	// compaction and no retention.
+	Mirror        bool `protobuf:"varint,5,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3228,6 +3231,13 @@ func (x *BucketReport) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *BucketReport) GetMirror() bool {
+	if x != nil {
+		return x.Mirror
+	}
+	return false
 }
 
 // ReadReport says who had most of the node's reads in the last minute.
@@ -9886,7 +9896,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13backup_folder_error\x18\x0f \x01(\tR\x11backupFolderError\x12\x1d\n" +
 	"\n" +
 	"open_ports\x18\x14 \x03(\tR\topenPorts\x12\"\n" +
-	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\"{\n" +
+	"\rwants_to_stop\x18\x15 \x01(\bR\vwantsToStop\"\x93\x01\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +
@@ -9894,7 +9904,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"superseded\x18\x03 \x01(\bR\n" +
 	"superseded\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xc2\x01\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x16\n" +
+	"\x06mirror\x18\x05 \x01(\bR\x06mirror\"\xc2\x01\n" +
 	"\n" +
 	"ReadReport\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +

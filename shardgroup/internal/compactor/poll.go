@@ -265,8 +265,10 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
 
 // guarded has rules hand out no tombstones while the node's clock is in doubt, so that what it expired can still be
-// undone, nor while the bucket may be another cluster's.
+// undone, nor while the bucket may be another cluster's. During a mirror they hand out no jobs either, even if an operator
+// has resumed compaction.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
+	config.Paused = config.Paused || p.options.Bucket.Mirrored()
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0
 	}

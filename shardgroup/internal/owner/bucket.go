@@ -43,6 +43,12 @@ func (b *Bucket) Store() objects.Bucket {
 // Allows is Guard.Allows.
 func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
 
+// Mirrored is Guard.Mirrored.
+func (b *Bucket) Mirrored() bool { return b.guard.Load().Mirrored() }
+
+// Unread is Guard.Unread.
+func (b *Bucket) Unread() bool { return b.guard.Load().Unread() }
+
 // Report is Guard.Report.
 func (b *Bucket) Report() *nodev1.BucketReport { return b.guard.Load().Report() }
 
@@ -82,6 +88,9 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 	case err != nil:
 		return status.Errorf(codes.FailedPrecondition, "%s in %s cannot be read, so the bucket may belong to another cluster: %v; run skerry check bucket with the node's settings",
 			RecordName, store, err)
+	case found != nil && found.Mirror:
+		return status.Errorf(codes.FailedPrecondition, "skerry mirror has reserved %s for Pyroscope's metastore: if no other Skerry cluster uses the bucket, delete %s",
+			store, RecordName)
 	case found != nil:
 		return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would have an empty index of it: "+
 			"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)

@@ -65,6 +65,27 @@ func (g *Guard) Allows() bool {
 	return g.fresh() && (g.owner == nil || g.owner.ClusterID == cluster.GetClusterId())
 }
 
+// Mirrored reports whether the last record that was read is a mirror's. It has no lease: a mirror copies for days, and
+// relies on the cluster to change nothing while the bucket is down.
+func (g *Guard) Mirrored() bool {
+	if g == nil {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.owner != nil && g.owner.Mirror
+}
+
+// Unread reports whether the node does not know the record, because it has never read it or found it damaged.
+func (g *Guard) Unread() bool {
+	if g == nil {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.readAt.IsZero()
+}
+
 // fresh reports whether the last good read is within its lease. The caller holds the lock.
 func (g *Guard) fresh() bool { return !g.readAt.IsZero() && time.Since(g.readAt) < lease }
 
@@ -82,7 +103,9 @@ func (g *Guard) Report() *nodev1.BucketReport {
 	case id == "":
 		return nil
 	case g.owner != nil && g.owner.ClusterID != id:
-		return &nodev1.BucketReport{Owner: g.owner.ClusterID, OwnerSince: g.owner.Since.UnixNano(), Superseded: slices.Contains(g.owner.Predecessors, id)}
+		return &nodev1.BucketReport{
+			Owner: g.owner.ClusterID, OwnerSince: g.owner.Since.UnixNano(), Superseded: slices.Contains(g.owner.Predecessors, id), Mirror: g.owner.Mirror,
+		}
 	case g.err != nil && !g.fresh():
 		return &nodev1.BucketReport{Error: fault.Reportable(g.err.Error())}
 	}
@@ -121,6 +144,8 @@ func (g *Guard) logChange(last string) string {
 	case state == last:
 	case report == nil:
 		g.log.Info("deletions, dead letters and placement rules are no longer held back")
+	case report.GetMirror():
+		g.log.Info("a mirror has reserved the bucket for Pyroscope's metastore: compaction, retention, "+held, zap.Stringer("objects", g.bucket))
 	case report.GetOwner() != "":
 		g.log.Warn("another cluster owns the bucket: "+held, zap.String("owner", report.GetOwner()), zap.Stringer("objects", g.bucket))
 	default:
@@ -188,6 +213,8 @@ func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool)
 		return "", errors.New("the node does not know its cluster yet")
 	case found != nil && found.ClusterID == cluster.GetClusterId():
 		return "", nil
+	case found != nil && found.Mirror:
+		step += ", in place of Pyroscope's metastore: that one must be stopped"
 	case found != nil:
 		step += fmt.Sprintf(", in place of cluster %s: that one stops deleting objects, and must get no more adds", found.ClusterID)
 	}

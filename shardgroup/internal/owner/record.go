@@ -34,6 +34,9 @@ type record struct {
 	Reason string `json:"reason,omitempty"`
 	// The clusters that the owner has superseded.
 	Predecessors []string `json:"predecessors,omitempty"`
+	// Mirror is set by skerry mirror, which reserves the bucket for Pyroscope's metastore. ClusterID is then an id that no
+	// cluster has, so older releases hold back too.
+	Mirror bool `json:"mirror,omitempty"`
 }
 
 // errDamaged marks an object that is there and names no owner.

@@ -12,7 +12,8 @@ type metrics struct {
 func newMetrics() *metrics {
 	return &metrics{
 		sweeps: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_retention_sweeps_total", Help: "Sweeps for expired data, by outcome: complete, budget used, superseded by another leader, failed.",
+			Name: "skerry_retention_sweeps_total",
+			Help: "Sweeps for expired data, by outcome: complete, budget used, superseded by another leader, held for a mirror, failed.",
 		}, []string{"outcome"}),
 		removedShards: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "skerry_retention_removed_index_shards_total",

@@ -108,6 +108,14 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 // sweep removes what has expired behind a place, as far as the budget goes, and
 // returns where the next sweep begins.
 func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (retention.Place, error) {
+	held, err := s.held()
+	if err != nil {
+		return after, err
+	}
+	if held {
+		s.metrics.sweeps.WithLabelValues("held").Inc()
+		return retention.Place{}, nil
+	}
 	// A majority must agree with the clock, or one that is ahead would expire what is young.
 	now, err := s.clock.Trusted()
 	if err != nil {
@@ -161,6 +169,20 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	s.metrics.sweeps.WithLabelValues(outcome).Inc()
 	s.metrics.lastSweep.Set(float64(now.UnixMilli()) / 1000)
 	return plan.Next, nil
+}
+
+// held reports whether retention must wait for a mirror. A mirror always pauses compaction, so a node that cannot read the
+// owner record waits only in paused groups.
+func (s *groupSweeper) held() (held bool, err error) {
+	bucket := s.node.options.Bucket
+	if !bucket.Unread() {
+		return bucket.Mirrored(), nil
+	}
+	err = s.group.Inspect(func(v statemachine.View) error {
+		held = v.Paused
+		return nil
+	})
+	return held, err
 }
 
 // planRetention plans a sweep with the periods of now.

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
@@ -28,6 +29,7 @@ type Options struct {
 	Reads   *reads.Reads
 	Cluster *cluster.Cluster
 	Clock   *clock.Clock
+	Bucket  *owner.Bucket
 }
 
 // Sweeper sweeps the groups that the node leads, and serves the calls of the node API about retention.
