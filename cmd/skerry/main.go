@@ -33,6 +33,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/commands/inspect"
 	"github.com/skerrydb/skerry/cmd/internal/commands/kubernetes"
+	"github.com/skerrydb/skerry/cmd/internal/commands/mirrors"
 	"github.com/skerrydb/skerry/cmd/internal/commands/retention"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/redact"
@@ -96,6 +97,6 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 // commands is the table, in the order of help.
 func commands() []cli.Command {
 	return slices.Concat(serverCommands(), []cli.Command{founding.Command(), configcheck.Command()}, blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
-		compaction.Commands(), retention.Commands(), bucket.Commands(), backups.Commands(), kubernetes.Commands(),
+		compaction.Commands(), retention.Commands(), mirrors.Commands(), bucket.Commands(), backups.Commands(), kubernetes.Commands(),
 		[]cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

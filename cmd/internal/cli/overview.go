@@ -24,7 +24,7 @@ var Sections = []section{
 	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations" + More, "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
 	{"Look after what goes on by itself", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
-	{"Move data and bring it back", []string{"import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
+	{"Move data and bring it back", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
 	{"Measure and examine", []string{"bench", "inspect"}},
 	{"This program", []string{"completion", "version"}},
 }

@@ -111,6 +111,10 @@ var borders = []border{
 		reason: "it moves an index through the API, so that any cluster can take it",
 	},
 	{
+		folder: "cmd/internal/migrate/mirror", ours: []string{"storage/objects", "proto"},
+		reason: "it knows both metastores only by their APIs, and the bucket that they share",
+	},
+	{
 		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "storage/objects", "proto"},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},

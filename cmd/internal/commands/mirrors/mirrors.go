@@ -1,0 +1,267 @@
+// Package mirrors has the commands that switch between Pyroscope's metastore and Skerry while both run.
+package mirrors
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Commands are all of them.
+func Commands() []cli.Command {
+	return []cli.Command{
+		{
+			Name: "mirror", Summary: "copy a running metastore to or from Skerry, and follow it",
+			Detail: `One of -from and -to is Pyroscope's own metastore, and the other is Skerry. The target must
+be empty at the first start. The command runs until Ctrl-C or skerry mirror finish, and
+continues where it was when it is started again. It keeps its state in the bucket, so it
+needs the storage settings of the nodes. In Skerry it needs the role operate.
+
+From the first start until skerry mirror finish, Skerry runs no compaction or retention,
+and leaves the bucket alone. Connect no compaction-worker to the target before then.
+docs/switching.md has all steps.
+
+Exit codes: 0 stopped in order; 1 failed, or -compare found a difference; 2 wrong usage.
+`,
+			Setup: setUpMirror,
+		},
+		{
+			Name: "mirror finish", Summary: "complete a switch: verify the target, and give it the bucket",
+			Detail: `Give it the same -from, -to and storage settings as the mirror. It takes over from the running
+mirror, and follows the source until no compaction-worker or segment-writer uses it. Then it
+checks the target against the source and the bucket.
+
+If the target is Skerry, the command then tells you to stop the old metastore, and waits for
+that. It adds the dead letters that the old metastore took last, takes over the bucket and
+resumes compaction. The command can be repeated after an interruption.
+`,
+			Setup: setUpFinish,
+		},
+	}
+}
+
+// settings are the flags of both commands.
+type settings struct {
+	from, to    string
+	plaintext   *flags.Choice
+	security    client.Security
+	timeout     time.Duration
+	httpAddress string
+	store       func() (objects.Options, error)
+	options     mirror.Options
+}
+
+func declare(set *flag.FlagSet) *settings {
+	s := &settings{store: config.ObjectFlags(set), plaintext: flags.NewChoice("neither", "from", "to")}
+	set.StringVar(&s.from, "from", "", "`HOST:PORT,...` gRPC addresses of the source; of Pyroscope's metastore name all replicas")
+	set.StringVar(&s.to, "to", "", "`HOST:PORT,...` gRPC addresses of the target")
+	s.security.Declare(set)
+	set.Var(s.plaintext, "plaintext", "`SIDE` use no TLS and send no token to this side: neither, from, to")
+	set.DurationVar(&s.timeout, "timeout", 10*time.Second, "`DURATION` how long one call may take")
+	set.StringVar(&s.httpAddress, "http.address", "", "`HOST:PORT` serve the mirror's metrics at /metrics")
+	set.DurationVar(&s.options.Interval, "interval", 2*time.Second, "`DURATION` time between two passes over the newest blocks")
+	set.DurationVar(&s.options.FullInterval, "full-interval", time.Minute, "`DURATION` pause between two passes over all blocks")
+	set.Float64Var(&s.options.Rate, "rate", 5000, "`N` blocks that a pass over all blocks reads from the source in a second; 0 is no limit")
+	set.DurationVar(&s.options.Quiet, "quiet-for", time.Minute, "`DURATION` how long a metastore must be idle or unreachable to count as unused or stopped")
+	return s
+}
+
+func (s *settings) check(args []string) error {
+	switch {
+	case len(args) > 0:
+		return flags.Usagef("unexpected argument %q: the metastores are given by -from and -to", args[0])
+	case s.from == "" || s.to == "":
+		return flags.Usagef("give both metastores: -from HOST:PORT -to HOST:PORT")
+	case !(s.options.Rate >= 0):
+		return flags.Usagef("-rate is %v: want 0 or more", s.options.Rate)
+	}
+	for name, d := range map[string]time.Duration{
+		"timeout": s.timeout, "interval": s.options.Interval, "full-interval": s.options.FullInterval, "quiet-for": s.options.Quiet,
+	} {
+		if d <= 0 {
+			return flags.Usagef("-%s is %s: want more than 0", name, d)
+		}
+	}
+	for _, address := range addresses(s.from) {
+		if slices.Contains(addresses(s.to), address) {
+			return flags.Usagef("-from and -to both name %s: they must be different metastores", address)
+		}
+	}
+	return nil
+}
+
+func addresses(list string) []string {
+	all := strings.Split(list, ",")
+	for i := range all {
+		all[i] = strings.TrimSpace(all[i])
+	}
+	return all
+}
+
+// dial connects to the replicas that a flag names, and appends the connections to open.
+func (s *settings) dial(name, list string, open *[]io.Closer) (*mirror.Side, error) {
+	var conns []grpc.ClientConnInterface
+	for _, address := range addresses(list) {
+		host, port, err := net.SplitHostPort(address)
+		if err != nil || host == "" || port == "" {
+			return nil, flags.Usagef("-%s has the address %q: want HOST:PORT", name, address)
+		}
+		c := client.Flags(flags.New(name))
+		c.Addr = address
+		if s.plaintext.Value != name {
+			c.Security = s.security
+		}
+		conn, err := c.Dial()
+		if err != nil {
+			return nil, err
+		}
+		conns, *open = append(conns, conn), append(*open, conn)
+	}
+	return mirror.NewSide(list, conns, s.timeout), nil
+}
+
+// run opens the bucket, the connections and the port for metrics, and closes them after the work.
+func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror) error) error {
+	if err := s.check(args); err != nil {
+		return err
+	}
+	var open []io.Closer
+	defer func() {
+		for _, c := range open {
+			_ = c.Close() // nothing is buffered in them
+		}
+	}()
+	source, err := s.dial("from", s.from, &open)
+	if err != nil {
+		return err
+	}
+	target, err := s.dial("to", s.to, &open)
+	if err != nil {
+		return err
+	}
+	store, err := s.store()
+	if err != nil {
+		return err
+	}
+	registry := prometheus.NewRegistry()
+	s.options.Registerer = registry
+	s.options.Bucket, err = objects.Open(store, registry)
+	if err != nil {
+		return err
+	}
+	var mu sync.Mutex
+	s.options.Note = func(line string) {
+		mu.Lock()
+		defer mu.Unlock()
+		fmt.Fprintln(std.Err, time.Now().UTC().Format(time.RFC3339), output.OneLine(line))
+	}
+	m := mirror.New(source, target, s.options)
+	if s.httpAddress != "" {
+		listener, err := net.Listen("tcp", s.httpAddress)
+		if err != nil {
+			return fmt.Errorf("-http.address: %w", err)
+		}
+		routes := http.NewServeMux()
+		routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+		server := &http.Server{Handler: routes, ReadHeaderTimeout: s.timeout}
+		open = append(open, server)
+		go server.Serve(listener) //nolint:errcheck // it ends when the server is closed
+		s.options.Note("metrics are at http://" + listener.Addr().String() + "/metrics")
+	}
+	return work(m)
+}
+
+func setUpMirror(set *flag.FlagSet) cli.Action {
+	s := declare(set)
+	compare := set.Bool("compare", false, "also send random queries to both sides, and report how their responses and latencies differ")
+	interval := set.Duration("compare-interval", time.Second, "`DURATION` time between two such queries")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if *interval <= 0 {
+			return flags.Usagef("-compare-interval is %s: want more than 0", *interval)
+		}
+		if *compare {
+			s.options.Compare = *interval
+		}
+		return s.run(std, args, func(m *mirror.Mirror) error {
+			err := m.Follow(ctx)
+			switch {
+			case errors.Is(err, mirror.ErrHandedOver):
+				fmt.Fprintf(std.Out, "%s; %s\n", totals(m), err)
+			case err != nil && ctx.Err() != nil:
+				return client.ErrInterrupted
+			case err != nil:
+				return err
+			default:
+				fmt.Fprintf(std.Out, "%s; the mirror stays in force: start it again, or run skerry mirror finish\n", totals(m))
+			}
+			if !*compare {
+				return nil
+			}
+			return writeComparison(std.Out, m.Comparison())
+		})
+	}
+}
+
+func totals(m *mirror.Mirror) string {
+	t := m.Totals()
+	return fmt.Sprintf("%s added, %s forgotten", output.Plural(t.Added, "block"), output.Thousands(t.Forgotten))
+}
+
+func writeComparison(w io.Writer, c mirror.Comparison) error {
+	outcomes := output.NewGrid("OUTCOME", "QUERIES")
+	for _, outcome := range mirror.Outcomes {
+		outcomes.Row(string(outcome), output.Thousands(c.Outcomes[outcome]))
+	}
+	const precision = 10 * time.Microsecond
+	latencies := output.NewGrid("SIDE", "MEDIAN", "P99")
+	latencies.Row("source", c.Source[0].Round(precision).String(), c.Source[1].Round(precision).String())
+	latencies.Row("target", c.Target[0].Round(precision).String(), c.Target[1].Round(precision).String())
+	if err := output.WriteAll(w, output.Titled("compared", outcomes), output.Titled("latency", latencies)); err != nil {
+		return err
+	}
+	for _, example := range c.Examples {
+		fmt.Fprintln(w, output.OneLine(example))
+	}
+	if n := c.Outcomes[mirror.Different]; n > 0 {
+		return fmt.Errorf("the two sides gave different responses to %d of the queries", n)
+	}
+	return nil
+}
+
+func setUpFinish(set *flag.FlagSet) cli.Action {
+	s := declare(set)
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		return s.run(std, args, func(m *mirror.Mirror) error {
+			next, err := m.Finish(ctx)
+			switch {
+			case errors.Is(err, mirror.ErrFinished):
+				_, err = fmt.Fprintln(std.Out, "nothing to do:", err)
+			case err != nil && ctx.Err() != nil:
+				return fmt.Errorf("%w; no mirror runs now: start skerry mirror or skerry mirror finish again", client.ErrInterrupted)
+			case err == nil:
+				_, err = fmt.Fprintf(std.Out, "%s; %s\n", totals(m), next)
+			}
+			return err
+		})
+	}
+}

@@ -1,0 +1,239 @@
+package mirror
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Finish takes over from a running mirror, and follows the source until its clients have left. Then it verifies the target and
+// hands the bucket to it. It returns what the operator does next. After an error it can be repeated.
+func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
+	if err := m.start(ctx, true); err != nil {
+		return "", err
+	}
+	if !m.toSkerry() {
+		err = m.following(ctx, func(ctx context.Context) error {
+			if _, err := m.verify(ctx); err != nil {
+				return err
+			}
+			return m.state.update(ctx, func(r *stateRecord) { r.Finished = true })
+		})
+		return "Pyroscope's metastore has all blocks, and the bucket: connect the compaction-workers to it, and stop Skerry", err
+	}
+	if err := m.following(ctx, m.awaitStop); err != nil {
+		return "", err
+	}
+	// The old metastore may have taken dead letters after the last pass. Their segments are young, and were never compacted.
+	verified := m.state.verified()
+	if err := m.addObjects(ctx, blockobject.SegmentPrefix, blockobject.Parse, verified); err != nil {
+		return "", err
+	}
+	if err := m.takeOver(ctx); err != nil {
+		return "", err
+	}
+	return "Skerry has all blocks, and the bucket: connect the compaction-workers to it; " +
+		"later, delete the objects that the old metastore left with: skerry check objects -delete-leftovers", nil
+}
+
+// activity returns when the source last got a segment, and a result of compaction.
+func (m *Mirror) activity() (segment, result time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.lastSegment, m.lastResult
+}
+
+// awaitQuiet waits until the source has had no new block for the quiet time, as seen by passes that succeeded.
+func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
+	var noted time.Time
+	for {
+		segment, result := m.activity()
+		current := time.Now().Add(-m.Lag())
+		quiet := m.options.Quiet
+		reason := ""
+		switch {
+		case !result.IsZero() && current.Sub(result) < quiet:
+			reason = "compaction-workers are still connected to " + m.source.name + ": stop them"
+		case !segment.IsZero() && current.Sub(segment) < quiet:
+			reason = "segment-writers still add blocks to " + m.source.name + ": connect them to " + m.target.name
+		case current.Sub(since) < quiet:
+			reason = fmt.Sprintf("%s must get no new block for %s", m.source, quiet)
+		default:
+			return nil
+		}
+		if time.Since(noted) > min(quiet, progressInterval) {
+			noted = time.Now()
+			m.notef("waiting: %s", reason)
+		}
+		if err := sleep(ctx, m.options.Interval); err != nil {
+			return err
+		}
+	}
+}
+
+// verify returns after a full pass during which the source stood still. It returns the start of that pass.
+func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
+	for since := time.Now(); ; {
+		if err := m.awaitQuiet(ctx, since); err != nil {
+			return time.Time{}, err
+		}
+		started, before := time.Now(), m.Totals()
+		if m.toSkerry() {
+			// The old metastore could take these letters after the pass, and their segments may be of any age.
+			if err := m.addObjects(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter, time.Time{}); err != nil {
+				return time.Time{}, err
+			}
+		}
+		if err := m.completePass(ctx); err != nil {
+			return time.Time{}, err
+		}
+		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
+			return time.Time{}, fmt.Errorf("%s does not keep all blocks of the source, as listed above: remove the cause, and run the command again", m.target)
+		}
+		// Pyroscope's metastore may get segments from dead letters until it stops. Skerry takes none during a mirror.
+		segment, result := m.activity()
+		if result.Before(started) && (m.toSkerry() || segment.Before(started)) {
+			return started, nil
+		}
+	}
+}
+
+// awaitStop verifies the target, and waits until the operator has stopped the old metastore.
+func (m *Mirror) awaitStop(ctx context.Context) error {
+	for {
+		if m.state.verified().IsZero() || !m.source.stopped(ctx) {
+			if err := m.setVerified(ctx, time.Time{}); err != nil {
+				return err
+			}
+			started, err := m.verify(ctx)
+			if err != nil {
+				return err
+			}
+			// Half of the quiet time allows for a writer that is slow to leave its letter, and half for clocks that differ.
+			if err := m.setVerified(ctx, started.Add(-m.options.Quiet/2)); err != nil {
+				return err
+			}
+			m.notef("verified: Skerry has every block of the old metastore; stop all replicas of the old metastore now")
+		}
+		stopped, err := m.watchStop(ctx)
+		if err != nil || stopped {
+			return err
+		}
+	}
+}
+
+func (m *Mirror) setVerified(ctx context.Context, at time.Time) error {
+	m.mu.Lock()
+	m.awaitingStop = !at.IsZero()
+	m.mu.Unlock()
+	return m.state.update(ctx, func(r *stateRecord) { r.Verified = at })
+}
+
+// watchStop waits until the source has been stopped for the quiet time. It returns false if the source compacts again.
+func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
+	lastAlive, lastPass := time.Now(), time.Now()
+	for time.Since(lastAlive) < m.options.Quiet {
+		if err := sleep(ctx, m.options.Interval); err != nil {
+			return false, err
+		}
+		if !m.source.stopped(ctx) {
+			if time.Since(lastPass) > m.options.FullInterval {
+				// The pass fails if the operator stops the source meanwhile.
+				if err := m.fullPass(ctx); isFatal(err) {
+					return false, err
+				}
+				lastPass = time.Now()
+			}
+			lastAlive = time.Now()
+		}
+		if _, result := m.activity(); result.After(m.state.verified()) {
+			m.notef("the old metastore has compacted again: do not stop it yet")
+			return false, m.setVerified(ctx, time.Time{})
+		}
+	}
+	return true, ctx.Err()
+}
+
+// addObjects adds segments to Skerry from the footers of their objects. The names below a prefix say which, if their ids are
+// not older than a time.
+func (m *Mirror) addObjects(ctx context.Context, prefix string, parse func(string) (blockobject.Location, bool), since time.Time) error {
+	wanted := suspects{}
+	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
+		if err != nil {
+			return err
+		}
+		location, valid := parse(entry.Name)
+		if valid && !location.ID.Timestamp().Before(since) {
+			wanted[placeOfObject(location)] = append(wanted[placeOfObject(location)], location.ID.String())
+		}
+	}
+	for at, ids := range wanted {
+		for len(ids) > 0 {
+			n := min(len(ids), lookupBlocks)
+			if err := m.addSegments(ctx, at, ids[:n]); err != nil {
+				return err
+			}
+			ids = ids[n:]
+		}
+	}
+	return nil
+}
+
+func (m *Mirror) addSegments(ctx context.Context, at place, ids []string) error {
+	indexed, err := m.target.lookUp(ctx, at, ids)
+	if err != nil {
+		return err
+	}
+	var missing []*metastorev1.BlockMeta
+	for _, text := range ids {
+		id, err := metastorev1.ParseID(text)
+		if err != nil || indexed[text] != nil {
+			continue
+		}
+		name := blockobject.Of("", at.shard, 0, id).Name()
+		block, err := blockobject.Read(ctx, m.options.Bucket, name)
+		switch {
+		case errors.Is(err, objects.ErrNotFound):
+		case errors.Is(err, blockobject.ErrFooter), err == nil && (block.GetId() != text || metastorev1.ValidateBlock(block) != nil):
+			m.notef("%s is damaged, and is left out", name)
+		case err != nil:
+			return err
+		default:
+			missing = append(missing, block)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	if err := m.addToSkerry(ctx, missing); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.totals.Added += uint64(len(missing))
+	return nil
+}
+
+// takeOver ends the mirror. The nodes hold compaction back until the owner record changes, so that is the one step that counts.
+func (m *Mirror) takeOver(ctx context.Context) error {
+	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RESUME}); err != nil {
+		return fmt.Errorf("resume compaction: %w", err)
+	}
+	_, err := m.skerry.admin.Operate(ctx, &adminv1.OperateRequest{Operation: &nodev1.OperateRequest{
+		RequestId: []byte(rand.Text()[:16]), Actor: "skerry mirror finish", Reason: "the switch from Pyroscope's metastore is complete",
+		Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}},
+	}})
+	if err != nil {
+		return fmt.Errorf("take over the bucket: %w", err)
+	}
+	return nil
+}

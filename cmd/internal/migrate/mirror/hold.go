@@ -1,0 +1,103 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	// holdPoll is the time between two looks at the nodes or their jobs.
+	holdPoll = 250 * time.Millisecond
+	// jobsPerGroup bounds the jobs that one response lists for a group.
+	jobsPerGroup = 1000
+)
+
+// awaitHold waits until every live node has read the mirror's owner record. That also proves that the mirror and the nodes
+// use the same bucket. Nodes read the record every 10 s.
+func (m *Mirror) awaitHold(ctx context.Context, id string) error {
+	for started := time.Now(); ; {
+		response, err := m.skerry.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
+		if err != nil {
+			return err
+		}
+		var holding, others []string
+		for _, node := range response.GetState().GetNodes() {
+			bucket := node.GetReport().GetBucket()
+			if bucket.GetMirror() && bucket.GetOwner() == id {
+				holding = append(holding, node.GetNodeId())
+			} else if node.GetAlive() {
+				others = append(others, node.GetNodeId())
+			}
+		}
+		if err := m.state.renew(ctx); err != nil {
+			return err
+		}
+		if len(holding) > 0 && len(others) == 0 {
+			return nil
+		}
+		if time.Since(started) > m.options.Quiet+m.skerry.timeout {
+			return fmt.Errorf("not all of Skerry's nodes have read the mirror's record in %s (%s): give them the same -storage settings, and upgrade them to this release",
+				m.options.Bucket, strings.Join(others, ", "))
+		}
+		if err := sleep(ctx, holdPoll); err != nil {
+			return err
+		}
+	}
+}
+
+// stopCompaction pauses all groups, and leaves them without jobs. A job that ended later would replace blocks that the mirror
+// has already copied. Jobs that workers have started get some time to end, so that their results are not left in the bucket.
+func (m *Mirror) stopCompaction(ctx context.Context) error {
+	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_PAUSE}); err != nil {
+		return err
+	}
+	for started := time.Now(); ; {
+		jobs, err := m.jobs(ctx)
+		if err != nil || len(jobs) == 0 {
+			return err
+		}
+		for _, job := range jobs {
+			if job.GetInProgress() && time.Since(started) < m.options.Quiet {
+				continue
+			}
+			// The job may have ended meanwhile. If the call fails for another reason, the job is listed again.
+			err = m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB, Job: job.GetName()})
+			if err != nil && time.Since(started) > m.options.Quiet+m.skerry.timeout {
+				return err
+			}
+		}
+		if err := m.state.renew(ctx); err != nil {
+			return err
+		}
+		if err := sleep(ctx, holdPoll); err != nil {
+			return err
+		}
+	}
+}
+
+func (m *Mirror) jobs(ctx context.Context) ([]*nodev1.JobInfo, error) {
+	response, err := m.skerry.admin.CompactionStatus(ctx, &adminv1.CompactionStatusRequest{Limit: jobsPerGroup})
+	var jobs []*nodev1.JobInfo
+	for _, group := range response.GetGroups() {
+		if group.GetError() != "" {
+			return nil, fmt.Errorf("group %d: %s", group.GetGroupId(), group.GetError())
+		}
+		jobs = append(jobs, group.GetStatus().GetJobs()...)
+	}
+	return jobs, err
+}
+
+func (m *Mirror) control(ctx context.Context, request *adminv1.ControlCompactionRequest) error {
+	response, err := m.skerry.admin.ControlCompaction(ctx, request)
+	for _, group := range response.GetGroups() {
+		if group.GetError() != "" {
+			return fmt.Errorf("group %d: %s", group.GetGroupId(), group.GetError())
+		}
+	}
+	return err
+}

@@ -1,0 +1,189 @@
+// Package mirror copies the index of a running metastore into another one through the metastore.v1 API, and keeps the copy
+// current. One side is Pyroscope's own metastore, and the other is Skerry. DESIGN.md explains why no block is lost or doubled.
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// Options say how to mirror. All of them are required, except Compare and Rate.
+type Options struct {
+	Bucket objects.Bucket
+	// Interval is the time between the starts of two passes over the newest blocks.
+	Interval time.Duration
+	// FullInterval is the pause between two passes over all blocks.
+	FullInterval time.Duration
+	// Rate bounds the blocks that a full pass reads from the source in a second. 0 is no bound.
+	Rate float64
+	// Quiet is how long a metastore must show no activity before the mirror believes that its clients have left.
+	Quiet time.Duration
+	// Compare is the pause between two queries that are sent to both sides. 0 sends none.
+	Compare time.Duration
+	// Note gets lines for the operator, from several goroutines.
+	Note       func(line string)
+	Registerer prometheus.Registerer
+}
+
+// Mirror is one run of a mirror. It is used once.
+type Mirror struct {
+	source, target *Side
+	// skerry and stock are source and target again, by their kind.
+	skerry, stock *Side
+	options       Options
+	state         *state
+	metrics       *metrics
+	comparison    *comparison
+
+	// copying is held while blocks are looked up and copied. Otherwise one pass could add a segment that another pass has
+	// just found to be compacted, and has dropped from the state.
+	copying sync.Mutex
+
+	mu     sync.Mutex
+	totals Totals
+	// When the mirror last copied a segment, and a block that compaction had made.
+	lastSegment, lastResult time.Time
+	// current is the start of the last pass over the newest blocks that succeeded.
+	current time.Time
+	// awaitingStop is set while the source is expected to go away, so that failures to reach it are not reported.
+	awaitingStop bool
+}
+
+// Totals count what a run has done.
+type Totals struct {
+	Added, Forgotten uint64
+	// Rejected counts the times that the target did not keep a block.
+	Rejected uint64
+}
+
+// New returns a mirror. Nothing is called yet.
+func New(source, target *Side, options Options) *Mirror {
+	m := &Mirror{source: source, target: target, options: options, current: time.Now()}
+	m.metrics = newMetrics(options.Registerer, m)
+	m.comparison = &comparison{mirror: m, outcomes: map[Outcome]uint64{}}
+	return m
+}
+
+// ErrHandedOver ends a mirror whose work was taken over by skerry mirror finish.
+var ErrHandedOver = errors.New("skerry mirror finish has taken over")
+
+// fatalError is an error that a later pass cannot repair. It ends the mirror.
+type fatalError struct{ error }
+
+func (e fatalError) Unwrap() error { return e.error }
+
+func fatalf(format string, args ...any) error { return fatalError{fmt.Errorf(format, args...)} }
+
+func isFatal(err error) bool { return errors.As(err, &fatalError{}) }
+
+// toSkerry reports the direction. Only Skerry can remove blocks from its index, so the other direction only adds.
+func (m *Mirror) toSkerry() bool { return m.target == m.skerry }
+
+func (m *Mirror) notef(format string, args ...any) { m.options.Note(fmt.Sprintf(format, args...)) }
+
+// Totals returns what the run has done so far.
+func (m *Mirror) Totals() Totals {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.totals
+}
+
+// Lag is the age of the source's state that the target is known to have, as far as the newest blocks go.
+func (m *Mirror) Lag() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return time.Since(m.current)
+}
+
+// Follow copies the source and follows it. It returns nil when the context ends after a successful start.
+func (m *Mirror) Follow(ctx context.Context) error {
+	if err := m.start(ctx, false); err != nil {
+		return err
+	}
+	err := m.following(ctx, func(ctx context.Context) error {
+		for {
+			if err := m.completePass(ctx); err != nil {
+				return err
+			}
+			if err := sleep(ctx, m.options.FullInterval); err != nil {
+				return err
+			}
+		}
+	})
+	if ctx.Err() != nil && !isFatal(err) {
+		return nil
+	}
+	return err
+}
+
+// following runs work while the newest blocks are copied and the lease is renewed. It gives the lease up afterwards.
+func (m *Mirror) following(ctx context.Context, work func(context.Context) error) error {
+	defer m.state.release(ctx)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	group, ctx := errgroup.WithContext(ctx)
+	loop := func(name string, interval time.Duration, step func(context.Context) error) {
+		group.Go(func() error { return m.repeat(ctx, name, interval, step) })
+	}
+	recent := &recentPass{mirror: m}
+	loop("recent", m.options.Interval, recent.run)
+	loop("lease", renewal, m.state.renew)
+	if m.options.Compare > 0 {
+		loop("compare", m.options.Compare, m.comparison.run)
+	}
+	group.Go(func() error {
+		defer stop()
+		return work(ctx)
+	})
+	return group.Wait()
+}
+
+// failureNoteInterval is the time between two reports of a step that keeps failing.
+const failureNoteInterval = 30 * time.Second
+
+// repeat runs a step once in each interval, until the context ends or the step fails for good.
+func (m *Mirror) repeat(ctx context.Context, name string, interval time.Duration, step func(context.Context) error) error {
+	var noted time.Time
+	for {
+		started := time.Now()
+		err := step(ctx)
+		if isFatal(err) {
+			return err
+		}
+		if err != nil && ctx.Err() == nil && m.failed(name) && time.Since(noted) > failureNoteInterval {
+			noted = time.Now()
+			m.notef("will try again: %v", err)
+		}
+		// A slow step is followed by a pause too, so that a struggling source gets a rest.
+		if sleep(ctx, max(interval-time.Since(started), interval/4)) != nil {
+			return nil
+		}
+	}
+}
+
+// failed counts a failure, and reports whether the operator should hear of it.
+func (m *Mirror) failed(step string) bool {
+	m.metrics.failures.WithLabelValues(step).Inc()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.awaitingStop
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-timer.C:
+		return nil
+	}
+}

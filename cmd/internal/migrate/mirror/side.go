@@ -1,0 +1,162 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/raftnode"
+)
+
+// Side is one of the two metastores. It has a connection for each replica, because only the leader of Pyroscope's metastore
+// serves all calls.
+type Side struct {
+	name    string
+	conns   []grpc.ClientConnInterface
+	timeout time.Duration
+	// preferred is the index of the connection that the next call tries first.
+	preferred atomic.Int64
+
+	index   metastorev1.IndexServiceClient
+	queries metastorev1.MetadataQueryServiceClient
+	tenants metastorev1.TenantServiceClient
+	raft    raftnode.RaftNodeServiceClient
+	admin   adminv1.AdminServiceClient
+}
+
+// NewSide returns a metastore with at least one connection. The timeout bounds one attempt of a call, and also how long
+// new attempts are started.
+func NewSide(name string, conns []grpc.ClientConnInterface, timeout time.Duration) *Side {
+	s := &Side{name: name, conns: conns, timeout: timeout}
+	c := failover{s}
+	s.index, s.queries, s.tenants = metastorev1.NewIndexServiceClient(c), metastorev1.NewMetadataQueryServiceClient(c), metastorev1.NewTenantServiceClient(c)
+	s.raft, s.admin = raftnode.NewRaftNodeServiceClient(c), adminv1.NewAdminServiceClient(c)
+	return s
+}
+
+func (s *Side) String() string { return s.name }
+
+// failover sends each call to the replica that answered last, and tries the others when that one fails.
+type failover struct{ *Side }
+
+const retryPause = 100 * time.Millisecond
+
+func (f failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	started := time.Now()
+	for attempt := 1; ; attempt++ {
+		replica := f.preferred.Load()
+		limited, cancel := context.WithTimeout(ctx, f.timeout)
+		err := f.conns[replica].Invoke(limited, method, request, response, options...)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		code := status.Code(err)
+		if code == codes.Unavailable || code == codes.DeadlineExceeded {
+			f.preferred.CompareAndSwap(replica, (replica+1)%int64(len(f.conns)))
+		}
+		// Pyroscope queues a block twice if it is added twice, so an add is repeated only after a lookup, by a later pass.
+		again := (code == codes.Unavailable || code == codes.Aborted) && !strings.HasSuffix(method, "/AddBlock")
+		if !again || time.Since(started) > f.timeout {
+			return &callError{side: f.name, method: method[strings.LastIndex(method, "/")+1:], status: status.Convert(err)}
+		}
+		if attempt%len(f.conns) == 0 && sleep(ctx, retryPause) != nil {
+			return ctx.Err()
+		}
+	}
+}
+
+func (failover) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, errors.New("a mirror makes no streaming calls")
+}
+
+// callError is a failed call, with the side that it went to.
+type callError struct {
+	side, method string
+	status       *status.Status
+}
+
+func (e *callError) Error() string {
+	return fmt.Sprintf("%s at %s: %s: %s", e.method, e.side, e.status.Code(), e.status.Message())
+}
+
+func (e *callError) GRPCStatus() *status.Status { return e.status }
+
+// tooLarge reports whether a call may succeed if it asks for less. Pyroscope reports the timeout of a query as an internal error.
+func tooLarge(err error) bool {
+	code := status.Code(err)
+	return code == codes.ResourceExhausted || code == codes.DeadlineExceeded || code == codes.Internal
+}
+
+// stopped reports whether no replica accepts a connection. A replica without a leader is not stopped: it may get one again.
+func (s *Side) stopped(ctx context.Context) bool {
+	for _, conn := range s.conns {
+		limited, cancel := context.WithTimeout(ctx, s.timeout)
+		_, err := raftnode.NewRaftNodeServiceClient(conn).NodeInfo(limited, &raftnode.NodeInfoRequest{})
+		cancel()
+		// A replica answers NodeInfo without asking the others, so these codes come from the connection.
+		code := status.Code(err)
+		if code != codes.Unavailable && code != codes.DeadlineExceeded {
+			return false
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// place is where a block is filed. The tenant of a segment is empty.
+type place struct {
+	tenant string
+	shard  uint32
+}
+
+func placeOf(block *metastorev1.BlockMeta) place { return place{block.TenantName(), block.GetShard()} }
+
+// blocks maps ids to metadata.
+type blocks map[string]*metastorev1.BlockMeta
+
+// lookUp returns the whole entries of those blocks that the metastore has.
+func (s *Side) lookUp(ctx context.Context, at place, ids []string) (blocks, error) {
+	found := blocks{}
+	for size := len(ids); len(ids) > 0; {
+		some := ids[:min(size, len(ids))]
+		response, err := s.index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{
+			Blocks: &metastorev1.BlockList{Tenant: at.tenant, Shard: at.shard, Blocks: some},
+		})
+		if tooLarge(err) && len(some) > 1 {
+			size = (len(some) + 3) / 4
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, block := range response.GetBlocks() {
+			found[block.GetId()] = block
+		}
+		ids = ids[len(some):]
+	}
+	return found, nil
+}
+
+// query returns the blocks that match, with only the datasets that match.
+func (s *Side) query(ctx context.Context, request *metastorev1.QueryMetadataRequest) (blocks, error) {
+	response, err := s.queries.QueryMetadata(ctx, request)
+	found := make(blocks, len(response.GetBlocks()))
+	for _, block := range response.GetBlocks() {
+		found[block.GetId()] = block
+	}
+	return found, err
+}
+
+func (s *Side) listTenants(ctx context.Context) ([]string, error) {
+	response, err := s.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{})
+	return response.GetTenantIds(), err
+}

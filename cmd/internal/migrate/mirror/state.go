@@ -1,0 +1,222 @@
+package mirror
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const (
+	// stateName is the object in which a mirror keeps what it must know after a restart.
+	stateName = "skerry-mirror.json"
+	// ownerName is the owner record that Skerry's nodes obey.
+	ownerName = "skerry-owner.json"
+	// maxStateBytes holds the ids of about two million segments.
+	maxStateBytes = 64 << 20
+
+	// renewal is the time between two writes of the state by a running mirror.
+	renewal = 2 * time.Second
+	// leaseWatch is how long a new mirror watches the state for writes of another one. No clocks are compared.
+	leaseWatch = 4 * renewal
+)
+
+// ownerRecord is the part of the owner record that a mirror reads and writes.
+type ownerRecord struct {
+	ClusterID string    `json:"cluster_id"`
+	Since     time.Time `json:"since"`
+	Reason    string    `json:"reason,omitempty"`
+	Mirror    bool      `json:"mirror,omitempty"`
+}
+
+// stateRecord is the content of the state object.
+type stateRecord struct {
+	// ID stands in the owner record for as long as this mirror is in force.
+	ID string `json:"id"`
+	// Cluster is the id of the Skerry cluster.
+	Cluster  string `json:"cluster"`
+	ToSkerry bool   `json:"to_skerry"`
+	// Holder is the process that runs the mirror. It is empty after an orderly stop. Writes counts up while it runs.
+	Holder    string `json:"holder,omitempty"`
+	Finishing bool   `json:"finishing,omitempty"`
+	Writes    uint64 `json:"writes"`
+	// CommitIndex is the highest Raft index that Pyroscope's metastore has reported.
+	CommitIndex uint64 `json:"commit_index"`
+	// Verified is set by finish. The target has all that the source had, and no segment since this time was compacted.
+	Verified time.Time `json:"verified,omitzero"`
+	// Finished is set when the way back is complete.
+	Finished bool `json:"finished,omitempty"`
+	// Segments are those that the source had and that the target may have. No other segment is ever removed from the target.
+	Segments []string `json:"segments,omitempty"`
+}
+
+// readJSON reads an object into a record. It returns the object's content, or nil if there is no such object.
+func readJSON[T ownerRecord | stateRecord](ctx context.Context, bucket objects.Bucket, name string, record *T) ([]byte, error) {
+	content, err := bucket.Get(ctx, name, maxStateBytes)
+	if errors.Is(err, objects.ErrNotFound) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(content, record)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s in %s: %w", name, bucket, err)
+	}
+	return content, nil
+}
+
+func writeJSON[T ownerRecord | stateRecord](ctx context.Context, bucket objects.Bucket, name string, record *T) error {
+	content, err := json.Marshal(record)
+	if err != nil {
+		return err
+	}
+	if len(content) > maxStateBytes {
+		return fatalf("the source has too many segments that wait for compaction, so %s would exceed %d MiB: let its compaction-workers catch up",
+			name, maxStateBytes>>20)
+	}
+	if err := bucket.Put(ctx, name, append(content, '\n')); err != nil {
+		return fmt.Errorf("write %s in %s: %w", name, bucket, err)
+	}
+	return nil
+}
+
+// state is a mirror's copy of the state object. It is safe for concurrent use.
+type state struct {
+	bucket objects.Bucket
+
+	mu       sync.Mutex
+	record   stateRecord
+	segments map[string]bool
+	// unsaved is set while segments has ids that the bucket may lack.
+	unsaved bool
+	saved   time.Time
+}
+
+// newState makes this process the holder of a record. Nothing is written yet.
+func newState(bucket objects.Bucket, record stateRecord, finishing bool) *state {
+	s := &state{bucket: bucket, record: record, segments: map[string]bool{}}
+	s.record.Holder, s.record.Finishing, s.record.Segments = rand.Text(), finishing, nil
+	for _, id := range record.Segments {
+		s.segments[id] = true
+	}
+	return s
+}
+
+// write stores the state, whoever held it before. The caller holds the lock, or is the only user.
+func (s *state) write(ctx context.Context) error {
+	s.record.Writes++
+	record := s.record
+	record.Segments = slices.Sorted(maps.Keys(s.segments))
+	if err := writeJSON(ctx, s.bucket, stateName, &record); err != nil {
+		return err
+	}
+	s.unsaved, s.saved = false, time.Now()
+	return nil
+}
+
+// checkHeld fails if this process may no longer mirror. The caller holds the lock.
+func (s *state) checkHeld(ctx context.Context) error {
+	var found stateRecord
+	if _, err := readJSON(ctx, s.bucket, stateName, &found); err != nil {
+		return err
+	}
+	var owner ownerRecord
+	if _, err := readJSON(ctx, s.bucket, ownerName, &owner); err != nil {
+		return err
+	}
+	switch {
+	case owner.ClusterID != s.record.ID:
+		return fatalf("%s no longer names this mirror: it was deleted, or a cluster has taken over the bucket", ownerName)
+	case found.ID == "" || found.Holder == s.record.Holder:
+	case found.Finishing && !s.record.Finishing:
+		return fatalError{ErrHandedOver}
+	case s.record.Finishing && !found.Finishing:
+		// The mirror that finish replaces has written once more, before it noticed.
+		for _, id := range found.Segments {
+			s.segments[id] = true
+		}
+	default:
+		return fatalf("another mirror has taken over: run only one at a time")
+	}
+	return nil
+}
+
+// update changes the state and stores it.
+func (s *state) update(ctx context.Context, change func(*stateRecord)) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.checkHeld(ctx); err != nil {
+		return err
+	}
+	change(&s.record)
+	return s.write(ctx)
+}
+
+// renew shows other mirrors that this one runs.
+func (s *state) renew(ctx context.Context) error {
+	s.mu.Lock()
+	recent := time.Since(s.saved) < renewal/2
+	s.mu.Unlock()
+	if recent {
+		return nil
+	}
+	return s.update(ctx, func(*stateRecord) {})
+}
+
+// release lets the next mirror start without waiting. If it fails, the next one only waits.
+func (s *state) release(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseWatch)
+	defer cancel()
+	_ = s.update(ctx, func(r *stateRecord) { r.Holder = "" })
+}
+
+// remember stores the ids of segments that the source has. It must succeed before they are added to the target.
+func (s *state) remember(ctx context.Context, ids []string) error {
+	s.mu.Lock()
+	for _, id := range ids {
+		s.unsaved = s.unsaved || !s.segments[id]
+		s.segments[id] = true
+	}
+	unsaved := s.unsaved
+	s.mu.Unlock()
+	if !unsaved {
+		return nil
+	}
+	return s.update(ctx, func(*stateRecord) {})
+}
+
+func (s *state) remembers(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.segments[id]
+}
+
+// drop removes ids that neither side has any more. The next write stores that.
+func (s *state) drop(ids ...string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range ids {
+		delete(s.segments, id)
+	}
+}
+
+// commitIndex returns the highest index so far, after it has taken note of another one.
+func (s *state) commitIndex(seen uint64) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.record.CommitIndex = max(s.record.CommitIndex, seen)
+	return s.record.CommitIndex
+}
+
+func (s *state) verified() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.record.Verified
+}
