@@ -21,13 +21,20 @@ type raftNodeService struct {
 	router *Router
 }
 
-// NodeInfo calls the router a follower of itself: so it counts as a member.
-func (s *raftNodeService) NodeInfo(context.Context, *raftnode.NodeInfoRequest) (*raftnode.NodeInfoResponse, error) {
+// NodeInfo names the node that leads the directory as the leader, so that all routers show the same one. While there is no
+// such node, the router names itself: Pyroscope's page would otherwise offer to add it as a member.
+func (s *raftNodeService) NodeInfo(ctx context.Context, _ *raftnode.NodeInfoRequest) (*raftnode.NodeInfoResponse, error) {
 	o := s.router.options
 	info := &raftnode.NodeInfo{
 		ServerId: o.ID, AdvertisedAddress: o.AdvertiseAddress, State: "Follower", LeaderId: o.ID,
 		CurrentTerm: routerTerm, BuildVersion: o.Version, BuildRevision: o.Revision,
 		Stats: &raftnode.NodeInfo_Stats{},
+	}
+	if leader := s.router.admin.DirectoryLeader(ctx); leader != "" {
+		info.LeaderId = leader
+		if leader == o.ID {
+			info.State = "Leader"
+		}
 	}
 	stat := func(name, value string) {
 		info.Stats.Name = append(info.Stats.Name, name)

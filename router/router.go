@@ -13,6 +13,7 @@ import (
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/raftnode"
 	"github.com/skerrydb/skerry/router/internal/admin"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -71,7 +72,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	}
 	r.admin = admin.New(fanout, admin.Options{
 		Version: options.Version, Budget: options.GetBlocksBudget, LongBudget: options.QueryBudget,
-		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes, RouterFault: watcher.Fault,
+		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes, RouterFault: watcher.Fault, Workers: r.Workers,
 	}, func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (bool, error) {
 		// Nobody waits for a single block: a group may take its time.
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
@@ -112,6 +113,9 @@ func (r *Router) RegisterIndex(server grpc.ServiceRegistrar) {
 func (r *Router) RegisterAdmin(server grpc.ServiceRegistrar) {
 	adminv1.RegisterAdminServiceServer(server, r.admin)
 }
+
+// Workers lists the compaction-workers that have polled this router in the last minute.
+func (r *Router) Workers() []*nodev1.Worker { return r.compaction.Workers() }
 
 // Maps gives access to the range map.
 func (r *Router) Maps() *MapSource { return r.source }

@@ -61,6 +61,8 @@ type Options struct {
 	// Certificates says when those end that the node's connections go by, for
 	// diagnoses. Default none.
 	Certificates func() []*nodev1.CertificateReport
+	// Workers lists the compaction-workers that poll the router in the same process, for the status page. It may be nil.
+	Workers func() []*nodev1.Worker
 	// OpenPorts returns the settings of ports that other machines can use without authentication, for diagnoses. It may be nil.
 	OpenPorts func() []string
 	// BackupFolderError says why the node cannot use the folder of scheduled backups, for diagnoses. Default none.

@@ -57,7 +57,7 @@ func newMetrics(r *Recovery) *metrics {
 	}
 	pending := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_dlq_pending_entries", Help: "Dead letters that the last sweep of each group that the node leads has left. Above 0 for minutes: see skerry dlq list.",
-	}, func() float64 { return float64(r.pending()) })
+	}, func() float64 { return float64(r.Pending()) })
 	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_dlq_oldest_entry_age_seconds", Help: "Age of the oldest dead letter of the groups that the node leads; 0 without any. Queries miss these profiles: see skerry dlq list.",
 	}, func() float64 { return r.oldestAge().Seconds() })
@@ -80,8 +80,8 @@ func (m *metrics) unregister() {
 	}
 }
 
-// pending counts the entries that are left.
-func (r *Recovery) pending() uint64 {
+// Pending counts the entries that the last sweeps have left.
+func (r *Recovery) Pending() uint64 {
 	var n uint64
 	for _, l := range r.all() {
 		last, _, _, _ := l.state()

@@ -1,6 +1,7 @@
 package index
 
 import (
+	"context"
 	"encoding/binary"
 	"slices"
 
@@ -48,6 +49,39 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 		fn(key.Point, record.Blocks, record.Blocks*uint64(len(entry)+blockRowsBytes)+uint64(record.Strings+record.Series)*termBytes+shardRowsBytes)
 	}
 	return nil, nil
+}
+
+// TenantRecords calls fn for the index shards of tenants at the points from lo up to hi, where hi 0 is the end of the space.
+// It stops at the first point after a number of shards, and returns that point. It returns 0 after the last point.
+func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn func(ShardKey, Record)) (next uint64, err error) {
+	root := r.tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_TENANT))
+	if root == nil {
+		return 0, nil
+	}
+	cursor := root.Cursor()
+	defer cursor.Release()
+	last := lo
+	for name, _ := cursor.Seek(binary.BigEndian.AppendUint64(nil, lo)); name != nil; name, _ = cursor.Next() {
+		key, err := decodeShardKey(clusterv1.Keyspace_KEYSPACE_TENANT, name)
+		if err != nil || hi != 0 && key.Point >= hi {
+			return 0, err
+		}
+		if shards <= 0 && key.Point != last {
+			return key.Point, nil
+		}
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+		shard, err := r.open(key)
+		if err != nil {
+			return 0, err
+		}
+		if shard != nil {
+			fn(key, shard.record)
+		}
+		shards, last = shards-1, key.Point
+	}
+	return 0, nil
 }
 
 // ObjectBytes returns the size of a block's object, or 0 if the index shard has no such block.

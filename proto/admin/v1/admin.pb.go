@@ -2758,11 +2758,126 @@ func (x *ListTenantStatsResponse) GetStats() []*v12.TenantStats {
 	return nil
 }
 
+type GetActivityResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In order of the ids.
+	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// Those that poll the router that responds.
+	Workers       []*v11.Worker `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetActivityResponse) Reset() {
+	*x = GetActivityResponse{}
+	mi := &file_admin_v1_admin_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetActivityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetActivityResponse) ProtoMessage() {}
+
+func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_admin_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetActivityResponse.ProtoReflect.Descriptor instead.
+func (*GetActivityResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_admin_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *GetActivityResponse) GetNodes() []*NodeActivity {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *GetActivityResponse) GetWorkers() []*v11.Worker {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+type NodeActivity struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Activity *v11.ActivityResponse  `protobuf:"bytes,2,opt,name=activity,proto3" json:"activity,omitempty"`
+	// Set if the node could not be asked, or runs an older release.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeActivity) Reset() {
+	*x = NodeActivity{}
+	mi := &file_admin_v1_admin_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeActivity) ProtoMessage() {}
+
+func (x *NodeActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_admin_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
+func (*NodeActivity) Descriptor() ([]byte, []int) {
+	return file_admin_v1_admin_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *NodeActivity) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *NodeActivity) GetActivity() *v11.ActivityResponse {
+	if x != nil {
+		return x.Activity
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x14node/v1/backup.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
+	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
 	"\rStatusRequest\"\x8c\x01\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12-\n" +
@@ -2920,7 +3035,14 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"tenant_ids\x18\x01 \x03(\tR\ttenantIds\"J\n" +
 	"\x17ListTenantStatsResponse\x12/\n" +
-	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats2\xd6\x11\n" +
+	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats\"|\n" +
+	"\x13GetActivityResponse\x123\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x1d.skerry.admin.v1.NodeActivityR\x05nodes\x120\n" +
+	"\aworkers\x18\x02 \x03(\v2\x16.skerry.node.v1.WorkerR\aworkers\"{\n" +
+	"\fNodeActivity\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12<\n" +
+	"\bactivity\x18\x02 \x01(\v2 .skerry.node.v1.ActivityResponseR\bactivity\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\x8c\x13\n" +
 	"\fAdminService\x12K\n" +
 	"\x06Status\x12\x1e.skerry.admin.v1.StatusRequest\x1a\x1f.skerry.admin.v1.StatusResponse\"\x00\x12i\n" +
 	"\x10CompactionStatus\x12(.skerry.admin.v1.CompactionStatusRequest\x1a).skerry.admin.v1.CompactionStatusResponse\"\x00\x12c\n" +
@@ -2945,7 +3067,9 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\x03Pin\x12\x1a.skerry.node.v1.PinRequest\x1a\x1b.skerry.node.v1.PinResponse\"\x00\x12R\n" +
 	"\tReadTable\x12 .skerry.node.v1.ReadTableRequest\x1a!.skerry.node.v1.ReadTableResponse\"\x00\x12[\n" +
 	"\fRestoreGroup\x12#.skerry.node.v1.RestoreGroupRequest\x1a$.skerry.node.v1.RestoreGroupResponse\"\x00\x12l\n" +
-	"\x11DescribePlacement\x12).skerry.admin.v1.DescribePlacementRequest\x1a*.skerry.admin.v1.DescribePlacementResponse\"\x002|\n" +
+	"\x11DescribePlacement\x12).skerry.admin.v1.DescribePlacementRequest\x1a*.skerry.admin.v1.DescribePlacementResponse\"\x00\x12V\n" +
+	"\vGetActivity\x12\x1f.skerry.node.v1.ActivityRequest\x1a$.skerry.admin.v1.GetActivityResponse\"\x00\x12\\\n" +
+	"\x0fListTenantSizes\x12\".skerry.node.v1.TenantSizesRequest\x1a#.skerry.node.v1.TenantSizesResponse\"\x002|\n" +
 	"\x12TenantStatsService\x12f\n" +
 	"\x0fListTenantStats\x12'.skerry.admin.v1.ListTenantStatsRequest\x1a(.skerry.admin.v1.ListTenantStatsResponse\"\x00B3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
 
@@ -2961,7 +3085,7 @@ func file_admin_v1_admin_proto_rawDescGZIP() []byte {
 	return file_admin_v1_admin_proto_rawDescData
 }
 
-var file_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_admin_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_admin_v1_admin_proto_goTypes = []any{
 	(*StatusRequest)(nil),                    // 0: skerry.admin.v1.StatusRequest
 	(*StatusResponse)(nil),                   // 1: skerry.admin.v1.StatusResponse
@@ -3015,145 +3139,159 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*DescribePlacementResponse)(nil),        // 49: skerry.admin.v1.DescribePlacementResponse
 	(*ListTenantStatsRequest)(nil),           // 50: skerry.admin.v1.ListTenantStatsRequest
 	(*ListTenantStatsResponse)(nil),          // 51: skerry.admin.v1.ListTenantStatsResponse
-	(*v1.RangeMap)(nil),                      // 52: skerry.cluster.v1.RangeMap
-	(*v11.GroupReplica)(nil),                 // 53: skerry.node.v1.GroupReplica
-	(*v11.DiskReport)(nil),                   // 54: skerry.node.v1.DiskReport
-	(*v11.ClusterStateResponse)(nil),         // 55: skerry.node.v1.ClusterStateResponse
-	(*v11.OperateRequest)(nil),               // 56: skerry.node.v1.OperateRequest
-	(*v11.OperateResponse)(nil),              // 57: skerry.node.v1.OperateResponse
-	(*v12.Tombstones)(nil),                   // 58: metastore.v1.Tombstones
-	(v13.ImportOutcome)(0),                   // 59: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                 // 60: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),               // 61: skerry.raftlog.v1.RemovalOutcome
-	(*v11.LevelBacklog)(nil),                 // 62: skerry.node.v1.LevelBacklog
-	(*v11.CompactionStatusResponse)(nil),     // 63: skerry.node.v1.CompactionStatusResponse
-	(*v11.ListTombstonesResponse)(nil),       // 64: skerry.node.v1.ListTombstonesResponse
-	(*v11.TransferStatusResponse)(nil),       // 65: skerry.node.v1.TransferStatusResponse
-	(*v11.PlanRetentionResponse)(nil),        // 66: skerry.node.v1.PlanRetentionResponse
-	(*v13.RetentionApproval)(nil),            // 67: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),              // 68: skerry.raftlog.v1.RetentionUndone
-	(*v11.ApproveRetentionResponse)(nil),     // 69: skerry.node.v1.ApproveRetentionResponse
-	(v11.ControlCompactionRequest_Action)(0), // 70: skerry.node.v1.ControlCompactionRequest.Action
-	(*v11.GetDLQStatusResponse)(nil),         // 71: skerry.node.v1.GetDLQStatusResponse
-	(*v11.ListDLQRequest)(nil),               // 72: skerry.node.v1.ListDLQRequest
-	(*v11.ListDLQResponse)(nil),              // 73: skerry.node.v1.ListDLQResponse
-	(*v11.GetDLQEntryResponse)(nil),          // 74: skerry.node.v1.GetDLQEntryResponse
-	(*v11.RetryDLQRequest)(nil),              // 75: skerry.node.v1.RetryDLQRequest
-	(*v11.RetryDLQResponse)(nil),             // 76: skerry.node.v1.RetryDLQResponse
-	(*v11.PurgeDLQRequest)(nil),              // 77: skerry.node.v1.PurgeDLQRequest
-	(*v11.PurgeDLQResponse)(nil),             // 78: skerry.node.v1.PurgeDLQResponse
-	(*v11.QueryCost)(nil),                    // 79: skerry.node.v1.QueryCost
-	(*v11.DescribePlacementRequest)(nil),     // 80: skerry.node.v1.DescribePlacementRequest
-	(*v11.DescribePlacementResponse)(nil),    // 81: skerry.node.v1.DescribePlacementResponse
-	(*v12.TenantStats)(nil),                  // 82: metastore.v1.TenantStats
-	(*v11.PlanRebalanceRequest)(nil),         // 83: skerry.node.v1.PlanRebalanceRequest
-	(*v11.PinRequest)(nil),                   // 84: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 85: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 86: skerry.node.v1.RestoreGroupRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 87: skerry.node.v1.PlanRebalanceResponse
-	(*v11.PinResponse)(nil),                  // 88: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 89: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 90: skerry.node.v1.RestoreGroupResponse
+	(*GetActivityResponse)(nil),              // 52: skerry.admin.v1.GetActivityResponse
+	(*NodeActivity)(nil),                     // 53: skerry.admin.v1.NodeActivity
+	(*v1.RangeMap)(nil),                      // 54: skerry.cluster.v1.RangeMap
+	(*v11.GroupReplica)(nil),                 // 55: skerry.node.v1.GroupReplica
+	(*v11.DiskReport)(nil),                   // 56: skerry.node.v1.DiskReport
+	(*v11.ClusterStateResponse)(nil),         // 57: skerry.node.v1.ClusterStateResponse
+	(*v11.OperateRequest)(nil),               // 58: skerry.node.v1.OperateRequest
+	(*v11.OperateResponse)(nil),              // 59: skerry.node.v1.OperateResponse
+	(*v12.Tombstones)(nil),                   // 60: metastore.v1.Tombstones
+	(v13.ImportOutcome)(0),                   // 61: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                 // 62: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),               // 63: skerry.raftlog.v1.RemovalOutcome
+	(*v11.LevelBacklog)(nil),                 // 64: skerry.node.v1.LevelBacklog
+	(*v11.CompactionStatusResponse)(nil),     // 65: skerry.node.v1.CompactionStatusResponse
+	(*v11.ListTombstonesResponse)(nil),       // 66: skerry.node.v1.ListTombstonesResponse
+	(*v11.TransferStatusResponse)(nil),       // 67: skerry.node.v1.TransferStatusResponse
+	(*v11.PlanRetentionResponse)(nil),        // 68: skerry.node.v1.PlanRetentionResponse
+	(*v13.RetentionApproval)(nil),            // 69: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),              // 70: skerry.raftlog.v1.RetentionUndone
+	(*v11.ApproveRetentionResponse)(nil),     // 71: skerry.node.v1.ApproveRetentionResponse
+	(v11.ControlCompactionRequest_Action)(0), // 72: skerry.node.v1.ControlCompactionRequest.Action
+	(*v11.GetDLQStatusResponse)(nil),         // 73: skerry.node.v1.GetDLQStatusResponse
+	(*v11.ListDLQRequest)(nil),               // 74: skerry.node.v1.ListDLQRequest
+	(*v11.ListDLQResponse)(nil),              // 75: skerry.node.v1.ListDLQResponse
+	(*v11.GetDLQEntryResponse)(nil),          // 76: skerry.node.v1.GetDLQEntryResponse
+	(*v11.RetryDLQRequest)(nil),              // 77: skerry.node.v1.RetryDLQRequest
+	(*v11.RetryDLQResponse)(nil),             // 78: skerry.node.v1.RetryDLQResponse
+	(*v11.PurgeDLQRequest)(nil),              // 79: skerry.node.v1.PurgeDLQRequest
+	(*v11.PurgeDLQResponse)(nil),             // 80: skerry.node.v1.PurgeDLQResponse
+	(*v11.QueryCost)(nil),                    // 81: skerry.node.v1.QueryCost
+	(*v11.DescribePlacementRequest)(nil),     // 82: skerry.node.v1.DescribePlacementRequest
+	(*v11.DescribePlacementResponse)(nil),    // 83: skerry.node.v1.DescribePlacementResponse
+	(*v12.TenantStats)(nil),                  // 84: metastore.v1.TenantStats
+	(*v11.Worker)(nil),                       // 85: skerry.node.v1.Worker
+	(*v11.ActivityResponse)(nil),             // 86: skerry.node.v1.ActivityResponse
+	(*v11.PlanRebalanceRequest)(nil),         // 87: skerry.node.v1.PlanRebalanceRequest
+	(*v11.PinRequest)(nil),                   // 88: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 89: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 90: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 91: skerry.node.v1.ActivityRequest
+	(*v11.TenantSizesRequest)(nil),           // 92: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 93: skerry.node.v1.PlanRebalanceResponse
+	(*v11.PinResponse)(nil),                  // 94: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 95: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 96: skerry.node.v1.RestoreGroupResponse
+	(*v11.TenantSizesResponse)(nil),          // 97: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
-	52, // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	54, // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	2,  // 1: skerry.admin.v1.StatusResponse.nodes:type_name -> skerry.admin.v1.NodeStatus
-	53, // 2: skerry.admin.v1.NodeStatus.replicas:type_name -> skerry.node.v1.GroupReplica
-	54, // 3: skerry.admin.v1.NodeStatus.disk:type_name -> skerry.node.v1.DiskReport
-	55, // 4: skerry.admin.v1.ClusterStateResponse.state:type_name -> skerry.node.v1.ClusterStateResponse
-	56, // 5: skerry.admin.v1.OperateRequest.operation:type_name -> skerry.node.v1.OperateRequest
-	57, // 6: skerry.admin.v1.OperateResponse.outcome:type_name -> skerry.node.v1.OperateResponse
+	55, // 2: skerry.admin.v1.NodeStatus.replicas:type_name -> skerry.node.v1.GroupReplica
+	56, // 3: skerry.admin.v1.NodeStatus.disk:type_name -> skerry.node.v1.DiskReport
+	57, // 4: skerry.admin.v1.ClusterStateResponse.state:type_name -> skerry.node.v1.ClusterStateResponse
+	58, // 5: skerry.admin.v1.OperateRequest.operation:type_name -> skerry.node.v1.OperateRequest
+	59, // 6: skerry.admin.v1.OperateResponse.outcome:type_name -> skerry.node.v1.OperateResponse
 	9,  // 7: skerry.admin.v1.ImportBlocksResponse.refused:type_name -> skerry.admin.v1.RefusedBlock
-	58, // 8: skerry.admin.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	59, // 9: skerry.admin.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	60, // 10: skerry.admin.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	61, // 11: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	62, // 12: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	60, // 8: skerry.admin.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	61, // 9: skerry.admin.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	62, // 10: skerry.admin.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	63, // 11: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	64, // 12: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
 	16, // 13: skerry.admin.v1.CompactionStatusResponse.groups:type_name -> skerry.admin.v1.GroupCompaction
-	63, // 14: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
+	65, // 14: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
 	19, // 15: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
-	64, // 16: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
+	66, // 16: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
 	22, // 17: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
-	65, // 18: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
+	67, // 18: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
 	25, // 19: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
-	66, // 20: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
-	67, // 21: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	68, // 20: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
+	69, // 21: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
 	31, // 22: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
 	30, // 23: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
-	68, // 24: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	69, // 25: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
-	70, // 26: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	70, // 24: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	71, // 25: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
+	72, // 26: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
 	34, // 27: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
 	37, // 28: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
-	71, // 29: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
-	72, // 30: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
-	73, // 31: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
-	74, // 32: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
-	75, // 33: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
-	76, // 34: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
-	77, // 35: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
-	78, // 36: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
-	79, // 37: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	73, // 29: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
+	74, // 30: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
+	75, // 31: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
+	76, // 32: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
+	77, // 33: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
+	78, // 34: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
+	79, // 35: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
+	80, // 36: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
+	81, // 37: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
 	47, // 38: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
-	79, // 39: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	80, // 40: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
-	81, // 41: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
-	82, // 42: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	0,  // 43: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
-	14, // 44: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
-	17, // 45: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
-	20, // 46: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
-	23, // 47: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
-	26, // 48: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
-	28, // 49: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32, // 50: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,  // 51: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35, // 52: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38, // 53: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40, // 54: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42, // 55: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44, // 56: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	83, // 57: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,  // 58: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,  // 59: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10, // 60: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12, // 61: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12, // 62: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	84, // 63: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	85, // 64: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	86, // 65: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48, // 66: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	50, // 67: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,  // 68: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15, // 69: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18, // 70: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21, // 71: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24, // 72: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27, // 73: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29, // 74: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33, // 75: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,  // 76: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36, // 77: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39, // 78: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41, // 79: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43, // 80: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45, // 81: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	87, // 82: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,  // 83: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,  // 84: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11, // 85: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13, // 86: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13, // 87: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	88, // 88: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	89, // 89: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	90, // 90: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49, // 91: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	51, // 92: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	68, // [68:93] is the sub-list for method output_type
-	43, // [43:68] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	81, // 39: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	82, // 40: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
+	83, // 41: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
+	84, // 42: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	53, // 43: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
+	85, // 44: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	86, // 45: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
+	0,  // 46: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
+	14, // 47: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
+	17, // 48: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
+	20, // 49: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
+	23, // 50: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
+	26, // 51: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
+	28, // 52: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
+	32, // 53: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,  // 54: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35, // 55: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38, // 56: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40, // 57: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42, // 58: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44, // 59: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	87, // 60: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,  // 61: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,  // 62: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10, // 63: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12, // 64: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12, // 65: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	88, // 66: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	89, // 67: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	90, // 68: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48, // 69: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	91, // 70: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	92, // 71: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50, // 72: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,  // 73: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15, // 74: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18, // 75: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21, // 76: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24, // 77: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27, // 78: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29, // 79: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33, // 80: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,  // 81: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36, // 82: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39, // 83: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41, // 84: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43, // 85: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45, // 86: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	93, // 87: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,  // 88: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,  // 89: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11, // 90: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13, // 91: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13, // 92: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	94, // 93: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	95, // 94: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	96, // 95: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49, // 96: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52, // 97: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	97, // 98: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51, // 99: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	73, // [73:100] is the sub-list for method output_type
+	46, // [46:73] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_admin_proto_init() }
@@ -3167,7 +3305,7 @@ func file_admin_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_admin_proto_rawDesc), len(file_admin_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   52,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -46,6 +46,8 @@ const (
 	AdminService_ReadTable_FullMethodName         = "/skerry.admin.v1.AdminService/ReadTable"
 	AdminService_RestoreGroup_FullMethodName      = "/skerry.admin.v1.AdminService/RestoreGroup"
 	AdminService_DescribePlacement_FullMethodName = "/skerry.admin.v1.AdminService/DescribePlacement"
+	AdminService_GetActivity_FullMethodName       = "/skerry.admin.v1.AdminService/GetActivity"
+	AdminService_ListTenantSizes_FullMethodName   = "/skerry.admin.v1.AdminService/ListTenantSizes"
 )
 
 // AdminServiceClient is the client API for AdminService service.
@@ -114,6 +116,10 @@ type AdminServiceClient interface {
 	// DescribePlacement tells over how many shards each dataset is to be spread,
 	// and why.
 	DescribePlacement(ctx context.Context, in *DescribePlacementRequest, opts ...grpc.CallOption) (*DescribePlacementResponse, error)
+	// GetActivity returns the counters of all nodes. It needs no quorum.
+	GetActivity(ctx context.Context, in *v1.ActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
+	// ListTenantSizes returns one page of the sizes of a group's tenants.
+	ListTenantSizes(ctx context.Context, in *v1.TenantSizesRequest, opts ...grpc.CallOption) (*v1.TenantSizesResponse, error)
 }
 
 type adminServiceClient struct {
@@ -364,6 +370,26 @@ func (c *adminServiceClient) DescribePlacement(ctx context.Context, in *Describe
 	return out, nil
 }
 
+func (c *adminServiceClient) GetActivity(ctx context.Context, in *v1.ActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetActivityResponse)
+	err := c.cc.Invoke(ctx, AdminService_GetActivity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ListTenantSizes(ctx context.Context, in *v1.TenantSizesRequest, opts ...grpc.CallOption) (*v1.TenantSizesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.TenantSizesResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListTenantSizes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServiceServer is the server API for AdminService service.
 // All implementations should embed UnimplementedAdminServiceServer
 // for forward compatibility.
@@ -430,6 +456,10 @@ type AdminServiceServer interface {
 	// DescribePlacement tells over how many shards each dataset is to be spread,
 	// and why.
 	DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error)
+	// GetActivity returns the counters of all nodes. It needs no quorum.
+	GetActivity(context.Context, *v1.ActivityRequest) (*GetActivityResponse, error)
+	// ListTenantSizes returns one page of the sizes of a group's tenants.
+	ListTenantSizes(context.Context, *v1.TenantSizesRequest) (*v1.TenantSizesResponse, error)
 }
 
 // UnimplementedAdminServiceServer should be embedded to have
@@ -510,6 +540,12 @@ func (UnimplementedAdminServiceServer) RestoreGroup(context.Context, *v1.Restore
 }
 func (UnimplementedAdminServiceServer) DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DescribePlacement not implemented")
+}
+func (UnimplementedAdminServiceServer) GetActivity(context.Context, *v1.ActivityRequest) (*GetActivityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
+}
+func (UnimplementedAdminServiceServer) ListTenantSizes(context.Context, *v1.TenantSizesRequest) (*v1.TenantSizesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListTenantSizes not implemented")
 }
 func (UnimplementedAdminServiceServer) testEmbeddedByValue() {}
 
@@ -963,6 +999,42 @@ func _AdminService_DescribePlacement_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_GetActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.ActivityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).GetActivity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_GetActivity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).GetActivity(ctx, req.(*v1.ActivityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ListTenantSizes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.TenantSizesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListTenantSizes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListTenantSizes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListTenantSizes(ctx, req.(*v1.TenantSizesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AdminService_ServiceDesc is the grpc.ServiceDesc for AdminService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1065,6 +1137,14 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DescribePlacement",
 			Handler:    _AdminService_DescribePlacement_Handler,
+		},
+		{
+			MethodName: "GetActivity",
+			Handler:    _AdminService_GetActivity_Handler,
+		},
+		{
+			MethodName: "ListTenantSizes",
+			Handler:    _AdminService_ListTenantSizes_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -9660,7 +9660,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x14node/v1/backup.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x17node/v1/rebalance.proto\x1a\x18raftlog/v1/command.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
 	"\x0fAddBlockRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x1d\n" +
@@ -10430,7 +10430,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x032\x82$\n" +
+	"\x14REPLICA_STATE_FAILED\x10\x032\xad%\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -10474,7 +10474,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\tCopyRange\x12 .skerry.node.v1.CopyRangeRequest\x1a!.skerry.node.v1.CopyRangeResponse\"\x00\x12U\n" +
 	"\n" +
 	"DigestMove\x12!.skerry.node.v1.DigestMoveRequest\x1a\".skerry.node.v1.DigestMoveResponse\"\x00\x12X\n" +
-	"\vMeasureLoad\x12\".skerry.node.v1.MeasureLoadRequest\x1a#.skerry.node.v1.MeasureLoadResponse\"\x00\x12^\n" +
+	"\vMeasureLoad\x12\".skerry.node.v1.MeasureLoadRequest\x1a#.skerry.node.v1.MeasureLoadResponse\"\x00\x12O\n" +
+	"\bActivity\x12\x1f.skerry.node.v1.ActivityRequest\x1a .skerry.node.v1.ActivityResponse\"\x00\x12X\n" +
+	"\vTenantSizes\x12\".skerry.node.v1.TenantSizesRequest\x1a#.skerry.node.v1.TenantSizesResponse\"\x00\x12^\n" +
 	"\rPlanRebalance\x12$.skerry.node.v1.PlanRebalanceRequest\x1a%.skerry.node.v1.PlanRebalanceResponse\"\x00\x12@\n" +
 	"\x03Pin\x12\x1a.skerry.node.v1.PinRequest\x1a\x1b.skerry.node.v1.PinResponse\"\x00\x12R\n" +
 	"\tReadTable\x12 .skerry.node.v1.ReadTableRequest\x1a!.skerry.node.v1.ReadTableResponse\"\x00\x12[\n" +
@@ -10675,20 +10677,24 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v13.RemovalOutcome)(nil),                 // 172: skerry.raftlog.v1.RemovalOutcome
 	(*adaptiveplacement.DatasetPlacement)(nil), // 173: adaptive_placement.DatasetPlacement
 	(*MeasureLoadRequest)(nil),                 // 174: skerry.node.v1.MeasureLoadRequest
-	(*PlanRebalanceRequest)(nil),               // 175: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 176: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 177: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 178: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 179: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 180: skerry.node.v1.DigestReplicaRequest
-	(*v1.MapUpdate)(nil),                       // 181: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 182: skerry.node.v1.MeasureLoadResponse
-	(*PlanRebalanceResponse)(nil),              // 183: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 184: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 185: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 186: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 187: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 188: skerry.node.v1.DigestReplicaResponse
+	(*ActivityRequest)(nil),                    // 175: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 176: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 177: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 178: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 179: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 180: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 181: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 182: skerry.node.v1.DigestReplicaRequest
+	(*v1.MapUpdate)(nil),                       // 183: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 184: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 185: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 186: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 187: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 188: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 189: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 190: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 191: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 192: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	141, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -10860,68 +10866,72 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	66,  // 166: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
 	68,  // 167: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
 	174, // 168: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	175, // 169: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	176, // 170: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	177, // 171: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	178, // 172: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	110, // 173: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	179, // 174: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	180, // 175: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	130, // 176: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	133, // 177: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	9,   // 178: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	11,  // 179: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	14,  // 180: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	15,  // 181: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 182: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	23,  // 183: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	25,  // 184: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	27,  // 185: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	29,  // 186: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	81,  // 187: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	86,  // 188: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	90,  // 189: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	93,  // 190: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	99,  // 191: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	98,  // 192: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	113, // 193: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	102, // 194: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	104, // 195: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	109, // 196: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	111, // 197: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	106, // 198: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	115, // 199: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	120, // 200: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	122, // 201: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	124, // 202: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	126, // 203: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	129, // 204: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	34,  // 205: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	37,  // 206: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	39,  // 207: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	181, // 208: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	42,  // 209: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	54,  // 210: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	71,  // 211: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	73,  // 212: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	75,  // 213: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	77,  // 214: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	79,  // 215: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	65,  // 216: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	67,  // 217: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	69,  // 218: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	182, // 219: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	183, // 220: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	184, // 221: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	185, // 222: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	186, // 223: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	111, // 224: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	187, // 225: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	188, // 226: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	131, // 227: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	134, // 228: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	178, // [178:229] is the sub-list for method output_type
-	127, // [127:178] is the sub-list for method input_type
+	175, // 169: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	176, // 170: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	177, // 171: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	178, // 172: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	179, // 173: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	180, // 174: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	110, // 175: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	181, // 176: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	182, // 177: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	130, // 178: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	133, // 179: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	9,   // 180: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	11,  // 181: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	14,  // 182: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	15,  // 183: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 184: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	23,  // 185: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	25,  // 186: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	27,  // 187: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	29,  // 188: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	81,  // 189: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	86,  // 190: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	90,  // 191: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	93,  // 192: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	99,  // 193: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	98,  // 194: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	113, // 195: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	102, // 196: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	104, // 197: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	109, // 198: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	111, // 199: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	106, // 200: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	115, // 201: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	120, // 202: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	122, // 203: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	124, // 204: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	126, // 205: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	129, // 206: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	34,  // 207: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	37,  // 208: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	39,  // 209: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	183, // 210: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	42,  // 211: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	54,  // 212: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	71,  // 213: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	73,  // 214: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	75,  // 215: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	77,  // 216: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	79,  // 217: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	65,  // 218: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	67,  // 219: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	69,  // 220: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	184, // 221: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	185, // 222: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	186, // 223: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	187, // 224: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	188, // 225: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	189, // 226: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	190, // 227: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	111, // 228: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	191, // 229: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	192, // 230: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	131, // 231: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	134, // 232: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	180, // [180:233] is the sub-list for method output_type
+	127, // [127:180] is the sub-list for method input_type
 	127, // [127:127] is the sub-list for extension type_name
 	127, // [127:127] is the sub-list for extension extendee
 	0,   // [0:127] is the sub-list for field type_name
@@ -10932,6 +10942,7 @@ func file_node_v1_node_proto_init() {
 	if File_node_v1_node_proto != nil {
 		return
 	}
+	file_node_v1_activity_proto_init()
 	file_node_v1_backup_proto_init()
 	file_node_v1_rebalance_proto_init()
 	file_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{

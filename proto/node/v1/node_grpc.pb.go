@@ -65,6 +65,8 @@ const (
 	NodeService_CopyRange_FullMethodName         = "/skerry.node.v1.NodeService/CopyRange"
 	NodeService_DigestMove_FullMethodName        = "/skerry.node.v1.NodeService/DigestMove"
 	NodeService_MeasureLoad_FullMethodName       = "/skerry.node.v1.NodeService/MeasureLoad"
+	NodeService_Activity_FullMethodName          = "/skerry.node.v1.NodeService/Activity"
+	NodeService_TenantSizes_FullMethodName       = "/skerry.node.v1.NodeService/TenantSizes"
 	NodeService_PlanRebalance_FullMethodName     = "/skerry.node.v1.NodeService/PlanRebalance"
 	NodeService_Pin_FullMethodName               = "/skerry.node.v1.NodeService/Pin"
 	NodeService_ReadTable_FullMethodName         = "/skerry.node.v1.NodeService/ReadTable"
@@ -181,6 +183,10 @@ type NodeServiceClient interface {
 	DigestMove(ctx context.Context, in *DigestMoveRequest, opts ...grpc.CallOption) (*DigestMoveResponse, error)
 	// MeasureLoad tells which points the node's calls were for lately, and how large ranges are.
 	MeasureLoad(ctx context.Context, in *MeasureLoadRequest, opts ...grpc.CallOption) (*MeasureLoadResponse, error)
+	// Activity returns the node's counters for the status page.
+	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error)
+	// TenantSizes returns one page of the sizes of a group's tenants.
+	TenantSizes(ctx context.Context, in *TenantSizesRequest, opts ...grpc.CallOption) (*TenantSizesResponse, error)
 	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
 	// others say NOT_READY.
 	PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*PlanRebalanceResponse, error)
@@ -642,6 +648,26 @@ func (c *nodeServiceClient) MeasureLoad(ctx context.Context, in *MeasureLoadRequ
 	return out, nil
 }
 
+func (c *nodeServiceClient) Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ActivityResponse)
+	err := c.cc.Invoke(ctx, NodeService_Activity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) TenantSizes(ctx context.Context, in *TenantSizesRequest, opts ...grpc.CallOption) (*TenantSizesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TenantSizesResponse)
+	err := c.cc.Invoke(ctx, NodeService_TenantSizes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeServiceClient) PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*PlanRebalanceResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PlanRebalanceResponse)
@@ -837,6 +863,10 @@ type NodeServiceServer interface {
 	DigestMove(context.Context, *DigestMoveRequest) (*DigestMoveResponse, error)
 	// MeasureLoad tells which points the node's calls were for lately, and how large ranges are.
 	MeasureLoad(context.Context, *MeasureLoadRequest) (*MeasureLoadResponse, error)
+	// Activity returns the node's counters for the status page.
+	Activity(context.Context, *ActivityRequest) (*ActivityResponse, error)
+	// TenantSizes returns one page of the sizes of a group's tenants.
+	TenantSizes(context.Context, *TenantSizesRequest) (*TenantSizesResponse, error)
 	// PlanRebalance tells what would even out the groups. Only the directory's leader answers;
 	// others say NOT_READY.
 	PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error)
@@ -993,6 +1023,12 @@ func (UnimplementedNodeServiceServer) DigestMove(context.Context, *DigestMoveReq
 }
 func (UnimplementedNodeServiceServer) MeasureLoad(context.Context, *MeasureLoadRequest) (*MeasureLoadResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MeasureLoad not implemented")
+}
+func (UnimplementedNodeServiceServer) Activity(context.Context, *ActivityRequest) (*ActivityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Activity not implemented")
+}
+func (UnimplementedNodeServiceServer) TenantSizes(context.Context, *TenantSizesRequest) (*TenantSizesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TenantSizes not implemented")
 }
 func (UnimplementedNodeServiceServer) PlanRebalance(context.Context, *PlanRebalanceRequest) (*PlanRebalanceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PlanRebalance not implemented")
@@ -1790,6 +1826,42 @@ func _NodeService_MeasureLoad_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_Activity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ActivityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).Activity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_Activity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).Activity(ctx, req.(*ActivityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_TenantSizes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TenantSizesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).TenantSizes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_TenantSizes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).TenantSizes(ctx, req.(*TenantSizesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _NodeService_PlanRebalance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PlanRebalanceRequest)
 	if err := dec(in); err != nil {
@@ -2122,6 +2194,14 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MeasureLoad",
 			Handler:    _NodeService_MeasureLoad_Handler,
+		},
+		{
+			MethodName: "Activity",
+			Handler:    _NodeService_Activity_Handler,
+		},
+		{
+			MethodName: "TenantSizes",
+			Handler:    _NodeService_TenantSizes_Handler,
 		},
 		{
 			MethodName: "PlanRebalance",

@@ -44,6 +44,8 @@ type Options struct {
 	MaxAnswerBytes     int
 	// RouterFault returns an error if another cluster answers in place of the router's. It may be nil.
 	RouterFault func() error
+	// Workers lists the compaction-workers that poll this router.
+	Workers func() []*nodev1.Worker
 }
 
 // New makes the operator's service.

@@ -57,6 +57,7 @@ var (
 
 	CompactionStatusCall = Call{Name: "CompactionStatus"}
 	ListTombstonesCall   = Call{Name: "ListTombstones"}
+	TenantSizesCall      = Call{Name: "ListTenantSizes"}
 	UndoRetentionCall    = Call{Name: "UndoRetention"}
 	RemoveBlocksCall     = Call{Name: "RemoveBlocks"}
 )

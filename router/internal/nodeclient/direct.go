@@ -188,6 +188,14 @@ func (d direct) MeasureLoad(ctx context.Context, in *nodev1.MeasureLoadRequest, 
 	return call(ctx, in, d.server.MeasureLoad)
 }
 
+func (d direct) Activity(ctx context.Context, in *nodev1.ActivityRequest, _ ...grpc.CallOption) (*nodev1.ActivityResponse, error) {
+	return call(ctx, in, d.server.Activity)
+}
+
+func (d direct) TenantSizes(ctx context.Context, in *nodev1.TenantSizesRequest, _ ...grpc.CallOption) (*nodev1.TenantSizesResponse, error) {
+	return call(ctx, in, d.server.TenantSizes)
+}
+
 func (d direct) PlanRebalance(ctx context.Context, in *nodev1.PlanRebalanceRequest, _ ...grpc.CallOption) (*nodev1.PlanRebalanceResponse, error) {
 	return call(ctx, in, d.server.PlanRebalance)
 }

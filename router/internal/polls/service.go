@@ -39,6 +39,7 @@ type Service struct {
 	options Options
 	log     *zap.Logger
 	metrics *pollMetrics
+	workers workers
 }
 
 // Options bound polls.
@@ -80,6 +81,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	// An answer that comes too late loses the jobs in it: the last part of the
 	// time is kept for sending it.
 	start := time.Now()
+	s.workers.note(ctx, request, start)
 	deadline, _ := inner.Deadline()
 	budget := deadline.Sub(start)
 

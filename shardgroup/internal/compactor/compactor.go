@@ -70,9 +70,10 @@ func (o *Options) config() schedule.Config {
 
 // Compactor serves the calls of the node API about compaction.
 type Compactor struct {
-	options Options
-	metrics *metrics
-	log     *zap.Logger
+	options  Options
+	metrics  *metrics
+	failures failures
+	log      *zap.Logger
 	// By group id, the *polls of each data group with a running replica.
 	polls sync.Map
 }
@@ -85,7 +86,7 @@ func New(options Options, log *zap.Logger) *Compactor {
 // ReplicaStarts prepares for the polls of a data group. Whether the replica leads is checked at each poll.
 func (c *Compactor) ReplicaStarts(g *raft.Replica) {
 	log := c.log.With(zap.Uint64("group", g.GroupID))
-	c.polls.Store(g.GroupID, &polls{group: g, options: c.options, metrics: c.metrics, log: log, turn: make(chan struct{}, 1)})
+	c.polls.Store(g.GroupID, &polls{group: g, options: c.options, metrics: c.metrics, failures: &c.failures, log: log, turn: make(chan struct{}, 1)})
 }
 
 // ReplicaEnded forgets a group whose replica was stopped.

@@ -2,6 +2,7 @@ package compactor
 
 import (
 	"strconv"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -135,4 +136,22 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 	}
 	metrics <- prometheus.MustNewConstMetric(pausedDesc, prometheus.GaugeValue, paused, label)
 	return nil
+}
+
+// SegmentLag returns how long the oldest segment has waited for a job, in the groups that the node leads.
+func (c *Compactor) SegmentLag() (lag time.Duration) {
+	for _, g := range c.options.Groups.Led() {
+		// A group that cannot be read is stopping, and its next leader reports it.
+		_ = g.Inspect(func(v statemachine.View) error {
+			now := g.LogTime(v)
+			levels, err := backlog(v, now, c.options.Config.Compaction)
+			for _, level := range levels {
+				if level.GetLevel() == 0 && level.GetBlocksQueued() > 0 {
+					lag = max(lag, now.Sub(planner.Time(level.GetOldest())))
+				}
+			}
+			return err
+		})
+	}
+	return lag
 }

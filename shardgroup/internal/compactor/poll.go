@@ -45,10 +45,11 @@ const (
 //	             ▲                └► propose: one entry ─► applied ───────────► answer
 //	             └────────────────────── refused ◄┘
 type polls struct {
-	group   *raft.Replica
-	options Options
-	metrics *metrics
-	log     *zap.Logger
+	group    *raft.Replica
+	options  Options
+	metrics  *metrics
+	failures *failures
+	log      *zap.Logger
 
 	turn    chan struct{} // full while a poll is decided
 	waiting atomic.Int64
@@ -195,6 +196,7 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	p.metrics.decisions.WithLabelValues("applied").Inc()
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
+	p.failures.note(d.Decision)
 	p.removeHollow(ctx, d.Complete)
 	return d, nil
 }

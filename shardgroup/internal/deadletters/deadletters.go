@@ -110,6 +110,14 @@ func (l *DeadLetters) Run(ctx context.Context) {
 	}
 }
 
+// PendingDeadLetters counts the entries that the last sweeps of the node's groups have left.
+func (l *DeadLetters) PendingDeadLetters() uint64 {
+	if d := l.store.Load(); d != nil && d.recovery != nil {
+		return d.recovery.Pending()
+	}
+	return 0
+}
+
 // Close unregisters the metrics of the recovery. Run and Lead must have returned.
 func (l *DeadLetters) Close() {
 	if d := l.store.Load(); d != nil && d.recovery != nil {

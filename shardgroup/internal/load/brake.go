@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // Call is a kind of call that clients wait for.
@@ -47,15 +49,27 @@ type latencies struct {
 	bound time.Duration
 	// Since the last look.
 	calls, slow int
+	// all counts every call since the start, by its latency.
+	all [nodev1.LatencyBuckets]uint64
+}
+
+// Latencies returns the number of calls in each bucket of latency, since the start.
+func (b *Brake) Latencies(call Call) []uint64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.kinds[call].all[:])
 }
 
 // Took counts a call that was answered.
 func (b *Brake) Took(call Call, began, ended time.Time) {
 	took := ended.Sub(began)
+	bucket := nodev1.LatencyBucket(took)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l := &b.kinds[call]
-	if l.calls++; l.bound > 0 && took > l.bound {
+	l.all[bucket]++
+	l.calls++
+	if l.bound > 0 && took > l.bound {
 		l.slow++
 	}
 	// What stays slow although moves hardly work is not slow because of them: it becomes usual.

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -64,6 +65,16 @@ func (s *Sweeper) periods() (retention.Periods, error) {
 		return retention.Periods{}, err
 	}
 	return retention.Periods{Default: s.options.Retention.Periods.Default, Overrides: said.Periods, Doubts: said.Doubts}, nil
+}
+
+// RetentionOf returns limits that have only the retention of a tenant.
+func (s *Sweeper) RetentionOf(tenant string) *nodev1.TenantLimits {
+	periods, err := s.periods()
+	if err != nil {
+		return &nodev1.TenantLimits{RetentionError: fault.Reportable(err.Error())}
+	}
+	_, own := periods.Overrides[tenant]
+	return &nodev1.TenantLimits{Retention: int64(periods.Of(tenant)), OwnRetention: own, RetentionError: fault.Reportable(periods.Doubts[tenant])}
 }
 
 // run sweeps once in an interval, for the first time after a whole one, until the

@@ -1,0 +1,65 @@
+package shardgroup
+
+import (
+	"context"
+	"runtime"
+	"syscall"
+	"time"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/statemachine"
+)
+
+const (
+	// maxLoadSamples bounds the samples that a caller can ask for.
+	maxLoadSamples = 4096
+	// shardsPerSizes is about how many index shards one call of TenantSizes reads. That takes some tens of milliseconds.
+	shardsPerSizes = 4096
+)
+
+// Activity returns the node's counters. It asks no other node, so it also works without a quorum.
+func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*nodev1.ActivityResponse, error) {
+	n := s.node
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		return nil, err
+	}
+	response := &nodev1.ActivityResponse{
+		ProcessId: n.processID, CpuSeconds: time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Seconds(), Cpus: uint32(runtime.GOMAXPROCS(0)),
+		Adds: n.brake.Latencies(load.Add), Queries: n.brake.Latencies(load.Query),
+		CompactionLag: int64(s.SegmentLag()), DeadLetters: s.PendingDeadLetters(), JobFailures: s.JobFailures(),
+	}
+	if samples := min(request.GetLoadSamples(), maxLoadSamples); samples > 0 {
+		response.Load = n.meter.Samples(time.Now(), int(samples))
+	}
+	if n.options.Workers != nil {
+		response.Workers = n.options.Workers()
+	}
+	return response, nil
+}
+
+// TenantSizes returns one page of the sizes of a group's tenants.
+func (s service) TenantSizes(ctx context.Context, request *nodev1.TenantSizesRequest) (*nodev1.TenantSizesResponse, error) {
+	response := &nodev1.TenantSizesResponse{}
+	err := s.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
+		response.Tenants, response.Next, err = v.TenantSizes(ctx, request.GetLo(), request.GetHi(), shardsPerSizes, time.Now())
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if tenant := request.GetLimitsOf(); tenant != "" {
+		response.Limits = s.limitsOf(tenant)
+	}
+	return response, nil
+}
+
+func (s service) limitsOf(tenant string) *nodev1.TenantLimits {
+	limits := s.RetentionOf(tenant)
+	if s.node.overrides != nil {
+		own := s.node.overrides.Reads(tenant)
+		limits.MaxReads, limits.MaxAnswerBytes, limits.QueryTimeout = own.AtATime, own.AnswerBytes, (*int64)(own.Time)
+	}
+	return limits
+}

@@ -1,0 +1,50 @@
+package compactor
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/schedule"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+)
+
+// failuresKept bounds the failures that a node remembers.
+const failuresKept = 25
+
+// failures remembers why jobs have failed lately. The replicated state only counts a job's failures.
+type failures struct {
+	mu     sync.Mutex
+	latest []*nodev1.JobFailure
+}
+
+// note takes the failures of a decision that was applied.
+func (f *failures) note(d schedule.Decision) {
+	for _, grant := range d.Assign {
+		if grant.Reason.Code == planner.AssignedAgain {
+			f.add(grant.Was, grant.Reason)
+		}
+	}
+	for _, failure := range d.Fail {
+		f.add(failure.Was, failure.Reason)
+	}
+	for _, givenUp := range d.GiveUp {
+		f.add(givenUp.Was, givenUp.Reason)
+	}
+}
+
+func (f *failures) add(job schedule.Ref, reason planner.Reason) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	failure := &nodev1.JobFailure{Job: job.Name, At: time.Now().UnixNano(), Reason: fault.Reportable(reason.String())}
+	f.latest = append(f.latest[max(0, len(f.latest)-failuresKept+1):], failure)
+}
+
+// JobFailures returns the latest failures that this node has seen as a leader. The caller must not change them.
+func (c *Compactor) JobFailures() []*nodev1.JobFailure {
+	c.failures.mu.Lock()
+	defer c.failures.mu.Unlock()
+	return slices.Clone(c.failures.latest)
+}
