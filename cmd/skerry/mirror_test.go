@@ -232,6 +232,10 @@ func TestMirrorToSkerry(t *testing.T) {
 	takenByOld := s.segment(0, "a")
 	letter := s.deadLetter(takenByOld)
 	s.wantOutput("bucket-mirrored", "doctor")
+	soon(t, "the mirror on the status page", func() bool {
+		_, page := s.skerry.get("/settings")
+		return strings.Contains(page, "Its lag is")
+	})
 	s.wantOutput("resumed", "compaction", "resume")
 	const heldSweeps = `skerry_retention_sweeps_total{outcome="held"}`
 	before := s.skerry.metric(heldSweeps)

@@ -35,13 +35,16 @@ func Explain(command Command, file string, args []string, env func(string) (stri
 	if err != nil {
 		return Server{}, nil, err
 	}
-	var all []InForce
+	return server, inForce(server, from), nil
+}
+
+func inForce(server Server, from map[string]string) (all []InForce) {
 	for _, s := range server.settings() {
 		if server.whyIdle(s.name) == "" {
 			all = append(all, InForce{s.name, s.shown(), from[s.name]})
 		}
 	}
-	return server, all, nil
+	return all
 }
 
 func likelyCommand(file string, env func(string) (string, bool)) Command {

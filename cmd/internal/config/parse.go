@@ -49,13 +49,14 @@ func Parse(command Command, args []string, env func(string) (string, bool), stdo
 	} else if err != nil {
 		return Server{}, err
 	}
-	server, _, err := load(command, first.file, args, env)
+	server, from, err := load(command, first.file, args, env)
 	if err != nil {
 		return Server{}, err
 	}
 	if first.print {
 		return Server{}, printed(server.settings().writeYAML(stdout))
 	}
+	server.InForce = inForce(server, from)
 	return server, nil
 }
 

@@ -10,6 +10,8 @@ import (
 type Process struct {
 	// Metrics, health and profiling. Port 0 picks a free one.
 	HTTPAddress string
+	// PageDetails says who sees tenant names, queries and settings on the status page while there is no AccessFile.
+	PageDetails string
 	// Admin API; empty leaves it to the other ports. Port 0 picks a free one.
 	AdminAddress string
 	// IP address of this machine that connections to others come from; empty lets
@@ -65,14 +67,22 @@ func (t TLS) validate() []error {
 	return faults
 }
 
+// The values of Process.PageDetails.
+const (
+	PageDetailsLocal     = "localhost"
+	PageDetailsEverybody = "everybody"
+)
+
 func defaultProcess() Process {
-	return Process{HTTPAddress: "127.0.0.1:9096", LogLevel: "info", LogFormat: "console", ShutdownTimeout: 10 * time.Second}
+	return Process{HTTPAddress: "127.0.0.1:9096", PageDetails: PageDetailsLocal, LogLevel: "info", LogFormat: "console", ShutdownTimeout: 10 * time.Second}
 }
 
 func (p *Process) process() settings {
 	return settings{
-		{"http.address", "HOST:PORT", "where to serve metrics, health and profiling; port 0 picks a free one",
+		{"http.address", "HOST:PORT", "where to serve the status page, metrics, health and profiling; port 0 picks a free one",
 			(*text)(&p.HTTPAddress), listenAddress(&p.HTTPAddress)},
+		{"http.page-details", "WHO", "who sees tenant names, queries and settings on the status page without -auth.file: localhost or everybody",
+			oneOf(&p.PageDetails, PageDetailsLocal, PageDetailsEverybody), nil},
 		{"admin.address", "HOST:PORT", "a port of its own for the admin API; empty serves it on -node.address, and on -grpc.address if that is on loopback or -auth.file is set",
 			(*text)(&p.AdminAddress), optional(&p.AdminAddress, listenAddress)},
 		{"dial.local-ip", "IP", "local address for connections to other processes; empty lets the system choose",

@@ -39,6 +39,8 @@ type Server struct {
 	Founding
 	// What was set and changes nothing.
 	Unused []Unused
+	// InForce lists the settings that Parse has found, with their origins and without secrets.
+	InForce []InForce
 }
 
 // Default returns the settings that apply where nothing else is said.

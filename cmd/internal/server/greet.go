@@ -95,7 +95,7 @@ func (s *server) listeners() (string, error) {
 	if s.ports.admin != nil {
 		line("admin gRPC", "%s", s.ports.admin.Addr())
 	}
-	line("HTTP", "%s://%s   (/healthz /readyz /metrics /buildinfo /debug/pprof/)", s.security.httpScheme(), dialable(s.ports.http.Addr()))
+	line("HTTP", "%s://%s   (status page; /healthz /readyz /metrics /buildinfo /debug/pprof/)", s.security.httpScheme(), dialable(s.ports.http.Addr()))
 	if s.node == nil {
 		return lines.String(), nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/security/redact"
+	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 )
 
 // serveHTTP starts the operator's endpoints. They work from the very start on:
@@ -26,7 +27,10 @@ func (s *server) serveHTTP(failed chan<- error) error {
 		return err
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", index)
+	mux.HandleFunc("GET /{$}", s.servePage)
+	for _, path := range statuspage.Paths() {
+		mux.HandleFunc("GET "+path, s.servePage)
+	}
 	// Alive: the process answers. Never depends on groups or peers.
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", s.readyz)
@@ -46,7 +50,7 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	s.http = &http.Server{
-		Handler: impatient(s.security.gate.HTTP(mux)), ConnState: bounded.ConnState,
+		Handler: impatient(s.security.gate.HTTP(mux, statuspage.Paths()...)), ConnState: bounded.ConnState,
 		// Profiles may take what they were asked for on top.
 		ReadHeaderTimeout: httpPatience, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 	}
@@ -81,10 +85,6 @@ func commandLine(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprint(w, strings.Join(redact.Args(os.Args), "\x00"))
-}
-
-func index(w http.ResponseWriter, _ *http.Request) {
-	fmt.Fprint(w, "skerry\n\n/healthz\n/readyz\n/metrics\n/buildinfo\n/debug/pprof/\n")
 }
 
 // readyz answers 200 and "ready" if the process can serve, and what is wrong

@@ -31,6 +31,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
+	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/cmd/internal/server/tracing"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
@@ -69,6 +70,8 @@ type server struct {
 	objects  objects.Bucket // nil in a router
 	router   *router.Router
 	apis     []*api
+	// page is set after the router.
+	page atomic.Pointer[statuspage.Pages]
 	// Of the ports for operators and nodes; the router has its own.
 	health *health.Server
 
@@ -183,6 +186,9 @@ func (s *server) start(ctx context.Context, failed chan<- error) error {
 		}
 	}
 	if err := s.startRouter(); err != nil {
+		return err
+	}
+	if err := s.startPage(); err != nil {
 		return err
 	}
 	if err := s.serveAPIs(failed); err != nil {

@@ -281,10 +281,11 @@ func settingsCommand() cli.Command {
 }
 
 type settingsView struct {
-	Settings []settingView `json:"settings"`
+	Settings []SettingView `json:"settings"`
 }
 
-type settingView struct {
+// SettingView is a setting of the cluster with the value that is in force.
+type SettingView struct {
 	Name      string `json:"name"`
 	Value     string `json:"value"`
 	IsDefault bool   `json:"is_default"`
@@ -292,16 +293,20 @@ type settingView struct {
 }
 
 func newSettingsView(state State) settingsView {
-	view := settingsView{}
+	return settingsView{ViewSettings(state.GetMap().GetCluster().GetSettings())}
+}
+
+// ViewSettings lists all settings of the cluster.
+func ViewSettings(settings *clusterv1.Settings) (rows []SettingView) {
 	for _, s := range ClusterSettings() {
-		value := s.read(state.GetMap().GetCluster().GetSettings())
-		row := settingView{s.Name, value, value == "", s.Meaning}
+		value := s.read(settings)
+		row := SettingView{s.Name, value, value == "", s.Meaning}
 		if row.IsDefault {
 			row.Value = s.standard
 		}
-		view.Settings = append(view.Settings, row)
+		rows = append(rows, row)
 	}
-	return view
+	return rows
 }
 
 func (v settingsView) write(w io.Writer) error {

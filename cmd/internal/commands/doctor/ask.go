@@ -19,8 +19,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// lateOutboxes is how many outboxes of each group are looked at, the oldest ones.
-const lateOutboxes = 10
+// LateOutboxes is how many outboxes of each group are looked at, the oldest ones.
+const LateOutboxes = 10
 
 // doctor asks a router about its cluster. Package planner/doctor makes findings of the responses.
 type doctor struct {
@@ -122,8 +122,8 @@ func (d *doctor) askBacklogs() (err error) {
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
-	s.BucketFaults = bucketFaults(s.DeadLetters.GetNodes())
-	s.Transfers, err = client.Call(d.Context, d.Client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: lateOutboxes})
+	s.BucketFaults = BucketFaults(s.DeadLetters.GetNodes())
+	s.Transfers, err = client.Call(d.Context, d.Client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: LateOutboxes})
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
@@ -134,8 +134,8 @@ func (d *doctor) askBacklogs() (err error) {
 	return nil
 }
 
-// bucketFaults parses the errors that nodes report about their bucket.
-func bucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
+// BucketFaults parses the errors that nodes report about their bucket.
+func BucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
 	faults := map[string]diagnosis.BucketFault{}
 	for _, node := range nodes {
 		if cause, text, ok := objects.ParseReport(node.GetStatus().GetListError()); ok {

@@ -100,7 +100,7 @@ func (m *Mirror) identify(ctx context.Context) (string, error) {
 // begin starts a new mirror. If the nodes do not confirm that they hold back, it puts the earlier owner record back.
 func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte) error {
 	record := stateRecord{ID: uuid.NewString(), Cluster: cluster, ToSkerry: m.toSkerry()}
-	m.state = newState(m.options.Bucket, record, false)
+	m.state = m.newState(record, false)
 	if err := m.checkNew(ctx); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
@@ -193,7 +193,7 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool)
 	if !sourceMayBeGone {
 		record.Verified = time.Time{}
 	}
-	m.state = newState(m.options.Bucket, record, finishing)
+	m.state = m.newState(record, finishing)
 	if !sourceMayBeGone {
 		if err := m.checkStock(ctx); err != nil {
 			return err

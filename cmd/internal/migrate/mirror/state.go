@@ -52,8 +52,10 @@ type stateRecord struct {
 	// Verified is set by finish. The target has all that the source had, and no segment since this time was compacted.
 	Verified time.Time `json:"verified,omitzero"`
 	// Finished is set when the way back is complete.
-	Finished bool `json:"finished,omitempty"`
+	Finished bool     `json:"finished,omitempty"`
+	Progress Progress `json:"progress"`
 	// Segments are those that the source had and that the target may have. No other segment is ever removed from the target.
+	// They come last, so that ReadProgress need not read them.
 	Segments []string `json:"segments,omitempty"`
 }
 
@@ -89,7 +91,8 @@ func writeJSON[T ownerRecord | stateRecord](ctx context.Context, bucket objects.
 
 // state is a mirror's copy of the state object. It is safe for concurrent use.
 type state struct {
-	bucket objects.Bucket
+	bucket   objects.Bucket
+	progress func() Progress
 
 	mu       sync.Mutex
 	record   stateRecord
@@ -100,8 +103,8 @@ type state struct {
 }
 
 // newState makes this process the holder of a record. Nothing is written yet.
-func newState(bucket objects.Bucket, record stateRecord, finishing bool) *state {
-	s := &state{bucket: bucket, record: record, segments: map[string]bool{}}
+func (m *Mirror) newState(record stateRecord, finishing bool) *state {
+	s := &state{bucket: m.options.Bucket, progress: m.progress, record: record, segments: map[string]bool{}}
 	s.record.Holder, s.record.Finishing, s.record.Segments = rand.Text(), finishing, nil
 	for _, id := range record.Segments {
 		s.segments[id] = true
@@ -113,7 +116,7 @@ func newState(bucket objects.Bucket, record stateRecord, finishing bool) *state 
 func (s *state) write(ctx context.Context) error {
 	s.record.Writes++
 	record := s.record
-	record.Segments = slices.Sorted(maps.Keys(s.segments))
+	record.Progress, record.Segments = s.progress(), slices.Sorted(maps.Keys(s.segments))
 	if err := writeJSON(ctx, s.bucket, stateName, &record); err != nil {
 		return err
 	}

@@ -1,0 +1,111 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/experimental"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/build"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router"
+)
+
+const (
+	// pageBufferBytes is the buffer of the connection between the status page and the router.
+	pageBufferBytes = 64 << 10
+	// pageResponseBytes bounds the responses that the status page accepts.
+	pageResponseBytes = 32 << 20
+)
+
+// startPage connects the status page to the router, by a gRPC server that only this process can reach.
+func (s *server) startPage() error {
+	options, err := router.NodeServerOptions(nil, s.log.Named("page"), nil)
+	if err != nil {
+		return err
+	}
+	options = append(options, grpc.ChainUnaryInterceptor(onlyReads, s.needsMap, s.answers.Unary), experimental.BufferPool(s.answers.Pool()))
+	server, listener := grpc.NewServer(options...), bufconn.Listen(pageBufferBytes)
+	s.router.RegisterIndex(server)
+	s.router.RegisterAdmin(server)
+	conn, err := grpc.NewClient("passthrough:///router", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(pageResponseBytes)))
+	if err != nil {
+		return err
+	}
+	page := statuspage.New(s.pageOptions(conn))
+	s.page.Store(page)
+	s.background.Go(func() { _ = server.Serve(listener) }) // It ends when the server is stopped.
+	s.background.Go(func() {
+		page.Run(s.streams)
+		_ = conn.Close() // Nothing is buffered in it.
+		server.Stop()
+	})
+	return nil
+}
+
+func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
+	options := statuspage.Options{
+		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.settings.InForce, Log: s.log.Named("page"),
+		// With roles, the gate has let only those through who may read.
+		Public: s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
+	}
+	if s.node != nil {
+		options.Process, options.Address = "node "+output.Short(s.node.ID()), s.ports.nodeAdvertised
+	} else {
+		options.Address = dialable(s.ports.public.Addr())
+	}
+	if s.objects != nil {
+		options.Mirror = func(ctx context.Context) (mirror.Progress, error) { return mirror.ReadProgress(ctx, s.objects) }
+	}
+	return options
+}
+
+// onlyReads keeps the invariant page-is-read-only: the page can call only what the role read allows.
+func onlyReads(ctx context.Context, request any, call *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	if role, _ := access.MethodRole(call.FullMethod); role != access.Read {
+		return nil, status.Errorf(codes.PermissionDenied, "the status page is read-only, and may not call %s", call.FullMethod)
+	}
+	return handler(ctx, request)
+}
+
+// needsMap lets the page say at once why there is no map. The router would wait for one.
+func (s *server) needsMap(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	if s.routerMap() == nil {
+		if err := s.ready(); err != nil {
+			return nil, status.Error(codes.Unavailable, err.Error())
+		}
+	}
+	return handler(ctx, request)
+}
+
+// servePage lists the other paths while the process is still opening its store.
+func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
+	if page := s.page.Load(); page != nil {
+		page.ServeHTTP(w, r)
+		return
+	}
+	w.Header().Set("Refresh", "2")
+	fmt.Fprint(w, "skerry is starting\n\n/healthz\n/readyz\n/metrics\n/buildinfo\n/debug/pprof/\n")
+}
+
+// workers may be called by the node before the router exists.
+func (s *server) workers() []*nodev1.Worker {
+	if s.page.Load() == nil {
+		return nil
+	}
+	return s.router.Workers()
+}

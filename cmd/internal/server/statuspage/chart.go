@@ -1,0 +1,84 @@
+package statuspage
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"time"
+)
+
+const (
+	// The size of a chart's coordinates. The browser stretches them.
+	chartWidth, chartHeight = 600, 100
+	// chartGap is the time between two samples from which the line is broken.
+	chartGap = 5 * sampleInterval / 2
+	// minChartSpan is the shortest time that a chart covers.
+	minChartSpan = time.Minute
+)
+
+// chart is one series over time.
+type chart struct {
+	Title, Unit string
+	// Latest is the last value, Top the end of the vertical axis, and Span the length of the horizontal one.
+	Latest, Top string
+	Span        time.Duration
+	// Line and Area are SVG paths.
+	Line, Area string
+}
+
+// newChart draws a value of the samples. Negative values are left out.
+func newChart(title, unit string, samples []sample, now time.Time, value func(sample) float64) chart {
+	c := chart{Title: title, Unit: unit, Latest: "–", Span: minChartSpan}
+	highest := 0.0
+	for _, s := range samples {
+		highest = max(highest, value(s))
+	}
+	top := roundUp(highest)
+	c.Top = number(top)
+	if len(samples) == 0 {
+		return c
+	}
+	c.Span = min(now.Sub(samples[0].at).Truncate(time.Minute)+time.Minute, historyLength)
+	var line, area strings.Builder
+	var last time.Time
+	endRun := func() {
+		if !last.IsZero() {
+			fmt.Fprintf(&area, "V%dZ", chartHeight)
+		}
+		last = time.Time{}
+	}
+	for _, s := range samples {
+		if value(s) < 0 || s.at.Sub(last) > chartGap {
+			endRun()
+		}
+		if value(s) < 0 || now.Sub(s.at) > c.Span {
+			continue
+		}
+		x, y := chartWidth*(1-now.Sub(s.at).Seconds()/c.Span.Seconds()), chartHeight*(1-value(s)/top)
+		if last.IsZero() {
+			fmt.Fprintf(&line, "M%.1f %.1f", x, y)
+			fmt.Fprintf(&area, "M%.1f %d", x, chartHeight)
+		}
+		fmt.Fprintf(&line, "L%.1f %.1f", x, y)
+		fmt.Fprintf(&area, "L%.1f %.1f", x, y)
+		last = s.at
+	}
+	if now.Sub(last) <= chartGap {
+		c.Latest = number(value(samples[len(samples)-1]))
+	}
+	endRun()
+	c.Line, c.Area = line.String(), area.String()
+	return c
+}
+
+// roundUp returns the least of 1, 2, 5, 10, 20 and so on that leaves some room above a value.
+func roundUp(value float64) float64 {
+	value = max(1.05*value, 1)
+	power := math.Pow(10, math.Floor(math.Log10(value)))
+	for _, factor := range []float64{1, 2, 5} {
+		if value <= factor*power {
+			return factor * power
+		}
+	}
+	return 10 * power
+}

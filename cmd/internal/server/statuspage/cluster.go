@@ -1,0 +1,281 @@
+package statuspage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	// loadSamples is about how many samples of its load each node is asked for.
+	loadSamples = 512
+	// Above these shares, the nodes that are left after the loss of one of three would be overloaded, or near a full disk.
+	busyCPU, fullDisk = 0.6, 0.8
+	// endedOperations bounds the operations that are shown after their end.
+	endedOperations = 8
+	// movingRefresh is the seconds between two loads of the page while ranges move.
+	movingRefresh = 2
+)
+
+type clusterView struct {
+	Balance, Capacity verdict
+	Ribbons           []ribbon
+	Zones             []zone
+	Groups            []*groupView
+	Rebalance         *rebalanceView
+	Operations        []operationView
+}
+
+// verdict answers one question at the top of a page.
+type verdict struct{ Severity, Headline, Reason, Command string }
+
+type zone struct {
+	Name  string
+	Nodes []nodeView
+}
+
+type nodeView struct {
+	*clusterv1.Node
+	// Condition is what an operator has ordered, such as "draining". It is empty for a node that is up.
+	Condition         string
+	Error             string
+	Replicas, Leaders int
+	// Shares; negative if they are not known.
+	CPU, Disk float64
+	DiskFree  uint64
+}
+
+type groupView struct {
+	ID uint64
+	// Leader is empty if no node that responds leads the group.
+	Leader                       string
+	Replicas, Responding, Ranges int
+	Blocks, ObjectBytes          uint64
+	// Load is in CPUs, as the planner estimates it. Share is its part of the cluster's load.
+	Load, Share float64
+	Heat        heat
+}
+
+type rebalanceView struct {
+	State, Waits, Outcome string
+	Done, Moves           int
+}
+
+type operationView struct {
+	*clusterv1.Operation
+	What, Phase string
+	Running     bool
+}
+
+func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
+	stateCall := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
+	activityCall := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{LoadSamples: loadSamples})
+	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
+	if f.failed("The cluster cannot be shown", err) {
+		return v
+	}
+	activity, err := activityCall()
+	f.failed("The load is not known", err)
+	response, err := stateCall()
+	f.failed("Moves cannot be shown", leaderless(response, err))
+	state := response.GetState()
+
+	_, cpu := p.history.read()
+	nodes := nodesOf(status, cpu)
+	for _, node := range nodes {
+		if len(v.Zones) == 0 || v.Zones[len(v.Zones)-1].Name != node.GetZone() {
+			v.Zones = append(v.Zones, zone{Name: node.GetZone()})
+		}
+		last := &v.Zones[len(v.Zones)-1]
+		last.Nodes = append(last.Nodes, node)
+	}
+	v.Groups = groupsOf(status)
+	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), v.Groups)
+	v.Balance, v.Capacity = judgeBalance(f, state, v.Groups), judgeCapacity(f, nodes)
+	v.Rebalance, v.Operations = rebalanceOf(state.GetRebalance()), operationsOf(state.GetOperations())
+	if state.GetRebalance().GetRebalance().GetState() == clusterv1.Rebalance_STATE_RUNNING || len(v.Operations) > 0 && v.Operations[0].Running {
+		f.Refresh = movingRefresh
+	}
+	return v
+}
+
+// leaderless returns an error if a state lacks what only the directory's leader knows.
+func leaderless(response *adminv1.ClusterStateResponse, err error) error {
+	if err != nil || response.GetState().GetLeaderNodeId() == "" {
+		return errors.New("the directory does not respond; the overview says why")
+	}
+	return nil
+}
+
+func leads(r *nodev1.GroupReplica) bool {
+	return r.GetLeaderReplicaId() != 0 && r.GetLeaderReplicaId() == r.GetReplicaId()
+}
+
+// nodesOf lists the nodes that were not removed, by zone and address.
+func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64) (nodes []nodeView) {
+	reports, replicas := map[string]*adminv1.NodeStatus{}, map[string]int{}
+	for _, report := range status.GetNodes() {
+		reports[report.GetNodeId()] = report
+	}
+	for _, group := range status.GetMap().GetGroups() {
+		for _, replica := range group.GetReplicas() {
+			replicas[replica.GetNodeId()]++
+		}
+	}
+	for _, node := range status.GetMap().GetNodes() {
+		if node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
+			continue
+		}
+		report := reports[node.GetNodeId()]
+		v := nodeView{Node: node, Error: report.GetError(), Replicas: replicas[node.GetNodeId()], CPU: -1, Disk: -1, DiskFree: report.GetDisk().GetFreeBytes()}
+		if node.GetState() != clusterv1.NodeState_NODE_STATE_UP {
+			v.Condition = enumWord(node.GetState(), "NODE_STATE_")
+		}
+		for _, replica := range report.GetReplicas() {
+			if leads(replica) {
+				v.Leaders++
+			}
+		}
+		if used, known := cpu[node.GetNodeId()]; known && v.Error == "" {
+			v.CPU = used
+		}
+		if total := report.GetDisk().GetTotalBytes(); total > 0 {
+			v.Disk = 1 - float64(v.DiskFree)/float64(total)
+		}
+		nodes = append(nodes, v)
+	}
+	slices.SortFunc(nodes, func(a, b nodeView) int {
+		return cmp.Or(cmp.Compare(a.GetZone(), b.GetZone()), cmp.Compare(a.GetApiAddress(), b.GetApiAddress()))
+	})
+	return nodes
+}
+
+// groupsOf lists the data groups. Their sizes are those of the replica that has applied most.
+func groupsOf(status *adminv1.StatusResponse) (groups []*groupView) {
+	byID, applied := map[uint64]*groupView{}, map[uint64]uint64{}
+	for _, group := range status.GetMap().GetGroups() {
+		if id := group.GetGroupId(); id != clusterv1.DirectoryGroup {
+			byID[id] = &groupView{ID: id, Replicas: len(group.GetReplicas())}
+			groups = append(groups, byID[id])
+		}
+	}
+	for _, r := range status.GetMap().GetRanges() {
+		if group := byID[r.GetGroupId()]; group != nil {
+			group.Ranges++
+		}
+	}
+	for _, node := range status.GetNodes() {
+		for _, replica := range node.GetReplicas() {
+			group := byID[replica.GetGroupId()]
+			if group == nil || replica.GetError() != "" {
+				continue
+			}
+			group.Responding++
+			if leads(replica) {
+				group.Leader = node.GetNodeId()
+			}
+			if replica.GetAppliedIndex() >= applied[group.ID] {
+				applied[group.ID], group.Blocks, group.ObjectBytes = replica.GetAppliedIndex(), replica.GetBlocks(), replica.GetObjectBytes()
+			}
+		}
+	}
+	return groups
+}
+
+// judgeBalance advises a rebalance only if the cluster's own planner does, so that the page and skerry doctor agree.
+func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupView) verdict {
+	if state.GetLeaderNodeId() == "" || len(groups) == 0 {
+		return verdict{"critical", "The balance is not known", "The directory has no leader.", f.Command("doctor")}
+	}
+	busiest := slices.MaxFunc(groups, func(a, b *groupView) int { return cmp.Compare(a.Load, b.Load) })
+	reason := fmt.Sprintf("The busiest group, %d, has %.1f times the mean load.", busiest.ID, busiest.Share*float64(len(groups)))
+	rebalance := state.GetRebalance()
+	switch {
+	case rebalance.GetRebalance().GetState() == clusterv1.Rebalance_STATE_RUNNING:
+		return verdict{"info", "A rebalance is running", reason, f.Command("rebalance status")}
+	case rebalance.GetAdvisedMoves() > 0:
+		return verdict{"warning", "The groups are uneven", fmt.Sprintf("%s %d moves would even them out.", reason, rebalance.GetAdvisedMoves()), f.Command("rebalance plan")}
+	case busiest.Load == 0:
+		return verdict{Severity: "good", Headline: "There is no load", Reason: "No group has had adds or queries lately."}
+	case busiest.Load < lightLoad && busiest.Share*float64(len(groups)) >= warm:
+		return verdict{Severity: "good", Headline: "The load is too light to rebalance", Reason: reason}
+	case busiest.Heat >= heatWarm:
+		return verdict{"info", "The load is uneven at the moment", reason, f.Command("rebalance plan")}
+	}
+	return verdict{Severity: "good", Headline: "The load is even", Reason: reason}
+}
+
+func judgeCapacity(f *frame, nodes []nodeView) verdict {
+	var cpu, disk, measured float64
+	silent := 0
+	for _, node := range nodes {
+		disk = max(disk, node.Disk)
+		if node.CPU >= 0 {
+			cpu, measured = cpu+node.CPU, measured+1
+		}
+		if node.Error != "" {
+			silent++
+		}
+	}
+	cpu /= max(measured, 1)
+	reason := fmt.Sprintf("The nodes use %s of their CPUs, and the fullest disk is %s full.", percent(cpu), percent(disk))
+	switch {
+	case silent > 0:
+		return verdict{"critical", "Not all nodes respond", fmt.Sprintf("%d of %d nodes do not respond.", silent, len(nodes)), f.Command("doctor")}
+	case disk > fullDisk:
+		return verdict{"warning", "Add disk space or nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
+	case measured == 0:
+		return verdict{Severity: "info", Headline: "The use of CPU is not known yet", Reason: "It is measured every few seconds, on nodes of this release."}
+	case cpu > busyCPU:
+		return verdict{"warning", "Add nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
+	}
+	return verdict{Severity: "good", Headline: "No more nodes are needed", Reason: reason}
+}
+
+func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {
+	r := status.GetRebalance()
+	if r == nil {
+		return nil
+	}
+	v := &rebalanceView{
+		State: enumWord(r.GetState(), "STATE_"), Waits: cmp.Or(status.GetWaits(), status.GetSpreading()), Outcome: r.GetOutcome(), Moves: len(r.GetMoves()),
+	}
+	for _, stage := range status.GetStages() {
+		if stage >= nodev1.RebalanceStatus_STAGE_DONE {
+			v.Done++
+		}
+	}
+	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
+		v.Done = v.Moves
+	}
+	return v
+}
+
+// operationsOf returns those that run, and then the last ones that have ended.
+func operationsOf(all []*clusterv1.Operation) []operationView {
+	var running, ended []operationView
+	for _, o := range all {
+		v := operationView{Operation: o, What: fmt.Sprintf("%s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId()), Phase: enumWord(o.GetState(), "STATE_")}
+		if o.GetKind() == clusterv1.Operation_KIND_MOVE && len(o.GetAfter()) > 0 {
+			v.What = fmt.Sprintf("move from group %d to %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
+		}
+		v.Running = o.GetState() != clusterv1.Operation_STATE_DONE && o.GetState() != clusterv1.Operation_STATE_FAILED
+		switch {
+		case !v.Running:
+			ended = append(ended, v)
+			continue
+		case o.GetPaused():
+			v.Phase = "paused"
+		case o.GetProgress().GetPhase() != "":
+			v.Phase = o.GetProgress().GetPhase()
+		}
+		running = append(running, v)
+	}
+	return append(running, ended[:min(len(ended), endedOperations)]...)
+}

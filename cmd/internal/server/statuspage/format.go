@@ -1,0 +1,118 @@
+package statuspage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+)
+
+// functions are what templates may call.
+var functions = template.FuncMap{
+	"count": output.Thousands, "size": output.Size, "plural": plural, "short": output.Short, "span": span, "text": text,
+	"number": number, "percent": percent, "tenantLink": tenantLink, "quoted": quoted,
+	"length": func(n int) string { return output.Thousands(uint64(n)) },
+	"nanos":  func(d int64) string { return span(time.Duration(d)) },
+	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
+	"moment": moment,
+	"ago":    ago,
+}
+
+// zeroUnit matches the end of "90d0h".
+var zeroUnit = regexp.MustCompile(`([a-z])0[a-z]$`)
+
+func span(d time.Duration) string {
+	if d < time.Second {
+		return number(max(d.Seconds(), 0)*1000) + " ms"
+	}
+	return zeroUnit.ReplaceAllString(output.Span(d), "$1")
+}
+
+// ago writes the age of a moment in Unix nanoseconds, where 0 stands for none.
+func ago(now time.Time, at int64) string {
+	if at == 0 {
+		return "–"
+	}
+	return output.Span(max(now.Sub(time.Unix(0, at)), 0).Round(time.Second))
+}
+
+func plural(n uint64, thing string) string {
+	if n != 1 {
+		thing += "s"
+	}
+	return output.Thousands(n) + " " + thing
+}
+
+func moment(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") }
+
+// number writes about three digits.
+func number(x float64) string {
+	switch {
+	case x >= 100:
+		return output.Thousands(uint64(x + 0.5))
+	case x < 0.005:
+		return "0"
+	case x >= 1:
+		return strings.TrimSuffix(fmt.Sprintf("%.1f", x), ".0")
+	}
+	return fmt.Sprintf("%.2f", x)
+}
+
+func percent(share float64) string { return fmt.Sprintf("%.0f %%", 100*share) }
+
+// text shows control characters as escapes, so that a name cannot hide or reorder what stands beside it.
+func text(s string) string {
+	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) {
+		return strconv.Quote(s)
+	}
+	return s
+}
+
+// quoted writes a word for bash or zsh.
+func quoted(word string) string {
+	if text(word) == word {
+		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	}
+	var escaped strings.Builder
+	for _, b := range []byte(word) {
+		fmt.Fprintf(&escaped, `\x%02x`, b)
+	}
+	return "$'" + escaped.String() + "'"
+}
+
+func tenantLink(tenant string) string { return "tenant?" + url.Values{"name": {tenant}}.Encode() }
+
+// enumWord turns NODE_STATE_UP into "up".
+func enumWord(value fmt.Stringer, prefix string) string {
+	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(value.String(), prefix)), "_", " ")
+}
+
+func errorText(err error) string {
+	s := status.Convert(err)
+	if s.Code() == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded) {
+		return "no response in time; a group may have lost its quorum, or its nodes are overloaded"
+	}
+	return s.Message()
+}
+
+// call starts a call, and returns a function that waits for its result.
+func call[Request, Response any](
+	ctx context.Context, method func(context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
+) func() (Response, error) {
+	result := sync.OnceValues(func() (Response, error) { return method(ctx, request) })
+	go result() //nolint:errcheck // The caller gets the result.
+	return result
+}

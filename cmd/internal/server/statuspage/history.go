@@ -1,0 +1,119 @@
+package statuspage
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	sampleInterval = 10 * time.Second
+	historyLength  = time.Hour
+)
+
+// sample is what all nodes that responded did between two looks.
+type sample struct {
+	at time.Time
+	// Calls a second.
+	adds, queries float64
+	// The 99th percentiles in milliseconds; negative if there was no call.
+	addLatency, queryLatency float64
+	lag                      time.Duration
+	deadLetters              uint64
+}
+
+// history keeps the samples of the last hour. It is safe for concurrent use.
+type history struct {
+	mu      sync.Mutex
+	samples []sample
+	// cpu is the share of its CPUs that each node used between the last two looks.
+	cpu map[string]float64
+	// The counters of the last look, by process, and its time.
+	counters map[string]*nodev1.ActivityResponse
+	looked   time.Time
+}
+
+func (p *Pages) collectHistory(ctx context.Context) {
+	// The first looks come sooner, so that a new process soon has something to show.
+	for pause := time.Second; ; pause = min(pause+time.Second, sampleInterval) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		limited, cancel := context.WithTimeout(ctx, callTimeout)
+		response, err := p.admin.GetActivity(limited, &nodev1.ActivityRequest{})
+		cancel()
+		if err == nil { // The charts show a gap otherwise.
+			p.history.add(time.Now(), response.GetNodes())
+		}
+	}
+}
+
+// add takes the nodes' counters. A process counts only if the last look had it too, so that a restart makes no spike.
+func (h *history) add(now time.Time, nodes []*adminv1.NodeActivity) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s, seconds := sample{at: now}, now.Sub(h.looked).Seconds()
+	counters, cpu := map[string]*nodev1.ActivityResponse{}, map[string]float64{}
+	var adds, queries latencies
+	for _, node := range nodes {
+		latest := node.GetActivity()
+		if latest == nil {
+			continue
+		}
+		counters[latest.GetProcessId()] = latest
+		s.lag, s.deadLetters = max(s.lag, time.Duration(latest.GetCompactionLag())), s.deadLetters+latest.GetDeadLetters()
+		if before := h.counters[latest.GetProcessId()]; before != nil {
+			adds.addSince(before.GetAdds(), latest.GetAdds())
+			queries.addSince(before.GetQueries(), latest.GetQueries())
+			cpu[node.GetNodeId()] = (latest.GetCpuSeconds() - before.GetCpuSeconds()) / seconds / float64(max(latest.GetCpus(), 1))
+		}
+	}
+	h.counters, h.looked, h.cpu = counters, now, cpu
+	if len(cpu) == 0 {
+		return
+	}
+	s.adds, s.addLatency = adds.total()/seconds, adds.p99()
+	s.queries, s.queryLatency = queries.total()/seconds, queries.p99()
+	h.samples = append(slices.DeleteFunc(h.samples, func(old sample) bool { return now.Sub(old.at) > historyLength }), s)
+}
+
+// read returns the samples, and the nodes' use of CPU, which the caller must not change.
+func (h *history) read() ([]sample, map[string]float64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.samples), h.cpu
+}
+
+// latencies counts calls by bucket.
+type latencies [nodev1.LatencyBuckets]float64
+
+func (l *latencies) addSince(before, latest []uint64) {
+	for i := range min(len(l), len(before), len(latest)) {
+		l[i] += float64(latest[i] - before[i])
+	}
+}
+
+func (l *latencies) total() (calls float64) {
+	for _, n := range l {
+		calls += n
+	}
+	return calls
+}
+
+// p99 returns the upper bound in milliseconds of the bucket with the 99th percentile, or -1 without calls.
+func (l *latencies) p99() float64 {
+	left := 0.99 * l.total()
+	for i, n := range l {
+		left -= n
+		if n > 0 && left <= 0 {
+			return nodev1.LatencyBound(i).Seconds() * 1000
+		}
+	}
+	return -1
+}

@@ -1,0 +1,220 @@
+// Package statuspage serves the read-only HTML pages of a node or router. It gets everything from the gRPC APIs that the
+// command line uses. DESIGN.md has its bounds and its rules of access.
+package statuspage
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"fmt"
+	"html/template"
+	"net/http"
+	"net/url"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	// callTimeout bounds the calls of one page, which run side by side. Routers wait 2 s for a node or a group.
+	callTimeout = 2500 * time.Millisecond
+	// maxRendering is how many pages are built at a time. Further requests wait for callTimeout.
+	maxRendering = 4
+	// maxURLBytes bounds the parameters of a request.
+	maxURLBytes = 16 << 10
+
+	securityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+//go:embed templates static
+var files embed.FS
+
+// Options connect the pages with their process.
+type Options struct {
+	// Conn leads to the router of this process.
+	Conn grpc.ClientConnInterface
+	// Process names this process, such as "node 0f3a51c2". Version is its release.
+	Process, Version string
+	// Address is a gRPC address for the commands that the pages show.
+	Address string
+	// Public shows tenant names, queries and settings to everybody whose request arrives, and not only to this machine.
+	Public bool
+	// Settings are those of this process, without secrets.
+	Settings []config.InForce
+	// Mirror reads the progress of a mirror from the bucket. It is nil in a process without a bucket.
+	Mirror func(context.Context) (mirror.Progress, error)
+	Log    *zap.Logger
+}
+
+// Pages is an http.Handler. Run must be called, too.
+type Pages struct {
+	options   Options
+	admin     adminv1.AdminServiceClient
+	index     metastorev1.IndexServiceClient
+	queries   metastorev1.MetadataQueryServiceClient
+	tenants   metastorev1.TenantServiceClient
+	mux       *http.ServeMux
+	rendering chan struct{}
+	history   history
+	inventory inventory
+}
+
+// New returns the pages. It calls nothing yet.
+func New(options Options) *Pages {
+	c := options.Conn
+	p := &Pages{
+		options: options, mux: http.NewServeMux(), rendering: make(chan struct{}, maxRendering),
+		admin: adminv1.NewAdminServiceClient(c), index: metastorev1.NewIndexServiceClient(c),
+		queries: metastorev1.NewMetadataQueryServiceClient(c), tenants: metastorev1.NewTenantServiceClient(c),
+	}
+	p.inventory.wanted = make(chan struct{}, 1)
+	handle(p, route{path: "/{$}", template: "overview", tab: "Overview", refresh: 10}, p.overview)
+	handle(p, route{path: "/cluster", template: "cluster", tab: "Cluster", refresh: 10}, p.cluster)
+	handle(p, route{path: "/tenants", template: "tenants", tab: "Tenants", private: true}, p.tenantList)
+	handle(p, route{path: "/tenant", template: "tenant", tab: "Tenants", private: true}, p.tenant)
+	handle(p, route{path: "/query", template: "query", tab: "Query", private: true}, p.query)
+	handle(p, route{path: "/block", template: "block", tab: "Query", private: true}, p.block)
+	handle(p, route{path: "/compaction", template: "compaction", tab: "Compaction", refresh: 10}, p.compaction)
+	handle(p, route{path: "/settings", template: "settings", tab: "Settings", private: true}, p.settings)
+	p.mux.Handle("GET /static/", http.FileServerFS(files))
+	return p
+}
+
+// Paths returns the paths that Pages serves besides "/".
+func Paths() []string {
+	return []string{"/cluster", "/tenants", "/tenant", "/query", "/block", "/compaction", "/settings", "/static/page.css", "/static/icon.svg"}
+}
+
+// Run collects the history for the charts, and counts tenants when a page asks for them. It returns when the context ends.
+func (p *Pages) Run(ctx context.Context) {
+	counted := make(chan struct{})
+	go func() {
+		defer close(counted)
+		p.countTenants(ctx)
+	}()
+	p.collectHistory(ctx)
+	<-counted
+}
+
+func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	header := w.Header()
+	header.Set("Content-Security-Policy", securityPolicy)
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Referrer-Policy", "no-referrer")
+	p.mux.ServeHTTP(w, r)
+}
+
+type route struct {
+	path, template, tab string
+	// private pages are refused to viewers who may not see tenant names.
+	private bool
+	// refresh is the seconds after which the browser loads the page again; 0 for never.
+	refresh int
+}
+
+// frame is what every page has around its content. The function of a page may change it.
+type frame struct {
+	Tab, Process, Version string
+	// Details reports whether the viewer may see tenant names, queries and settings.
+	Details bool
+	Refresh int
+	// Paused is set if the viewer has turned refreshing off.
+	Paused bool
+	// Errors say which parts of the page are missing, and why.
+	Errors []string
+	Now    time.Time
+
+	address string
+	params  url.Values
+	status  int
+}
+
+// failed notes that a part of the page is missing. It reports whether there was an error.
+func (f *frame) failed(part string, err error) bool {
+	if err != nil {
+		f.Errors = append(f.Errors, part+": "+errorText(err))
+	}
+	return err != nil
+}
+
+// badRequest notes a mistake in the parameters.
+func (f *frame) badRequest(format string, args ...any) {
+	f.Errors, f.status = append(f.Errors, fmt.Sprintf(format, args...)), http.StatusBadRequest
+}
+
+// Command returns a command line that is aimed at this cluster.
+func (f *frame) Command(args string) string { return "skerry " + args + " -addr " + f.address }
+
+// Param returns a parameter of the request.
+func (f *frame) Param(name string) string { return f.params.Get(name) }
+
+type tab struct{ Name, Link string }
+
+// Tabs are the entries of the menu. Links are relative, so that the pages work below a prefix of a proxy.
+func (*frame) Tabs() []tab {
+	return []tab{{"Overview", "./"}, {"Cluster", "cluster"}, {"Tenants", "tenants"}, {"Query", "query"}, {"Compaction", "compaction"}, {"Settings", "settings"}}
+}
+
+// document is the data of a template.
+type document[View any] struct {
+	*frame
+	View View
+}
+
+func parse(name string) *template.Template {
+	return template.Must(template.New("layout.html").Funcs(functions).ParseFS(files, "templates/layout.html", "templates/"+name+".html"))
+}
+
+func handle[View any](p *Pages, r route, build func(context.Context, *frame) View) {
+	p.mux.HandleFunc("GET "+r.path, func(w http.ResponseWriter, request *http.Request) {
+		if len(request.URL.RawQuery) > maxURLBytes {
+			http.Error(w, fmt.Sprintf("the parameters have more than %d bytes", maxURLBytes), http.StatusRequestURITooLong)
+			return
+		}
+		select {
+		case p.rendering <- struct{}{}:
+		case <-time.After(callTimeout):
+			w.Header().Set("Retry-After", "5")
+			http.Error(w, "too many pages are being loaded: try again in a moment", http.StatusServiceUnavailable)
+			return
+		}
+		f := &frame{
+			Tab: r.tab, Process: p.options.Process, Version: p.options.Version, Details: p.options.Public || isLocal(request),
+			Refresh: r.refresh, Now: time.Now(), address: p.options.Address, params: request.URL.Query(), status: http.StatusOK,
+		}
+		f.Paused = f.Param("refresh") == "off"
+		// The slot is given back before the page is sent, so that slow clients hold none.
+		page, err := func() ([]byte, error) {
+			defer func() { <-p.rendering }()
+			if r.private && !f.Details {
+				f.status = http.StatusForbidden
+				return render("refused", document[struct{}]{frame: f})
+			}
+			ctx, cancel := context.WithTimeout(request.Context(), callTimeout)
+			defer cancel()
+			return render(r.template, document[View]{f, build(ctx, f)})
+		}()
+		if err != nil {
+			p.options.Log.Error("a status page could not be built", zap.String("page", r.template), zap.Error(err))
+			http.Error(w, "the page could not be built: see the log of this process", http.StatusInternalServerError)
+			return
+		}
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		w.Header().Set("Cache-Control", "no-store")
+		w.WriteHeader(f.status)
+		_, _ = w.Write(page) // The client has gone.
+	})
+}
+
+// render parses its template anew. That takes a millisecond, and saves all processes that nobody looks at the memory.
+func render[View any](name string, data document[View]) ([]byte, error) {
+	var page bytes.Buffer
+	err := parse(name).Execute(&page, data)
+	return page.Bytes(), err
+}

@@ -1,0 +1,165 @@
+package statuspage
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const tenantsPerPage = 50
+
+type tenantListView struct {
+	// Counted is zero while the first count runs.
+	Counted               time.Time
+	Tenants, Matches      int
+	Blocks, ObjectBytes   uint64
+	Largest, Fastest      uint64
+	ByGrowth              bool
+	Rows                  []*nodev1.TenantSize
+	Page, Pages           int
+	Previous, Next        string
+	SizeLink, GrowingLink string
+}
+
+func (p *Pages) tenantList(_ context.Context, f *frame) tenantListView {
+	v := tenantListView{ByGrowth: f.Param("order") == "growth", Page: 1}
+	link := func(order string, page int) string {
+		return "tenants?" + url.Values{"search": {f.Param("search")}, "order": {order}, "page": {strconv.Itoa(page)}}.Encode()
+	}
+	v.SizeLink, v.GrowingLink = link("size", 1), link("growth", 1)
+	c := p.inventory.get()
+	if c == nil {
+		f.Refresh = 1
+		return v
+	}
+	f.Errors = append(f.Errors, c.errors...)
+	v.Counted, v.Tenants, v.Blocks, v.ObjectBytes, v.Largest, v.Fastest = c.at, len(c.bySize), c.blocks, c.objectSize, c.largest, c.fastest
+	matches := c.bySize
+	if v.ByGrowth {
+		matches = c.byGrowth
+	}
+	if search := strings.ToLower(strings.TrimSpace(f.Param("search"))); search != "" {
+		all := matches
+		matches = nil
+		for _, size := range all {
+			if strings.Contains(strings.ToLower(size.GetTenant()), search) {
+				matches = append(matches, size)
+			}
+		}
+	}
+	v.Matches, v.Pages = len(matches), max(1, (len(matches)+tenantsPerPage-1)/tenantsPerPage)
+	page, _ := strconv.Atoi(f.Param("page")) // Anything but a number is the first page.
+	v.Page = min(max(page, 1), v.Pages)
+	v.Rows = matches[(v.Page-1)*tenantsPerPage : min(v.Page*tenantsPerPage, len(matches))]
+	if v.Page > 1 {
+		v.Previous = link(f.Param("order"), v.Page-1)
+	}
+	if v.Page < v.Pages {
+		v.Next = link(f.Param("order"), v.Page+1)
+	}
+	return v
+}
+
+type tenantView struct {
+	Name   string
+	Stats  *metastorev1.TenantStats
+	Total  *nodev1.TenantSize
+	Groups []tenantGroup
+	Limits []limit
+}
+
+type tenantGroup struct {
+	*groupView
+	Size *nodev1.TenantSize
+}
+
+type limit struct{ Name, Value, From string }
+
+// tenantParam returns a parameter that names a tenant, or "" after it has noted the mistake.
+func (f *frame) tenantParam(name string) string {
+	tenant := f.Param(name)
+	if tenant == "" || !utf8.ValidString(tenant) {
+		f.badRequest("Name a tenant, in UTF-8. The page Tenants lists them.")
+		return ""
+	}
+	return tenant
+}
+
+func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
+	v := tenantView{Name: f.tenantParam("name")}
+	if v.Name == "" {
+		return v
+	}
+	stats := call(ctx, p.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: v.Name})
+	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
+	if f.failed("The tenant cannot be shown", err) {
+		return v
+	}
+	lo, hi := clusterv1.TenantSpan(v.Name)
+	owners := map[uint64]bool{}
+	for _, r := range status.GetMap().GetRanges() {
+		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && r.GetLo() <= hi-1 && lo <= r.GetHi()-1 {
+			owners[r.GetGroupId()] = true
+		}
+	}
+	total, complete := &nodev1.TenantSize{}, true
+	for _, group := range groupsOf(status) {
+		if !owners[group.ID] {
+			continue
+		}
+		size := &nodev1.TenantSize{}
+		limits, err := p.sizes(ctx, &nodev1.TenantSizesRequest{GroupId: group.ID, Lo: lo, Hi: hi, LimitsOf: v.Name}, func(part *nodev1.TenantSize) {
+			if part.GetTenant() == v.Name { // Another tenant may have the same hash.
+				size.Add(part)
+			}
+		})
+		if f.failed("The tenant's size is not known", err) {
+			complete = false
+			continue
+		}
+		total.Add(size)
+		v.Groups, v.Limits = append(v.Groups, tenantGroup{group, size}), limitsOf(limits)
+	}
+	if complete {
+		v.Total = total
+	}
+	response, err := stats()
+	f.failed("The times of the tenant's data are not known", err)
+	v.Stats = response.GetStats()
+	return v
+}
+
+func limitsOf(l *nodev1.TenantLimits) []limit {
+	const own, shared = "overrides file", "the nodes' settings"
+	retention := limit{"Retention", "for ever", shared}
+	if l.GetRetention() > 0 {
+		retention.Value = span(time.Duration(l.GetRetention()))
+	}
+	if l.GetOwnRetention() {
+		retention.From = own
+	}
+	if l.GetRetentionError() != "" {
+		retention.Value, retention.From = "nothing expires: "+l.GetRetentionError(), own
+	}
+	readLimit := func(name string, set bool, value string) limit {
+		if set {
+			return limit{name, value, own}
+		}
+		return limit{name, "as for all tenants", shared}
+	}
+	return []limit{
+		retention,
+		readLimit("Queries at a time, in each group", l.MaxReads != nil, output.Thousands(l.GetMaxReads())),
+		readLimit("Size of a group's response", l.MaxAnswerBytes != nil, output.Size(l.GetMaxAnswerBytes())),
+		readLimit("Time of a query in a group", l.QueryTimeout != nil, time.Duration(l.GetQueryTimeout()).String()),
+	}
+}
