@@ -1,12 +1,12 @@
 package local
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/skerrydb/skerry/bench/usage"
+	"github.com/skerrydb/skerry/internal/subprocess"
 )
 
 // Options say what runs.
@@ -177,14 +178,21 @@ func (c *Cluster) command(ctx context.Context, args ...string) error {
 }
 
 func (c *Cluster) output(ctx context.Context, args ...string) ([]byte, error) {
-	var faults strings.Builder
-	command := exec.CommandContext(ctx, c.options.Executable, args...)
-	command.Stderr = &faults
-	said, err := command.Output()
-	if err != nil {
-		return nil, fmt.Errorf("skerry %s: %w: %s%s", args[0], err, said, &faults)
+	// As a subprocess.Process, the command ends with this process, as the nodes do.
+	var stdout, stderr bytes.Buffer
+	command := &subprocess.Process{Name: "skerry " + args[0], Path: c.options.Executable, Args: args, Stdout: &stdout, Stderr: &stderr}
+	if err := command.Start(); err != nil {
+		return nil, err
 	}
-	return said, nil
+	select {
+	case <-command.Exited():
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%s: %w", command.Name, errors.Join(context.Cause(ctx), command.Kill()))
+	}
+	if err := command.End(); err != nil {
+		return nil, fmt.Errorf("%s: %w: %s%s", command.Name, err, &stdout, &stderr)
+	}
+	return stdout.Bytes(), nil
 }
 
 // Stop asks all to stop, at once.
@@ -223,6 +231,12 @@ func (c *Cluster) Addresses() []string {
 	}
 	return list
 }
+
+// HTTPAddress is the -http.address of a node, by its index.
+func (c *Cluster) HTTPAddress(at int) string { return c.nodes[at].web }
+
+// Size is the number of nodes, including those that do not run.
+func (c *Cluster) Size() int { return len(c.nodes) }
 
 // PIDs are the ids of the processes that run.
 func (c *Cluster) PIDs() []int {

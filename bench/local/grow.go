@@ -21,10 +21,8 @@ const (
 func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster is not even within %s", growthLimit))
 	defer cancel()
-	for range nodes {
-		if err := c.joinNode(ctx); err != nil {
-			return even, err
-		}
+	if err := c.Join(ctx, nodes); err != nil {
+		return even, err
 	}
 	if groups > 0 {
 		if err := c.command(ctx, "groups", "create", "-count", strconv.Itoa(groups), "-fill", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public); err != nil {
@@ -65,10 +63,8 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 
 // ScaleOut grows the cluster as the manual says: it starts more nodes, and runs skerry rebalance start -wait.
 func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
-	for range nodes {
-		if err := c.joinNode(ctx); err != nil {
-			return err
-		}
+	if err := c.Join(ctx, nodes); err != nil {
+		return err
 	}
 	return c.command(ctx, "rebalance", "start", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
 }
@@ -82,6 +78,16 @@ func spread(state *nodev1.ClusterStateResponse) string {
 		}
 	}
 	return text
+}
+
+// Join starts more nodes, and waits until they are members. It does not rebalance.
+func (c *Cluster) Join(ctx context.Context, nodes int) error {
+	for range nodes {
+		if err := c.joinNode(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // joinNode starts one more node, and waits until it is a member.
