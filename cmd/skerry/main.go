@@ -29,6 +29,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/compaction"
 	"github.com/skerrydb/skerry/cmd/internal/commands/completion"
 	"github.com/skerrydb/skerry/cmd/internal/commands/configcheck"
+	"github.com/skerrydb/skerry/cmd/internal/commands/demo"
 	"github.com/skerrydb/skerry/cmd/internal/commands/doctor"
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/commands/inspect"
@@ -96,7 +97,8 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 
 // commands is the table, in the order of help.
 func commands() []cli.Command {
-	return slices.Concat(serverCommands(), []cli.Command{founding.Command(), configcheck.Command()}, blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
+	return slices.Concat(demo.Commands(), serverCommands(), []cli.Command{founding.Command(), configcheck.Command()},
+		blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
 		compaction.Commands(), retention.Commands(), mirrors.Commands(), bucket.Commands(), backups.Commands(), kubernetes.Commands(),
 		[]cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

@@ -19,7 +19,7 @@ const More = " ..."
 // Sections order the commands by what people want to do. Each command has its
 // place here.
 var Sections = []section{
-	{"Serve", []string{"serve", "node", "router", "init", "config check", "kubernetes"}},
+	{"Serve", []string{"demo", "demo" + More, "serve", "node", "router", "init", "config check", "kubernetes"}},
 	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "upgrade status", "audit"}},
 	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations" + More, "settings set", "upgrade finalize"}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
@@ -39,6 +39,7 @@ var Families = map[string]string{
 	"backup":     "backups that there are",
 	"operations": "steer the move of a range",
 	"kubernetes": "what the jobs of the Helm chart run",
+	"demo":       "change a running demo",
 	"dlq":        "dead letters",
 	"bench":      "measure",
 	"inspect":    "a stopped node's store",

@@ -1,0 +1,158 @@
+package demo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
+)
+
+const (
+	socketName     = "control"
+	requestTimeout = 2 * time.Second
+)
+
+// request is what a command asks of the running demo. A connection carries one request and one response, as JSON.
+type request string
+
+const (
+	requestAddNodes request = "add-nodes"
+	requestKill     request = "kill"
+)
+
+type response struct {
+	// Message describes what the demo did, unless Error is set.
+	Message string
+	Error   string
+	// Address is the public gRPC address of a node that runs.
+	Address string
+}
+
+func addNodes(ctx context.Context, std cli.Streams, args []string) error {
+	r, err := call(ctx, std, args, requestAddNodes)
+	if err != nil {
+		return err
+	}
+	fmt.Fprint(std.Out, "Running skerry rebalance start -wait ...\n\n")
+	// The environment may hold credentials for another cluster, which the demo does not accept.
+	std.Env = nil
+	return cli.Dispatch(ctx, std, cluster.Commands(), []string{"rebalance", "start", "-wait", "-addr", r.Address})
+}
+
+func kill(ctx context.Context, std cli.Streams, args []string) error {
+	_, err := call(ctx, std, args, requestKill)
+	return err
+}
+
+// call sends a request to the demo whose folder is the only argument, and prints the response's message.
+func call(ctx context.Context, std cli.Streams, args []string, what request) (response, error) {
+	var r response
+	if len(args) != 1 {
+		return r, flags.Usagef("want one argument, the folder that skerry demo has printed; got %d", len(args))
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(args[0], socketName))
+	if err != nil {
+		return r, fmt.Errorf("no demo is running in %s: %w", args[0], err)
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	err = json.NewEncoder(conn).Encode(what)
+	if err == nil {
+		err = json.NewDecoder(conn).Decode(&r)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return r, errors.New("interrupted; the demo may still carry out the request")
+	case err != nil:
+		return r, fmt.Errorf("the demo in %s did not respond: %w", args[0], err)
+	case r.Error != "":
+		return r, errors.New(r.Error)
+	}
+	_, err = fmt.Fprintln(std.Out, r.Message)
+	return r, err
+}
+
+// accept passes connections on until the listener is closed.
+func accept(ctx context.Context, listener net.Listener, callers chan<- net.Conn) {
+	for {
+		conn, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		select {
+		case callers <- conn:
+		case <-ctx.Done():
+			conn.Close()
+		}
+	}
+}
+
+// serve carries out the request of one connection.
+func (d *demo) serve(ctx context.Context, conn net.Conn) {
+	defer conn.Close()
+	var what request
+	err := errors.Join(conn.SetReadDeadline(time.Now().Add(requestTimeout)), json.NewDecoder(conn).Decode(&what))
+	r := response{Address: d.address}
+	switch {
+	case err != nil:
+	case what == requestAddNodes:
+		r.Message, err = d.addNodes(ctx)
+	case what == requestKill:
+		r.Message, err = d.killNode()
+	default:
+		err = fmt.Errorf("the demo does not know the request %q", what)
+	}
+	if err != nil {
+		r.Error = err.Error()
+	} else {
+		fmt.Fprintln(d.std.Out, r.Message)
+	}
+	// A caller that has gone needs no response.
+	_ = json.NewEncoder(conn).Encode(r)
+}
+
+func (d *demo) addNodes(ctx context.Context) (string, error) {
+	missing := 2*zones - d.cluster.Size()
+	if missing == 0 {
+		return "", fmt.Errorf("the demo has %d nodes already, and does not grow further; to rebalance again, run: %s rebalance start -wait -addr %s",
+			d.cluster.Size(), shellWord(filepath.Join(d.dir, "skerry")), d.address)
+	}
+	// A rebalance moves nothing to a group that has a voter down, so the killed node comes back early.
+	if d.restart != nil {
+		if err := d.restartNode(ctx); err != nil {
+			return "", err
+		}
+	}
+	if err := d.cluster.Join(ctx, missing); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("Added a node in each zone. The cluster has %d nodes now.", d.cluster.Size()), nil
+}
+
+func (d *demo) killNode() (string, error) {
+	if d.restart != nil {
+		return "", fmt.Errorf("node %d is down already, and starts again within %s; groups could lose their quorum without a second node", victim+1, downtime)
+	}
+	address := d.cluster.Addresses()[victim]
+	if err := d.cluster.KillNode(victim); err != nil {
+		return "", err
+	}
+	d.restart = time.After(downtime)
+	return fmt.Sprintf("Killed node %d (zone-%[1]d, %s) with SIGKILL. It starts again in %s.", victim+1, address, downtime), nil
+}
+
+func (d *demo) restartNode(ctx context.Context) error {
+	if err := d.cluster.Start(ctx); err != nil {
+		return fmt.Errorf("restart of the killed node: %w", err)
+	}
+	d.restart = nil
+	fmt.Fprintf(d.std.Out, "Node %d is running again, and has caught up.\n", victim+1)
+	return nil
+}

@@ -1,0 +1,112 @@
+package demo
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/bench/generate"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// tenants and services replace the generator's numbered names. The first ones get the most data.
+var (
+	tenants = strings.Fields(`storefront payments search streaming logistics ads identity analytics mobile-api messaging maps billing
+		warehouse marketplace gaming support fraud media-encoding ci-builds data-lake notifications partners travel loyalty
+		ml-inference edge-proxy iot-gateway helpdesk payroll research staging docs-site voice-assistant intranet sandbox legacy-crm`)
+	services = strings.Fields(`checkout gateway catalog auth cart orders ranking indexer scheduler mailer inventory pricing sessions
+		thumbnails ledger router exporter importer webhooks reports cache feed geocoder uploader reviews coupons invoices shipping
+		tracking audit quota renderer translator archiver crawler notifier sync metrics admin cron`)
+	// These small tenants have grown in the last hours, and these large ones have shrunk by as much.
+	grownTenants  = []string{"ml-inference", "voice-assistant", "iot-gateway"}
+	shrunkTenants = []string{"search", "logistics", "analytics"}
+)
+
+const (
+	historyBlocks = 5_000
+	growthPeriod  = 3 * time.Hour
+	// finalLevel is the level that compaction leaves alone, so the history does not start a backlog.
+	finalLevel = 3
+	// historyScale enlarges the objects of the history, so that its few blocks hold about a day of the live load.
+	historyScale = 200
+)
+
+// data makes the demo's blocks from those of the benchmarks' generator. It is not safe for concurrent use.
+type data struct {
+	generator *generate.Generator
+	next      uint64
+	// These map the generator's names to ours, before the growthPeriod and since its start.
+	oldNames, recentNames map[string]string
+}
+
+func newData() (*data, error) {
+	settings := generate.Settings{Shape: generate.Real, Blocks: 1, Tenants: len(tenants), TenantShards: 2}
+	generator, err := generate.New(settings.WithDefaults(time.Now()))
+	if err != nil {
+		return nil, err
+	}
+	d := &data{generator: generator, oldNames: map[string]string{}, recentNames: map[string]string{}}
+	recent := slices.Clone(tenants)
+	for i := range grownTenants {
+		grown, shrunk := slices.Index(tenants, grownTenants[i]), slices.Index(tenants, shrunkTenants[i])
+		recent[grown], recent[shrunk] = recent[shrunk], recent[grown]
+	}
+	for i, name := range generator.Tenants() {
+		d.oldNames[name], d.recentNames[name] = tenants[i], recent[i]
+	}
+	for i, name := range generator.Services() {
+		d.oldNames[name], d.recentNames[name] = services[i%len(services)], services[i%len(services)]
+	}
+	return d, nil
+}
+
+// segment returns a new segment whose profiles end now.
+func (d *data) segment() *metastorev1.BlockMeta { return d.block(time.Now(), false) }
+
+// history returns fully compacted blocks that cover the last 24 hours.
+func (d *data) history() []*metastorev1.BlockMeta {
+	now, blocks := time.Now(), make([]*metastorev1.BlockMeta, historyBlocks)
+	for i := range blocks {
+		block := d.block(now.Add(-24*time.Hour/historyBlocks*time.Duration(historyBlocks-i)), true)
+		block.CompactionLevel = finalLevel
+		block.Size *= historyScale
+		block.MetadataOffset *= historyScale
+		for _, dataset := range block.Datasets {
+			dataset.Size *= historyScale
+			for k := range dataset.TableOfContents {
+				dataset.TableOfContents[k] *= historyScale
+			}
+		}
+		blocks[i] = block
+	}
+	return blocks
+}
+
+// block takes the generator's next segment or compacted block, gives it our names, and shifts it to end at the given time.
+func (d *data) block(end time.Time, compacted bool) *metastorev1.BlockMeta {
+	var block *metastorev1.BlockMeta
+	for block == nil || (block.CompactionLevel > 0) != compacted {
+		block = d.generator.Block(d.next)
+		d.next++
+	}
+	names := d.recentNames
+	if time.Since(end) > growthPeriod {
+		names = d.oldNames
+	}
+	for i, text := range block.StringTable {
+		if name, ok := names[text]; ok {
+			block.StringTable[i] = name
+		}
+	}
+	shift := end.UnixMilli() - block.MaxTime
+	block.MinTime += shift
+	block.MaxTime += shift
+	for _, dataset := range block.Datasets {
+		dataset.MinTime += shift
+		dataset.MaxTime += shift
+	}
+	block.Id = ulid.MustNewDefault(time.UnixMilli(block.MinTime)).String()
+	return block
+}

@@ -1,0 +1,163 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/internal/retry"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	// The mean rates, in calls per second. Polls are counted for each worker.
+	addRate, queryRate, pollRate = 15, 5, 0.5
+	// The rates of adds and queries swing around their means with these periods.
+	addPeriod, queryPeriod = 4 * time.Minute, 150 * time.Second
+
+	workerSlots    = 8
+	historyCallers = 64
+	callTimeout    = 10 * time.Second
+	// The demo ends with an error if all adds or all queries fail for this long.
+	outageLimit = time.Minute
+)
+
+// load is the demo's clients: a segment writer, a querier, and one compaction worker for each connection.
+type load struct {
+	data  *data
+	conns []*grpc.ClientConn
+	// latest is the last segment that was added. Queries ask for its services, so busy tenants are queried the most.
+	latest atomic.Pointer[metastorev1.BlockMeta]
+}
+
+func newLoad(addresses []string) (*load, error) {
+	data, err := newData()
+	if err != nil {
+		return nil, err
+	}
+	l := &load{data: data}
+	l.latest.Store(data.segment())
+	for _, address := range addresses {
+		conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+		if err != nil {
+			l.close()
+			return nil, err
+		}
+		l.conns = append(l.conns, conn)
+	}
+	return l, nil
+}
+
+func (l *load) close() {
+	for _, conn := range l.conns {
+		conn.Close()
+	}
+}
+
+func (l *load) anyConn() *grpc.ClientConn { return l.conns[rand.IntN(len(l.conns))] }
+
+func (l *load) addHistory(ctx context.Context) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	blocks := l.data.history()
+	var callers sync.WaitGroup
+	for caller := range historyCallers {
+		callers.Go(func() {
+			for i := caller; i < len(blocks) && ctx.Err() == nil; i += historyCallers {
+				if err := l.add(ctx, blocks[i]); err != nil {
+					fail(fmt.Errorf("cannot load the generated data: %w", err))
+				}
+			}
+		})
+	}
+	callers.Wait()
+	return context.Cause(ctx)
+}
+
+// run keeps adding, querying and compacting until ctx ends or one of the three fails. It returns the reason.
+func (l *load) run(ctx context.Context) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var clients sync.WaitGroup
+	clients.Go(func() { fail(repeat(ctx, "adds", addRate, addPeriod, l.addSegment)) })
+	clients.Go(func() { fail(repeat(ctx, "queries", queryRate, queryPeriod, l.query)) })
+	clients.Go(func() { fail(l.compact(ctx)) })
+	clients.Wait()
+	return context.Cause(ctx)
+}
+
+// repeat makes calls at a rate that swings by 30 % around its mean. It tolerates failures that last less than outageLimit.
+func repeat(ctx context.Context, name string, rate float64, period time.Duration, call func(context.Context) error) error {
+	start, succeeded := time.Now(), time.Now()
+	for {
+		swing := 1 + 0.3*math.Sin(2*math.Pi*float64(time.Since(start))/float64(period))
+		next := time.After(time.Duration(float64(time.Second) / (rate * swing)))
+		if err := call(ctx); err == nil {
+			succeeded = time.Now()
+		} else if time.Since(succeeded) > outageLimit {
+			return fmt.Errorf("all %s have failed for %s: %w", name, outageLimit, err)
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (l *load) addSegment(ctx context.Context) error {
+	segment := l.data.segment()
+	l.latest.Store(segment)
+	return l.add(ctx, segment)
+}
+
+func (l *load) add(ctx context.Context, block *metastorev1.BlockMeta) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return retry.Transient(ctx, callTimeout, func() error {
+		_, err := metastorev1.NewIndexServiceClient(l.anyConn()).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
+		return err
+	})
+}
+
+// queryWindows are the time ranges that queries choose from. Most dashboards show recent data.
+var queryWindows = []time.Duration{5 * time.Minute, 15 * time.Minute, 15 * time.Minute, time.Hour, time.Hour, 6 * time.Hour}
+
+func (l *load) query(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	segment, now := l.latest.Load(), time.Now()
+	dataset := segment.GetDatasets()[0]
+	_, err := metastorev1.NewMetadataQueryServiceClient(l.anyConn()).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{
+		TenantId:  []string{segment.StringAt(dataset.GetTenant())},
+		Query:     fmt.Sprintf("{%s=%q}", generate.LabelService, segment.StringAt(dataset.GetName())),
+		StartTime: now.Add(-queryWindows[rand.IntN(len(queryWindows))]).UnixMilli(),
+		EndTime:   now.UnixMilli(),
+	})
+	return err
+}
+
+// compact runs the benchmarks' compaction workers, which merge metadata and touch no objects.
+func (l *load) compact(ctx context.Context) error {
+	var conns []grpc.ClientConnInterface
+	for _, conn := range l.conns {
+		conns = append(conns, conn)
+	}
+	session, err := scenario.New(l.data.generator, conns, callTimeout, 0)
+	if err != nil {
+		return err
+	}
+	polls := pace.Options{Callers: len(conns), Rate: pollRate * float64(len(conns)), Stop: func() bool { return ctx.Err() != nil }}
+	_, _, err = session.Compact(ctx, scenario.CompactOptions{Slots: workerSlots}, polls)
+	return err
+}
