@@ -20,8 +20,11 @@ const More = " ..."
 // place here.
 var Sections = []section{
 	{"Serve", []string{"demo", "demo" + More, "serve", "node", "router", "init", "config check", "kubernetes"}},
-	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "upgrade status", "audit"}},
-	{"Change the cluster", []string{"drain", "decommission", "replace", "leaders transfer", "groups create", "groups remove", "rebalance", "ranges split", "ranges merge", "ranges move", "operations" + More, "settings set", "upgrade finalize"}},
+	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "audit"}},
+	{"Change the cluster", []string{
+		"drain", "decommission", "replace", "leaders transfer", "groups" + More,
+		"rebalance", "ranges" + More, "operations" + More, "settings set", "upgrade",
+	}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
 	{"Look after what goes on by itself", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
 	{"Move data and bring it back", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
@@ -40,6 +43,9 @@ var Families = map[string]string{
 	"operations": "steer the move of a range",
 	"kubernetes": "what the jobs of the Helm chart run",
 	"demo":       "change a running demo",
+	"groups":     "change the number of groups",
+	"ranges":     "change the ranges",
+	"upgrade":    "complete an upgrade",
 	"dlq":        "dead letters",
 	"bench":      "measure",
 	"inspect":    "a stopped node's store",
