@@ -212,12 +212,18 @@ func (n *namespace) upgrade(flags ...string) {
 func (n *namespace) awaitSetup() {
 	n.Helper()
 	n.await("the setup job", func() bool {
-		const conditions = `jsonpath={range .items[*]}job {.status.conditions[*].type}{"\n"}{end}`
-		jobs := n.kubectl("get", "jobs", "-l", "skerry/job=setup", "-o", conditions)
-		if strings.Contains(jobs, "Failed") {
-			n.Fatal("the setup job has failed")
+		const conditions = `jsonpath={range .items[*]}{.metadata.name} {.status.conditions[*].type}{"\n"}{end}`
+		jobs, complete := 0, 0
+		for line := range strings.Lines(n.kubectl("get", "jobs", "-o", conditions)) {
+			if !strings.HasPrefix(line, "skerry-setup-") {
+				continue
+			}
+			if strings.Contains(line, "Failed") {
+				n.Fatal("the setup job has failed")
+			}
+			jobs, complete = jobs+1, complete+strings.Count(line, "Complete")
 		}
-		return jobs != "" && strings.Count(jobs, "job ") == strings.Count(jobs, "Complete")
+		return jobs > 0 && complete == jobs
 	})
 }
 
