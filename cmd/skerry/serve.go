@@ -26,7 +26,7 @@ func serverCommand(name config.Command, summary string) cli.Command {
 		Name: string(name), Summary: summary,
 		Flags: func() *flag.FlagSet { return config.Flags(name) },
 		Run: func(ctx context.Context, std cli.Streams, args []string) error {
-			settings, err := config.Parse(name, args, std.Env, std.Out)
+			settings, err := config.ParseWithOrigins(name, args, std.Env, std.Out)
 			if err != nil {
 				return err
 			}

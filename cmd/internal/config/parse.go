@@ -41,6 +41,13 @@ Pyroscope's own file is taken, too; see: skerry config check -help
 // is ErrPrinted, a flags.UsageError for any fault of the settings, or tells why
 // the file cannot be read.
 func Parse(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
+	server, err := ParseWithOrigins(command, args, env, stdout)
+	server.InForce = nil
+	return server, err
+}
+
+// ParseWithOrigins is Parse, and also fills Server.InForce.
+func ParseWithOrigins(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
 	// Flags are parsed twice: first to find the file, then over what it says.
 	scratch := Default(command)
 	first := newServerFlags(&scratch)

@@ -39,7 +39,7 @@ type Server struct {
 	Founding
 	// What was set and changes nothing.
 	Unused []Unused
-	// InForce lists the settings that Parse has found, with their origins and without secrets.
+	// InForce lists the settings that ParseWithOrigins has found, with their origins and without secrets.
 	InForce []InForce
 }
 

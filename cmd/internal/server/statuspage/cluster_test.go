@@ -50,7 +50,7 @@ func start(t testing.TB, command config.Command, more ...string) *process {
 	if command != config.CommandRouter {
 		args = append(args, "-node.address", addresses[2], "-raft.address", addresses[3], "-data-dir", t.TempDir())
 	}
-	settings := must(config.Parse(command, append(args, more...), func(string) (string, bool) { return "", false }, io.Discard))
+	settings := must(config.ParseWithOrigins(command, append(args, more...), func(string) (string, bool) { return "", false }, io.Discard))
 	// A stop that takes too long would end the test's process.
 	settings.ShutdownTimeout = time.Minute
 	ctx, cancel := context.WithCancel(context.Background())
