@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/internal/retry"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -25,9 +27,9 @@ const (
 	// The rates of adds and queries swing around their means with these periods.
 	addPeriod, queryPeriod = 4 * time.Minute, 150 * time.Second
 
-	workerSlots    = 8
-	historyCallers = 64
-	callTimeout    = 10 * time.Second
+	workerSlots  = 8
+	importBlocks = 1000
+	callTimeout  = 10 * time.Second
 	// The demo ends with an error if all adds or all queries fail for this long.
 	outageLimit = time.Minute
 )
@@ -66,22 +68,26 @@ func (l *load) close() {
 
 func (l *load) anyConn() *grpc.ClientConn { return l.conns[rand.IntN(len(l.conns))] }
 
+// addHistory imports the blocks of the last day. Imports do not count as adds, so they leave no spike in the status page's chart.
 func (l *load) addHistory(ctx context.Context) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	blocks := l.data.history()
-	var callers sync.WaitGroup
-	for caller := range historyCallers {
-		callers.Go(func() {
-			for i := caller; i < len(blocks) && ctx.Err() == nil; i += historyCallers {
-				if err := l.add(ctx, blocks[i]); err != nil {
-					fail(fmt.Errorf("cannot load the generated data: %w", err))
-				}
+	for blocks := range slices.Chunk(l.data.history(), importBlocks) {
+		request := &adminv1.ImportBlocksRequest{}
+		for _, block := range blocks {
+			encoded, err := block.MarshalVT()
+			if err != nil {
+				return err
 			}
+			request.Blocks = append(request.Blocks, encoded)
+		}
+		err := retry.Transient(ctx, callTimeout, func() error {
+			_, err := adminv1.NewAdminServiceClient(l.anyConn()).ImportBlocks(ctx, request)
+			return err
 		})
+		if err != nil {
+			return fmt.Errorf("cannot load the generated data: %w", err)
+		}
 	}
-	callers.Wait()
-	return context.Cause(ctx)
+	return nil
 }
 
 // run keeps adding, querying and compacting until ctx ends or one of the three fails. It returns the reason.
