@@ -1,4 +1,4 @@
-// Package build tells what the running binary was built from.
+// Package build reports the version of the running binary, and the commit that it was built from.
 package build
 
 import (
@@ -7,11 +7,17 @@ import (
 	"runtime/debug"
 )
 
+// Version is the version of this source. deploy/packages/build reads it from this line, and the Helm chart has the same one.
+const Version = "0.1.0"
+
+// shortCommit is the number of a commit's digits in a version.
+const shortCommit = 7
+
 // Info describes a build.
 type Info struct {
-	// Module version, or "(devel)".
+	// Version has the commit after a plus sign if the build knows it, such as 0.1.0+5bc6933. So builds of one version differ.
 	Version string `json:"version"`
-	// Commit, with " (modified)" if the tree had changes; "unknown" without VCS.
+	// Revision is the whole commit, with " (modified)" if the tree had changes. It is "unknown" without version control.
 	Revision string `json:"revision"`
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
@@ -24,18 +30,16 @@ func Read() Info {
 }
 
 func describe(info *debug.BuildInfo) Info {
-	described := Info{Version: "unknown", Revision: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	described := Info{Version: Version, Revision: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {
 		return described
-	}
-	if info.Main.Version != "" {
-		described.Version = info.Main.Version
 	}
 	modified := ""
 	for _, setting := range info.Settings {
 		switch {
 		case setting.Key == "vcs.revision":
 			described.Revision = setting.Value
+			described.Version += "+" + setting.Value[:min(len(setting.Value), shortCommit)]
 		case setting.Key == "vcs.modified" && setting.Value == "true":
 			modified = " (modified)"
 		}

@@ -1,6 +1,7 @@
 package build
 
 import (
+	"os"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -9,15 +10,22 @@ import (
 func TestDescribe(t *testing.T) {
 	info := &debug.BuildInfo{
 		Main:     debug.Module{Version: "v1.2.3"},
-		Settings: []debug.BuildSetting{{Key: "vcs.modified", Value: "true"}, {Key: "vcs.revision", Value: "abc"}},
+		Settings: []debug.BuildSetting{{Key: "vcs.modified", Value: "true"}, {Key: "vcs.revision", Value: "abcdef012"}},
 	}
 	for want, info := range map[string]*debug.BuildInfo{
-		"skerry v1.2.3, revision abc (modified), go":      info,
-		"skerry unknown, revision unknown, go":            nil,
-		"skerry (devel), revision unknown (modified), go": {Main: debug.Module{Version: "(devel)"}, Settings: info.Settings[:1]},
+		"skerry " + Version + "+abcdef0, revision abcdef012 (modified), go": info,
+		"skerry " + Version + ", revision unknown, go":                      nil,
+		"skerry " + Version + ", revision unknown (modified), go":           {Main: debug.Module{Version: "(devel)"}, Settings: info.Settings[:1]},
 	} {
 		if got := describe(info).String(); !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestChartHasTheVersion(t *testing.T) {
+	chart, err := os.ReadFile("../../../../deploy/helm/skerry/Chart.yaml")
+	if want := "\nversion: " + Version + "\nappVersion: " + Version + "\n"; err != nil || !strings.Contains(string(chart), want) {
+		t.Errorf("Chart.yaml lacks %q: %v", want, err)
 	}
 }
