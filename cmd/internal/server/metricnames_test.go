@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -15,19 +16,24 @@ import (
 
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
 )
 
 var (
-	describedName = regexp.MustCompile(`^Desc\{fqName: "([^"]+)".*variableLabels: \{(.*)\}\}$`)
+	describedName = regexp.MustCompile(`^Desc\{fqName: "([^"]+)", help: ("(?:[^"\\]|\\.)*").*variableLabels: \{(.*)\}\}$`)
 	metricName    = regexp.MustCompile(`\b(?:skerry|pyroscope|dragonboat|objstore|promhttp|process|go)_[a-z0-9_]+`)
 	seriesSuffix  = regexp.MustCompile(`_(?:bucket|sum|count)$`)
 )
 
-// served returns the metrics of a process that uses everything which has some: the labels of all by name, and those
-// that have series.
-func served(t *testing.T) (map[string][]string, []*dto.MetricFamily) {
+type description struct {
+	labels []string
+	help   string
+}
+
+// described returns the metrics of a process with all features and of a mirror: all of them by name, and those that have series.
+func described(t *testing.T) (map[string]description, []*dto.MetricFamily) {
 	t.Helper()
 	settings := testSettings(t, config.CommandServe)
 	ca := certstest.NewCA(t)
@@ -51,20 +57,24 @@ func served(t *testing.T) (map[string][]string, []*dto.MetricFamily) {
 	defer limited.endStreams()
 	limited.boundMemory(cgroup.Limit{Bytes: 1 << 40}, memory.Plan{})
 
-	labels := map[string][]string{}
-	for _, registry := range []*prometheus.Registry{s.metrics, limited.metrics} {
+	ofMirror := prometheus.NewRegistry()
+	mirror.New(nil, nil, mirror.Options{Registerer: ofMirror})
+
+	metrics := map[string]description{}
+	for _, registry := range []*prometheus.Registry{s.metrics, limited.metrics, ofMirror} {
 		descs := make(chan *prometheus.Desc)
 		go func() { registry.Describe(descs); close(descs) }()
 		for desc := range descs {
 			parts := describedName.FindStringSubmatch(desc.String())
-			labels[parts[1]] = strings.FieldsFunc(parts[2], func(r rune) bool { return r == ',' })
+			help, _ := strconv.Unquote(parts[2]) // The pattern matches only a quoted string.
+			metrics[parts[1]] = description{strings.FieldsFunc(parts[3], func(r rune) bool { return r == ',' }), help}
 		}
 	}
 	families, err := s.gatherer().Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return labels, families
+	return metrics, families
 }
 
 // unknownMetrics are the names of a text that are none of metrics. One that ends with an
@@ -86,18 +96,18 @@ func unknownMetrics(text string, names map[string]bool) (unknown []string) {
 
 // Names follow Prometheus' conventions, and no label takes values from clients without a bound.
 func TestMetricConventions(t *testing.T) {
-	labels, families := served(t)
+	metrics, families := described(t)
 	problems, err := promlint.NewWithMetricFamilies(families).Lint()
 	if err != nil || len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
 	}
 	// Words of the code, and parts of the cluster.
 	few := strings.Fields(`address call cause code command direction directory group kind level limit method node_id node_zone object of
-		operation outcome phase port reason result route severity state status status_code what ws`)
+		operation outcome phase port reason result route severity side state status status_code step what ws`)
 	// Their collectors have a bound, which docs/metrics.md states.
 	bounded := regexp.MustCompile(`^(skerry_node_busiest_reads_processors|skerry_group_replica_stopped|pyroscope_adaptive_placement_dataset_shard_.*)$`)
-	for name, all := range labels {
-		for _, label := range all {
+	for name, metric := range metrics {
+		for _, label := range metric.labels {
 			if !slices.Contains(few, label) && !bounded.MatchString(name) {
 				t.Errorf("%s has the label %s: list it here if its values are bounded", name, label)
 			}
@@ -107,9 +117,9 @@ func TestMetricConventions(t *testing.T) {
 
 // Pages, panels and alerts name metrics that exist.
 func TestNamedMetricsExist(t *testing.T) {
-	labels, families := served(t)
+	metrics, families := described(t)
 	names := map[string]bool{}
-	for name := range labels {
+	for name := range metrics {
 		names[name] = true
 	}
 	for _, family := range families { // the Raft library's are not described

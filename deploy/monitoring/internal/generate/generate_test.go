@@ -74,7 +74,7 @@ func TestRunbooks(t *testing.T) {
 	for _, r := range must(rules()) {
 		text := sections[r.Alert]
 		delete(sections, r.Alert)
-		for _, part := range []string{"**Users notice:**", "**Look:**", "**Mend:**"} {
+		for _, part := range []string{"**Users notice:**", "**Look:**", "**Fix:**"} {
 			if !strings.Contains(text, part) {
 				t.Errorf("the runbook of %s lacks %s", r.Alert, part)
 			}
