@@ -165,8 +165,9 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.OpenPorts = strings.Split(value, ",")
 		case "unmounted":
 			view.Report.BackupFolderError = "the folder /backups lacks the last backup"
-		case "bucket": // owned, superseded or unreadable
+		case "bucket": // owned, superseded, mirrored or unreadable
 			view.Report.Bucket = &nodev1.BucketReport{Owner: "other", OwnerSince: int64(24 * time.Hour), Superseded: value == "superseded"}
+			view.Report.Bucket.Mirror = value == "mirrored"
 			if value == "unreadable" {
 				view.Report.Bucket = &nodev1.BucketReport{Error: "access denied"}
 			}
