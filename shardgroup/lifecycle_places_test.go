@@ -159,11 +159,19 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 		}
 		return "unknown"
 	}
+	// The directory gives no state while its leader changes.
+	directoryMap := func() (m *clusterv1.RangeMap) {
+		await(t, "the directory's map", func() bool {
+			m = f.state().GetMap()
+			return m != nil
+		})
+		return m
+	}
 	await(t, "the displaced node to be refused", func() bool {
 		_, err := f.node("a").Service().Join(t.Context(), &nodev1.JoinRequest{Node: f.hello(c).GetNode(), ClusterId: c.ClusterID(), ProcessId: f.hello(c).GetProcessId()})
 		return status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "at c node "+x.ID()+" answers, not node "+c.ID())
 	})
-	if m := f.state().GetMap(); placeOf(m, x.ID()) != "c" || placeOf(m, c.ID()) != "" {
+	if m := directoryMap(); placeOf(m, x.ID()) != "c" || placeOf(m, c.ID()) != "" {
 		t.Errorf("the directory has %v", m.GetNodes())
 	}
 	f.add(f.node("a"), 0, 3)
@@ -177,7 +185,7 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.start("c", at("elsewhere"))
-	if m := f.state().GetMap(); placeOf(m, x.ID()) != "c" || placeOf(m, c.ID()) != "elsewhere" {
+	if m := directoryMap(); placeOf(m, x.ID()) != "c" || placeOf(m, c.ID()) != "elsewhere" {
 		t.Errorf("the directory has %v", m.GetNodes())
 	}
 }
