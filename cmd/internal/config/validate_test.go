@@ -15,7 +15,7 @@ import (
 func TestValidateReportsEveryFault(t *testing.T) {
 	bad := Server{
 		Command: CommandServe,
-		Process: Process{HTTPAddress: "h:65536", LogLevel: "loud", LogFormat: "xml", AdminAddress: "here", TLS: TLS{KeyFile: "k", RequireClientCert: true}},
+		Process: Process{HTTPAddress: "h:65536", PageDetails: "some", LogLevel: "loud", LogFormat: "xml", AdminAddress: "here", TLS: TLS{KeyFile: "k", RequireClientCert: true}},
 		Router:  Router{GRPCAddress: "nowhere", SlowQuery: -time.Second, AnswersBytesMax: 1 << 20, Clients: Clients{ConnectionAgeMax: time.Millisecond, RequestBytesMax: 1 << 20, AnswerBytesMax: 200 << 20}},
 		Node: Node{
 			NodeAddress: ":9097", RaftAddress: ":9099", RaftAdvertiseAddress: "", NodeAdvertiseAddress: "", Zone: "a b",
@@ -85,8 +85,8 @@ func TestValidateReportsEveryFault(t *testing.T) {
 			t.Errorf("%v\nlacks %q", err, want)
 		}
 	}
-	if faults := strings.Count(err.Error(), ";") + 1; faults != 49 {
-		t.Errorf("%d faults, want 49: %v", faults, err)
+	if faults := strings.Count(err.Error(), ";") + 1; faults != 50 {
+		t.Errorf("%d faults, want 50: %v", faults, err)
 	}
 }
 

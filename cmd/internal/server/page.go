@@ -99,7 +99,7 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Refresh", "2")
-	fmt.Fprint(w, "skerry is starting\n\n/healthz\n/readyz\n/metrics\n/buildinfo\n/debug/pprof/\n")
+	fmt.Fprint(w, "Skerry is starting\n\n/healthz\n/readyz\n/metrics\n/buildinfo\n/debug/pprof/\n")
 }
 
 // workers may be called by the node before the router exists.

@@ -69,7 +69,7 @@ func start(t testing.TB, command config.Command, more ...string) *process {
 	t.Cleanup(p.stop)
 	p.until("the process has started", func() (string, bool) {
 		code, body := p.get("/")
-		return body, code != 0 && !strings.Contains(body, "skerry is starting")
+		return body, code != 0 && !strings.Contains(body, "Skerry is starting")
 	})
 	return p
 }
