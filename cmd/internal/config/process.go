@@ -105,7 +105,7 @@ func (p *Process) process() settings {
 			oneOf(&p.LogLevel, "debug", "info", "warn", "error"), nil},
 		{"log.format", "FORMAT", "format of the log: console or json",
 			oneOf(&p.LogFormat, "console", "json"), nil},
-		{"shutdown.delay", "DURATION", "after SIGTERM, serve on for this long, so that load balancers can take the process out first",
+		{"shutdown.delay", "DURATION", "after SIGTERM, serve on for this long, so that load balancers can take the process out first; a removed node is unready for three times as long before it ends",
 			(*duration)(&p.ShutdownDelay), between(&p.ShutdownDelay, 0, time.Hour)},
 		{"shutdown.timeout", "DURATION", "how long a stop may take before it is forced",
 			(*duration)(&p.ShutdownTimeout), between(&p.ShutdownTimeout, time.Millisecond, time.Hour)},

@@ -341,9 +341,14 @@ func TestFaultEndsTheProcess(t *testing.T) {
 func TestRemovedNodeEndsWell(t *testing.T) {
 	node := &brokenNode{failed: make(chan error, 1)}
 	s := startBroken(t, node)
+	s.settings.ShutdownDelay = 100 * time.Millisecond
 	node.failed <- fmt.Errorf("refused: %w", shardgroup.ErrRemoved)
+	removed := time.Now()
 	if err := s.serve(t.Context(), io.Discard, nil); err != nil {
 		t.Error(err)
+	}
+	if served, err := time.Since(removed), s.ready(); served < 300*time.Millisecond || !strings.Contains(fmt.Sprint(err), "was removed") {
+		t.Errorf("balancers had %s to notice, and the probe said: %v", served, err)
 	}
 	if err := s.stop(); err != nil || !node.closed {
 		t.Errorf("stopped with %v", err)

@@ -223,6 +223,7 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 		case err := <-faults:
 			if errors.Is(err, shardgroup.ErrRemoved) {
 				s.log.Info("this node's work is done: the process ends", zap.String("cause", err.Error()))
+				s.leaveBalancers(mayStop)
 				return nil
 			}
 			if errors.Is(err, shardgroup.ErrRetired) {
@@ -237,6 +238,20 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 			}
 			look.Reset(watch.pause())
 		}
+	}
+}
+
+// removalDelays is how many times -shutdown.delay a removed node serves on. Nobody has told the balancers that it will stop,
+// so they need several failed probes to notice.
+const removalDelays = 3
+
+// leaveBalancers lets the router of a removed node serve while its process is unready.
+func (s *server) leaveBalancers(mayStop <-chan struct{}) {
+	s.setPhase("the node was removed from its cluster")
+	s.setHealth(false)
+	select {
+	case <-time.After(removalDelays * s.settings.ShutdownDelay):
+	case <-mayStop:
 	}
 }
 
