@@ -1,6 +1,5 @@
-// Package router serves the public API of a metastore and holds no state: it
-// finds the groups that own what a request touches, asks their nodes in
-// parallel, retries what may be retried, and merges the answers.
+// Package router serves the public API of a metastore and keeps no state. It finds the groups that own the data of a request, calls
+// their nodes in parallel, retries where that is safe, and merges the responses. Other programs may import it to embed a router.
 //
 //	metastore.v1, raft_node, health                admin
 //	             │                                   │
@@ -14,11 +13,10 @@
 //	                   │                     │
 //	internal/rangemap  who owns what    internal/nodeclient  connections to nodes
 //
-// The map is a guess. The groups have the last word: a wrong guess comes back
-// as a RouteError with the group's own descriptors, which the router learns.
+// The router's range map may be out of date. A group that gets a misrouted call returns a RouteError with its own range descriptors,
+// and the router corrects its map with them.
 //
-// The package never answers with a part of the truth: if one group cannot be
-// reached the whole request fails with UNAVAILABLE. It never decodes the blocks
-// that pass through, never caches data, never writes to disk, and never lets
-// ABORTED, RESOURCE_EXHAUSTED or an error detail out at the public edge.
+// The router never returns partial results: if one group cannot be reached, the whole request fails with UNAVAILABLE. It never decodes
+// the blocks in responses, caches data or writes to disk. It never passes a node's ABORTED, RESOURCE_EXHAUSTED or error detail on to a
+// client.
 package router

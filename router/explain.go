@@ -19,27 +19,24 @@ import (
 	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
-// A query with this header set to "1" is answered with an encoded
-// adminv1.QueryExplanation in the trailer. Pyroscope's clients send no such
-// header and get no trailer.
+// If a query has ExplainHeader set to "1", the response carries an encoded adminv1.QueryExplanation in ExplainTrailer. Pyroscope's
+// clients do not send the header and get no trailer.
 const (
 	ExplainHeader  = "skerry-explain"
 	ExplainTrailer = "skerry-explain-bin"
 )
 
-// StrictHeader, set to "1", asks for an answer that is one snapshot of all streams
-// and tenants asked for, at the price of reading all at least twice: see
-// DESIGN.md, Consistency.
+// StrictHeader, set to "1", requests one consistent snapshot of all queried streams and tenants. The router then reads everything at
+// least twice. See "Consistency" in DESIGN.md.
 const StrictHeader = "skerry-strict"
 
-// Bytes of a selector in a log line.
+// loggedSelectorBytes is the length at which a selector is truncated in the log.
 const loggedSelectorBytes = 256
 
-// askQuery is ask for queries: it also returns what the answer cost.
+// askQuery is like fanout.Ask, but also returns the cost that the node reported.
 type askQuery func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error)
 
-// query runs a query on the groups of its spans, until what it collected makes an
-// answer, and reports its cost.
+// query runs a query on the groups that own its spans, rereads until their responses are consistent, and reports the cost.
 func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into merge.Collected, ask askQuery) error {
 	question := r.overloads.question(call.Name, s.request)
 	if err := r.overloads.refuse(question); err != nil {
@@ -68,7 +65,7 @@ func (r *Router) query(ctx context.Context, call fanout.Call, s *selection, into
 	return err
 }
 
-// report publishes the cost of a query that ended, with whatever outcome.
+// report records the cost of a finished query in metrics, the trace, the trailer and the slow-query log, even if it failed.
 func (r *Router) report(ctx context.Context, name string, s *selection, e *adminv1.QueryExplanation, err error) {
 	r.metrics.queried(name, e)
 	traceCost(ctx, e.GetCost())
@@ -83,7 +80,7 @@ func (r *Router) report(ctx context.Context, name string, s *selection, e *admin
 	}
 	if receive.HeaderSet(ctx, ExplainHeader) {
 		if encoded, fault := e.MarshalVT(); fault == nil {
-			// Fails only outside of gRPC, where nobody reads trailers.
+			// SetTrailer fails only outside a gRPC call, where trailers are not read.
 			_ = grpc.SetTrailer(ctx, metadata.Pairs(ExplainTrailer, string(encoded)))
 		}
 	}
@@ -92,7 +89,7 @@ func (r *Router) report(ctx context.Context, name string, s *selection, e *admin
 	}
 }
 
-// describeQuery is a query's log line. What clients send is cut.
+// describeQuery returns the log fields of a query. Strings from the client are truncated.
 func describeQuery(name string, s *selection, e *adminv1.QueryExplanation) []zap.Field {
 	q := s.request
 	selector := q.GetQuery()
@@ -114,7 +111,7 @@ func describeQuery(name string, s *selection, e *adminv1.QueryExplanation) []zap
 	return fields
 }
 
-// traceCost puts what a query cost into the span under way, if there is one.
+// traceCost adds the cost of a query to the current tracing span, if there is one.
 func traceCost(ctx context.Context, cost *nodev1.QueryCost) {
 	span := trace.SpanFromContext(ctx)
 	if cost == nil || !span.IsRecording() {
@@ -127,7 +124,7 @@ func traceCost(ctx context.Context, cost *nodev1.QueryCost) {
 	span.SetAttributes(attributes...)
 }
 
-// queryMetrics count what queries cost, by call.
+// queryMetrics count the cost of queries for each RPC.
 type queryMetrics struct {
 	cost     []*prometheus.CounterVec // in the order of nodev1.CostItems
 	reroutes *prometheus.CounterVec
@@ -167,7 +164,7 @@ func (m *queryMetrics) collectors() []prometheus.Collector {
 	return all
 }
 
-// queried counts what a query cost.
+// queried adds the cost of one query to the metrics.
 func (m *queryMetrics) queried(call string, e *adminv1.QueryExplanation) {
 	for i, item := range nodev1.CostItems() {
 		m.cost[i].WithLabelValues(call).Add(float64(*item.Of(e.GetCost())))

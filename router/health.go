@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// healthService is gRPC's health service whose watches end when the router
-// drains: a watch lives as long as its client, and would hold up every stop.
+// healthService is gRPC's health service, except that its watch streams end when the router drains. Otherwise a watch would last as
+// long as its client and delay every shutdown.
 type healthService struct {
 	*health.Server
 	draining chan struct{}
@@ -23,7 +23,7 @@ func newHealthService() *healthService {
 	return &healthService{Server: health.NewServer(), draining: make(chan struct{})}
 }
 
-// drain ends all watches, now and later.
+// drain ends all current watches, and makes later ones end at once.
 func (s *healthService) drain() { s.once.Do(func() { close(s.draining) }) }
 
 func (s *healthService) Watch(request *healthv1.HealthCheckRequest, stream grpc.ServerStreamingServer[healthv1.HealthCheckResponse]) error {

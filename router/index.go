@@ -20,8 +20,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
-// RestoreHeader, set to "1", says that a block that is added is brought back from its
-// object. It is as imported ones are: no sign that writers send theirs here.
+// RestoreHeader, set to "1", marks a block that is being restored from its object. Like an import, such an add does not count as live
+// writer traffic, so it does not make the cluster take over its bucket.
 const RestoreHeader = receive.RestoreHeader
 
 type indexService struct {
@@ -29,8 +29,8 @@ type indexService struct {
 	router *Router
 }
 
-// AddBlock answers after the block is durable and visible. An error other than
-// INVALID_ARGUMENT leaves open whether it is; a repeat is safe.
+// AddBlock returns once the block is durable and visible. After any error but INVALID_ARGUMENT the block may or may not have been
+// added. Retrying is safe.
 func (s *indexService) AddBlock(ctx context.Context, request *metastorev1.AddBlockRequest) (*metastorev1.AddBlockResponse, error) {
 	block := request.GetBlock()
 	if err := metastorev1.ValidateBlock(block); err != nil {
@@ -52,11 +52,10 @@ func (s *indexService) AddBlock(ctx context.Context, request *metastorev1.AddBlo
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// addBlock adds a block that is valid and within limits, within a budget, and tells
-// whether it is new. A client's add makes the cluster take over its bucket.
+// addBlock adds an already validated block within the time budget, and reports whether the block is new. With fromClient set, the add
+// makes a new cluster take over the dead letters and placement rules of its bucket.
 func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte, fromClient bool, budget time.Duration) (bool, error) {
-	// One id for all attempts: the group takes an earlier attempt whose answer
-	// was lost and its repeat for the same command.
+	// All attempts share one request id, so that the group recognizes the retry of an attempt whose response was lost.
 	requestID := binary.LittleEndian.AppendUint64(make([]byte, 0, 16), rand.Uint64())
 	requestID = binary.LittleEndian.AppendUint64(requestID, rand.Uint64())
 	var added bool
@@ -74,8 +73,8 @@ func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, enc
 	return added, err
 }
 
-// GetBlockMetadata answers in the order of the ids; unknown ones are left out.
-// A tenant's blocks may wait in the outbox of their stream.
+// GetBlockMetadata returns the blocks in the order of the ids, and omits unknown ids. It also finds a tenant's blocks that are still
+// in the outbox of their stream.
 func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev1.GetBlockMetadataRequest) (*metastorev1.GetBlockMetadataResponse, error) {
 	list, response := request.GetBlocks(), &metastorev1.GetBlockMetadataResponse{}
 	if err := s.validate(list); err != nil {

@@ -9,11 +9,11 @@ import (
 	"github.com/skerrydb/skerry/router/internal/rangemap"
 )
 
-// What a process needs to reach nodes.
+// These types connect a router to nodes.
 type (
-	// Nodes finds the client of a node by its record.
+	// Nodes returns the client of a node, given the node's record in the range map.
 	Nodes = nodeclient.Nodes
-	// Seeds are the nodes that a router without a map asks for one.
+	// Seeds returns the nodes from which a router fetches its first range map.
 	Seeds = nodeclient.Seeds
 	// Pool keeps one connection for each address of a node.
 	Pool = nodeclient.Pool
@@ -23,13 +23,13 @@ type (
 	MapSource = rangemap.Source
 )
 
-// Errors of options, the range map and the pool.
+// These errors come from option validation, the range map and the connection pool.
 var (
 	ErrOptions      = nodeclient.ErrOptions
 	ErrPoolClosed   = nodeclient.ErrPoolClosed
 	ErrNoMap        = rangemap.ErrNoMap
 	ErrOtherCluster = rangemap.ErrOtherCluster
-	// ErrSuperseded means that the router has met the successor of its cluster.
+	// ErrSuperseded means that another cluster has replaced the router's cluster.
 	ErrSuperseded = rangemap.ErrSuperseded
 )
 
@@ -37,11 +37,11 @@ var (
 // and servers do.
 const MaxMessageBytes = nodeclient.MaxMessageBytes
 
-// NewPool makes a pool without connections. Close it in the end.
+// NewPool returns an empty connection pool. The caller must close it.
 func NewPool(options PoolOptions) (*Pool, error) { return nodeclient.NewPool(options) }
 
-// Direct is the client of a node in the same process. The server must neither change nor
-// keep the request, and must hand over the answer for good.
+// Direct returns a client for a node in the same process. The server must not modify or keep the request, and must not use the
+// response after returning it.
 func Direct(server nodev1.NodeServiceServer) nodev1.NodeServiceClient {
 	return nodeclient.Direct(server)
 }
@@ -51,8 +51,7 @@ func StaticSeeds(clients ...nodev1.NodeServiceClient) Seeds {
 	return nodeclient.StaticSeeds(clients...)
 }
 
-// DialOptions returns what a connection to a node needs, except credentials. Tracing may be
-// nil.
+// DialOptions returns the gRPC options for a connection to a node, except credentials. The tracer provider may be nil.
 func DialOptions(tracing trace.TracerProvider) []grpc.DialOption {
 	return nodeclient.DialOptions(tracing)
 }

@@ -8,70 +8,59 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Options configures a router and its gRPC server. Zero values mean the
-// defaults that the fields name.
+// Options configures a router and its gRPC server. A zero value selects the default that the field's comment gives.
 type Options struct {
 	// ID names this router in NodeInfo and logs. Default "router".
 	ID string
-	// AdvertiseAddress is shown in NodeInfo; host and port. Default empty.
+	// AdvertiseAddress is the host and port shown in NodeInfo. Default empty.
 	AdvertiseAddress string
-	// Zone is where the router runs: it reads from replicas there, as long as they
-	// have caught up and have time. Default none.
+	// Zone is where the router runs. The router prefers to read from replicas in this zone, unless they lag or are busy. Default none.
 	Zone string
-	// AllowTenantDeletion makes DeleteTenant delete instead of refusing.
+	// AllowTenantDeletion enables DeleteTenant, which is refused by default.
 	AllowTenantDeletion bool
-	// Version and Revision of the build, shown in NodeInfo and Status.
+	// Version and Revision identify the build in NodeInfo and Status.
 	Version, Revision string
 
-	// AddBlockBudget bounds one AddBlock with all its retries. Segment-writers
-	// give up after 2 s, so it must stay below. Default 1.8 s.
+	// AddBlockBudget is the timeout of one AddBlock, including retries. It must be below 2 s, the timeout of segment-writers. Default 1.8 s.
 	AddBlockBudget time.Duration
-	// GetBlocksBudget bounds GetBlockMetadata; workers give up after 5 s.
-	// Default 4.5 s.
+	// GetBlocksBudget is the timeout of GetBlockMetadata. Compaction workers time out after 5 s. Default 4.5 s.
 	GetBlocksBudget time.Duration
-	// QueryBudget bounds queries and tenant calls; query-frontends give up
-	// after 20 s. Default 18 s.
+	// QueryBudget is the timeout of queries and tenant calls. Query-frontends time out after 20 s. Default 18 s.
 	QueryBudget time.Duration
 
-	// PollBudget bounds PollCompactionJobs; workers give up after 5 s and then
-	// lose what was assigned to them. Default 4 s.
+	// PollBudget is the timeout of PollCompactionJobs. Workers time out after 5 s, and then never see the jobs assigned to them. Default 4 s.
 	PollBudget time.Duration
-	// MaxUpdates bounds the reports of one poll. Default 50,000.
+	// MaxUpdates limits the job status updates in one poll. Default 50,000.
 	MaxUpdates int
 
-	// SlowQuery is the time from which on a query is logged with its cost; lines
-	// are few, however many queries are slow. Default 2 s; negative for never.
+	// SlowQuery is the duration above which a query is logged with its cost. The log is rate-limited. Default 2 s; a negative value
+	// turns the log off.
 	SlowQuery time.Duration
 
-	// Tracing gets a span of each request and of each call to a node. Default
-	// none.
+	// Tracing records a span for each request and for each call to a node. Default none.
 	Tracing trace.TracerProvider
 
 	// FanOut is the number of node calls one request runs at a time.
 	// Default 32.
 	FanOut int
 
-	// ClusterID is the cluster whose map is taken. Default: that of the first map
-	// that is read.
+	// ClusterID is the only cluster whose range map the router accepts. By default the first map that is read decides.
 	ClusterID string
-	// RefreshInterval is the time between two unforced reads of the range map
-	// while no node can be watched for its changes; ten times as long while one
-	// can. It is a last resort: groups correct a stale map at once. Default 30 s.
+	// RefreshInterval is the time between periodic reads of the range map while the router cannot watch a node for changes. During a
+	// watch the interval is ten times as long. These reads are only a fallback, because groups correct a stale map at once. Default 30
+	// s.
 	RefreshInterval time.Duration
-	// RefreshTimeout bounds asking one node for the range map. Default 1 s.
+	// RefreshTimeout is the timeout for reading the range map from one node. Default 1 s.
 	RefreshTimeout time.Duration
 
-	// MaxRequestBytes bounds a request to the public API, unpacked if it is
-	// compressed. Default and upper limit MaxMessageBytes.
+	// MaxRequestBytes limits the uncompressed size of a request to the public API. The default and maximum is MaxMessageBytes.
 	MaxRequestBytes int
 	// RequestsMemoryBytes bounds the memory of all requests that are being received
 	// or served. One request may take three quarters of it. Default 512 MiB.
 	RequestsMemoryBytes int64
-	// MaxAnswerBytes bounds the answer of one request. Default and upper limit
-	// MaxMessageBytes, which clients do not accept more than.
+	// MaxAnswerBytes limits the size of one response. The default and maximum is MaxMessageBytes, because clients accept no more.
 	MaxAnswerBytes int
-	// MaxQueryBytes bounds an encoded query request: tenants, labels and
-	// selector are repeated to every group. Default 4 MiB.
+	// MaxQueryBytes limits the encoded size of a query, because its tenants, labels and selector are sent to every group. Default 4 MiB.
 	MaxQueryBytes int
 	// MaxTenants bounds the tenants of one query. Default 10,000.
 	MaxTenants int
@@ -80,30 +69,27 @@ type Options struct {
 	// MaxIDs bounds the ids of one GetBlockMetadata. Default 100,000.
 	MaxIDs int
 
-	// MaxWrites and MaxReads bound the public requests in progress. Writes are
-	// apart so that slow queries cannot starve them. Defaults 4,096 and 256.
+	// MaxWrites and MaxReads limit the public requests in progress. Writes have their own limit so that slow queries cannot starve
+	// them. Defaults 4,096 and 256.
 	MaxWrites, MaxReads int
-	// MaxQueuedWrites and MaxQueuedReads bound those that wait for a place;
-	// more are refused at once. Defaults four times MaxWrites and MaxReads.
+	// MaxQueuedWrites and MaxQueuedReads limit the requests that wait for a free slot. Further requests are refused at once. The
+	// defaults are four times MaxWrites and MaxReads.
 	MaxQueuedWrites, MaxQueuedReads int
 
-	// MaxConcurrentStreams bounds the requests of one connection: a client
-	// sends everything over one. Default 10,000.
+	// MaxConcurrentStreams limits the requests in flight on one connection. It is high because a client uses a single connection.
+	// Default 10,000.
 	MaxConcurrentStreams uint32
-	// MaxConnectionIdle closes connections that had no request for so long,
-	// gracefully: clients connect again with the next one, and see no error.
-	// Default 15 min.
+	// MaxConnectionIdle is the idle time after which a connection is closed gracefully. The client reconnects with its next request
+	// and sees no error. Default 15 min.
 	MaxConnectionIdle time.Duration
-	// MaxConnectionAge closes connections of that age gracefully, so that
-	// clients, which stick to one router for ever, spread over new ones. It
-	// only helps behind a balancer; default 0, no limit.
+	// MaxConnectionAge is the age at which a connection is closed gracefully. Clients otherwise stay with one router forever and never
+	// use new ones. The limit only helps behind a load balancer. Default 0, no limit.
 	MaxConnectionAge time.Duration
-	// MaxConnectionAgeGrace is what a request on a closing connection may
-	// still take. Default 30 s.
+	// MaxConnectionAgeGrace is how long requests may still run on a connection that has reached MaxConnectionAge. Default 30 s.
 	MaxConnectionAgeGrace time.Duration
 }
 
-// Validate reports every fault, after the defaults are applied.
+// Validate applies the defaults and reports every invalid option.
 func (o Options) Validate() error {
 	var faults []error
 	fault := func(format string, args ...any) {

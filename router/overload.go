@@ -12,28 +12,27 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// What is too much is refused soon, and stays refused for a while: clients repeat each
-// refusal up to 50 times, within seconds, and were each repeat to reach the nodes, these would
-// do more for refusals than for answers.
+// A query that was refused because of overload stays refused for a while. Clients retry each refusal up to 50 times within seconds. If
+// every retry reached the nodes, they would spend more work on refusals than on responses.
 //
-//	question ─► refused a moment ago? ── no ─► nodes ─► overloaded? ─► other replicas, at once
-//	                  └ yes: UNAVAILABLE                     └ after half a second: UNAVAILABLE
+//	query ─► refused a moment ago? ── no ─► nodes ─► overloaded? ─► other replicas, at once
+//	              └ yes: UNAVAILABLE                     └ after half a second: UNAVAILABLE
 const (
-	// How long a question that was refused is refused again; but now and then one may try.
-	// It outlasts a try, which may end in the next refusal.
+	// A refused query stays refused for overloadLasts, but one retry is let through every overloadTries. overloadLasts is longer than
+	// such a retry takes, so a retry that fails extends the period without a gap.
 	overloadLasts = 3 * time.Second
 	overloadTries = 100 * time.Millisecond
-	// Questions that are remembered at a time.
+	// overloadsMax limits how many refused queries are remembered.
 	overloadsMax = 10_000
 )
 
-// overloads remembers questions that were refused.
+// overloads remembers the queries that were recently refused because of overload.
 type overloads struct {
 	seed maphash.Seed
 
 	mu   sync.Mutex
 	last map[uint64]refusal
-	// When old ones were last looked for: that walks over all, so not each refusal may do it.
+	// swept is when expired entries were last removed. That scans the whole map, so it is not done on every refusal.
 	swept time.Time
 }
 
@@ -43,7 +42,7 @@ func newOverloads() *overloads {
 	return &overloads{seed: maphash.MakeSeed(), last: map[uint64]refusal{}}
 }
 
-// question identifies a request of a call.
+// question returns a hash that identifies a query and its retries.
 func (o *overloads) question(call string, request queryRequest) uint64 {
 	var h maphash.Hash
 	h.SetSeed(o.seed)
@@ -54,7 +53,7 @@ func (o *overloads) question(call string, request queryRequest) uint64 {
 	return h.Sum64()
 }
 
-// refuse returns an error while the question is refused.
+// refuse returns an error if the query was recently refused and no retry is due yet.
 func (o *overloads) refuse(question uint64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -71,7 +70,8 @@ func (o *overloads) refuse(question uint64) error {
 	return nil
 }
 
-// answered lets one more try. It does not end the refusals: all who were refused would come at once.
+// answered records that a retry succeeded, and lets the next one through at once. It keeps the entry, because otherwise all refused
+// clients would reach the nodes at the same time.
 func (o *overloads) answered(question uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -28,7 +28,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	if err != nil {
 		return nil, err
 	}
-	whole := ctx // those of single calls end before their answers are taken in
+	whole := ctx // the context of a node call is cancelled before its response is merged
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewBlocks(size)
 	err = s.router.query(ctx, fanout.QueryCall, selection, found,
@@ -59,7 +59,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	return response, nil
 }
 
-// QueryMetadataLabels returns the distinct projections, sorted.
+// QueryMetadataLabels returns the distinct label sets, reduced to the requested labels and sorted.
 func (s *queryService) QueryMetadataLabels(ctx context.Context, request *metastorev1.QueryMetadataLabelsRequest) (*metastorev1.QueryMetadataLabelsResponse, error) {
 	selection, err := s.router.options.selectBlocks(request)
 	if err != nil {
@@ -69,14 +69,14 @@ func (s *queryService) QueryMetadataLabels(ctx context.Context, request *metasto
 	if len(request.GetLabels()) == 0 {
 		return response, nil
 	}
-	whole := ctx // those of single calls end before their answers are taken in
+	whole := ctx // the context of a node call is cancelled before its response is merged
 	size := merge.NewSize(s.router.options.MaxAnswerBytes)
 	found := merge.NewLabels(size)
 	err = s.router.query(ctx, fanout.QueryLabelsCall, selection, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (*nodev1.QueryCost, fanout.Take, error) {
 			answer, err := node.QueryLabels(ctx, selection.ask(p, size.Left()))
 			return answer.GetCost(), func() error {
-				// A label takes more than its text.
+				// Decoded labels take more memory than their encoding.
 				if err := merge.TakeIn(whole, node, 4*p.Received(answer.SizeVT())); err != nil {
 					return err
 				}
@@ -90,7 +90,7 @@ func (s *queryService) QueryMetadataLabels(ctx context.Context, request *metasto
 	return response, nil
 }
 
-// queryRequest is what both kinds of queries ask.
+// queryRequest has the fields that metadata queries and label queries share.
 type queryRequest interface {
 	GetTenantId() []string
 	GetStartTime() int64
@@ -100,15 +100,15 @@ type queryRequest interface {
 	SizeVT() int
 }
 
-// selection is a checked query: what to ask, and where.
+// selection is a validated query with the spans of the hash space that it reads.
 type selection struct {
 	request queryRequest
 	tenants []string // sorted, distinct; "" stands for the anonymous blocks
 	spans   []fanout.Span
 }
 
-// selectBlocks checks a query. Every query reads all streams: fresh data of any
-// tenant lies there.
+// selectBlocks validates a query and returns its selection. Every query reads all streams, because any stream may hold recent data of
+// any tenant.
 func (o Options) selectBlocks(request queryRequest) (*selection, error) {
 	if err := o.checkQuery(request); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "invalid query: %v", err)
@@ -116,14 +116,14 @@ func (o Options) selectBlocks(request queryRequest) (*selection, error) {
 	return newSelection(request, request.GetTenantId()), nil
 }
 
-// newSelection finds out where tenants may have data: in their own groups, and in all streams.
+// newSelection computes the spans in which the tenants may have data: their own spans and all streams.
 func newSelection(request queryRequest, tenants []string) *selection {
 	s := &selection{request: request, tenants: slices.Clone(tenants)}
 	slices.Sort(s.tenants)
 	s.tenants = slices.Compact(s.tenants)
 	seen := map[fanout.Span]bool{}
 	for _, tenant := range s.tenants {
-		// Spans of different tenants may coincide, but never overlap in part.
+		// The spans of two tenants may be identical, but never overlap partially.
 		if at := fanout.TenantSpan(tenant); tenant != "" && !seen[at] {
 			seen[at] = true
 			s.spans = append(s.spans, at)
@@ -146,7 +146,7 @@ func (o Options) checkQuery(request queryRequest) error {
 	if n := request.SizeVT(); n > o.MaxQueryBytes {
 		return fmt.Errorf("the request has %d bytes, at most %d are allowed", n, o.MaxQueryBytes)
 	}
-	// The codec does not check, and a node's connection would refuse them.
+	// Our codec does not check for valid UTF-8, and a gRPC call to a node would fail on invalid strings.
 	if !utf8.ValidString(request.GetQuery()) {
 		return fmt.Errorf("the selector is not UTF-8")
 	}
@@ -159,7 +159,7 @@ func (o Options) checkQuery(request queryRequest) error {
 	return err
 }
 
-// ask makes the request to one group.
+// ask builds the request for one group.
 func (s *selection) ask(p fanout.Part, maxBytes uint64) *nodev1.QueryRequest {
 	return &nodev1.QueryRequest{
 		GroupId: p.Group, Ranges: p.Refs, Tenants: s.tenantsOf(p),
@@ -168,8 +168,7 @@ func (s *selection) ask(p fanout.Part, maxBytes uint64) *nodev1.QueryRequest {
 	}
 }
 
-// tenantsOf leaves out the tenants that have nothing in the part. With streams
-// in it none can be left out.
+// tenantsOf returns the tenants that may have data in the part. If the part includes streams, that is all tenants.
 func (s *selection) tenantsOf(p fanout.Part) []string {
 	for _, ref := range p.Refs {
 		if ref.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
@@ -189,6 +188,6 @@ func (s *selection) tenantsOf(p fanout.Part) []string {
 	return tenants
 }
 
-// tenantBase is the first point of the tenant span that holds a point: a piece
-// of a tenant's span never reaches beyond it.
+// tenantBase returns the first point of the tenant span that contains the given point. A range reference for a tenant never extends
+// beyond that span.
 func tenantBase(point uint64) uint64 { return point &^ (1<<16 - 1) }

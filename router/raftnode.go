@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/proto/raftnode"
 )
 
-// A router has no term; Pyroscope's admin page only compares terms.
+// routerTerm is a constant, because a router has no Raft term and Pyroscope's admin page only compares terms.
 const routerTerm = 1
 
 // raftNodeService makes a router look like a healthy member to Pyroscope's
@@ -54,8 +54,7 @@ func (s *raftNodeService) NodeInfo(ctx context.Context, _ *raftnode.NodeInfoRequ
 	return &raftnode.NodeInfoResponse{Node: info}, nil
 }
 
-// ReadIndex asks the directory for its version: a round trip through the
-// cluster, for Pyroscope's client test page.
+// ReadIndex returns the version of the directory's map. Pyroscope's client test page uses it as a round trip through the cluster.
 func (s *raftNodeService) ReadIndex(ctx context.Context, _ *raftnode.ReadIndexRequest) (*raftnode.ReadIndexResponse, error) {
 	inner, cancel := context.WithTimeout(ctx, s.router.options.GetBlocksBudget)
 	defer cancel()

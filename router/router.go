@@ -24,10 +24,10 @@ import (
 	"github.com/skerrydb/skerry/router/internal/tasks"
 )
 
-// HealthService is the name under which Pyroscope's clients ask for health.
+// HealthService is the service name that Pyroscope's clients use in health checks.
 const HealthService = "pyroscope.metastore"
 
-// Router serves the public API. Make it with New.
+// Router serves the public API. Create one with New.
 type Router struct {
 	options Options
 	source  *MapSource
@@ -38,19 +38,18 @@ type Router struct {
 	// Compaction workers and operators have services of their own.
 	compaction *polls.Service
 	admin      *admin.Service
-	// Questions that were too much a moment ago.
+	// overloads remembers queries that were just refused because of overload.
 	overloads  *overloads
 	background *tasks.Group
 	log        *zap.Logger
 	metrics    *queryMetrics
-	// The memory of requests on all ports.
+	// requests limits the memory of requests on all ports.
 	requests *receive.Budget
 	closing  sync.Once
 }
 
-// New starts a router: it begins to read the range map from the seeds. Requests
-// that come before the first map wait for it within their budgets. The logger
-// and the registerer may be nil.
+// New starts a router, which then reads the range map from the seeds in the background. Requests that arrive before the first map wait
+// for it until their timeout. The logger and the registerer may be nil.
 func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer prometheus.Registerer) (*Router, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
@@ -74,7 +73,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 		Version: options.Version, Budget: options.GetBlocksBudget, LongBudget: options.QueryBudget,
 		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes, RouterFault: watcher.Fault, Workers: r.Workers,
 	}, func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (bool, error) {
-		// Nobody waits for a single block: a group may take its time.
+		// Imports are not latency-sensitive, so each block gets the long timeout.
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
 	})
 	if err := register(registerer, slices.Concat(
@@ -88,8 +87,8 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	return r, nil
 }
 
-// RegisterPublic adds the services that Pyroscope calls, what goes with them, and
-// health. The server must be made with ServerOptions, from the same options as the router.
+// RegisterPublic registers the services that Pyroscope calls, the tenant statistics service and the health service. The server must be
+// created with ServerOptions, from the same options as the router.
 func (r *Router) RegisterPublic(server *grpc.Server) {
 	public := r.PublicRegistrar(server)
 	r.RegisterIndex(public)
@@ -98,8 +97,8 @@ func (r *Router) RegisterPublic(server *grpc.Server) {
 	healthv1.RegisterHealthServer(public, r.health)
 }
 
-// RegisterIndex adds the part of the public services that adds and reads blocks and tenants.
-// The server may be one of the node API, or another with the usual codec.
+// RegisterIndex registers the public services that add and read blocks and tenants. The server may be a node API server, or any other
+// server that uses wirecodec.Codec.
 func (r *Router) RegisterIndex(server grpc.ServiceRegistrar) {
 	metastorev1.RegisterIndexServiceServer(server, &indexService{router: r})
 	metastorev1.RegisterMetadataQueryServiceServer(server, &queryService{router: r})
@@ -107,9 +106,8 @@ func (r *Router) RegisterIndex(server grpc.ServiceRegistrar) {
 	adminv1.RegisterTenantStatsServiceServer(server, newTenantStatsService(r))
 }
 
-// RegisterAdmin adds the operator's service: whoever calls it may change the
-// cluster. The server may be the public one, one of the node API, or another
-// with the usual codec.
+// RegisterAdmin registers the admin service, whose callers can change the cluster. The server may be the public server, a node API
+// server, or any other server that uses wirecodec.Codec.
 func (r *Router) RegisterAdmin(server grpc.ServiceRegistrar) {
 	adminv1.RegisterAdminServiceServer(server, r.admin)
 }
@@ -120,15 +118,14 @@ func (r *Router) Workers() []*nodev1.Worker { return r.compaction.Workers() }
 // Maps gives access to the range map.
 func (r *Router) Maps() *MapSource { return r.source }
 
-// Ready reports whether requests have a chance: a range map is loaded, and there is no Fault.
+// Ready reports whether the router can serve requests: a range map is loaded, and Fault returns nil.
 func (r *Router) Ready() bool { return r.source.Ready() && r.Fault() == nil }
 
-// Fault returns an error while another cluster answers in place of the router's, or while its seeds lead to two clusters
-// and it has chosen none. If the error wraps ErrSuperseded, that is for good, and the process should end.
+// Fault returns an error while another cluster responds in place of the router's own, or while the seeds lead to two clusters and the
+// router has chosen neither. An error that wraps ErrSuperseded is permanent, and the process should exit.
 func (r *Router) Fault() error { return r.watcher.Fault() }
 
-// SetServing sets what the health service answers. A new router is serving;
-// set it to false before the process shuts down.
+// SetServing sets the status of the health service. A new router is serving. Set the status to false before the process shuts down.
 func (r *Router) SetServing(serving bool) {
 	state := healthv1.HealthCheckResponse_NOT_SERVING
 	if serving {
@@ -138,15 +135,13 @@ func (r *Router) SetServing(serving bool) {
 	r.health.SetServingStatus(HealthService, state)
 }
 
-// Drain prepares for the end: health is NOT_SERVING from now on, and its
-// watches end. Requests are still served.
+// Drain prepares for shutdown: the health status becomes NOT_SERVING and health watches end. Requests are still served.
 func (r *Router) Drain() {
 	r.SetServing(false)
 	r.health.drain()
 }
 
-// Close ends the background work. Stop the gRPC server first; requests that
-// still come work with the last map.
+// Close stops the background work. Stop the gRPC server first. Requests that still arrive use the last range map.
 func (r *Router) Close() {
 	r.closing.Do(func() {
 		r.health.Shutdown()

@@ -17,23 +17,21 @@ import (
 	"github.com/skerrydb/skerry/router/internal/receive"
 )
 
-// maxConnectionIdle is when a connection without calls is closed. Clients that forget
-// theirs answer pings for ever.
+// maxConnectionIdle is the idle time after which a connection is closed. Keepalive alone would never close a connection that a client
+// has leaked, because the client still responds to pings.
 const maxConnectionIdle = 15 * time.Minute
 
-// maxNodeStreams bounds the calls over one connection: routers send all over one.
+// maxNodeStreams limits the calls on one connection to a node. It is high because a router uses a single connection.
 const maxNodeStreams = 100_000
 
-// streamWorkers is how many calls at once find a goroutine that has grown already; others
-// get a new one.
+// streamWorkers is the number of reused goroutines that serve calls; their stacks have already grown. Further calls get a new goroutine.
 const streamWorkers = 64
 
-// ServerOptions returns what a gRPC server of the public API needs: the codec,
-// the size limits and keepalive rules that Pyroscope's clients expect, and the
-// interceptors. The node API may be on the same server: it is measured and
-// guarded against panics too, but the bounds on requests in progress are for
-// public calls only (else two full routers could wait for each other). The
-// logger and the registerer may be nil.
+// ServerOptions returns the options for a gRPC server of the public API: the codec, the interceptors, and the size limits and
+// keepalive rules that Pyroscope's clients expect. The logger and the registerer may be nil.
+//
+// The node API may share the server. Its calls are measured and protected against panics too. The concurrency limits apply only to
+// public calls, because two saturated routers could otherwise wait for each other.
 func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Registerer) ([]grpc.ServerOption, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
@@ -48,10 +46,9 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 	serverOptions := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(wirecodec.Codec{}),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
-		grpc.MaxRecvMsgSize(options.MaxRequestBytes), // also of what is unpacked
+		grpc.MaxRecvMsgSize(options.MaxRequestBytes), // also limits the decompressed size
 		grpc.MaxSendMsgSize(MaxMessageBytes),
-		// A connection that never says a word is dropped soon: stopping waits for
-		// connections that are being set up.
+		// Drop a connection soon if it never completes its handshake, because a graceful stop waits for such connections.
 		grpc.ConnectionTimeout(3 * time.Second),
 		grpc.MaxConcurrentStreams(options.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
@@ -59,7 +56,7 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 		// Clients ping every 20 s, also when idle.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			// Notice clients that vanished without a word.
+			// Detect clients that disappeared without closing the connection.
 			Time: time.Minute, Timeout: 20 * time.Second,
 			MaxConnectionIdle: options.MaxConnectionIdle,
 			MaxConnectionAge:  options.MaxConnectionAge, MaxConnectionAgeGrace: options.MaxConnectionAgeGrace,
@@ -73,11 +70,9 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 	return serverOptions, nil
 }
 
-// NodeServerOptions returns what a gRPC server of the node API needs, except
-// credentials: the codec, the bounds and keepalive rules that connections of a
-// Pool count on, and interceptors that measure calls and turn panics into errors.
-// More interceptors may be chained behind them. Tracing, the logger and the
-// registerer may be nil.
+// NodeServerOptions returns the options for a gRPC server of the node API, except credentials. They set the codec, the limits and
+// keepalive rules that a Pool relies on, and interceptors that measure calls and turn panics into errors. The caller may chain more
+// interceptors after them. The tracer provider, the logger and the registerer may be nil.
 func NodeServerOptions(tracing trace.TracerProvider, log *zap.Logger, registerer prometheus.Registerer) ([]grpc.ServerOption, error) {
 	g := receive.NewNodeGuard(sparse(log))
 	if err := register(registerer, g.Collectors...); err != nil {
@@ -113,7 +108,7 @@ func register(registerer prometheus.Registerer, collectors ...prometheus.Collect
 	return errors.Join(faults...)
 }
 
-// sparse keeps repeated lines rare: an outage fails every request alike.
+// sparse rate-limits repeated log lines, because an outage fails every request with the same message.
 func sparse(log *zap.Logger) *zap.Logger {
 	if log == nil {
 		return zap.NewNop()

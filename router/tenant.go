@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	// DeletedUntilTrailer is the gRPC trailer in which DeleteTenant says up to which moment
-	// it deleted, in UTC.
+	// DeletedUntilTrailer is the gRPC trailer in which DeleteTenant returns the time, in UTC, up to which it deleted data.
 	DeletedUntilTrailer = "skerry-deleted-until"
 	deletedUntilFormat  = "2006-01-02T15:04:05.000Z"
 )
@@ -37,8 +36,8 @@ func (s *tenantService) GetTenants(ctx context.Context, _ *metastorev1.GetTenant
 		tenants []string
 		size    = merge.NewSize(s.router.options.MaxAnswerBytes)
 	)
-	// One after the other: what a tenant has may go from the first to the second in
-	// between, never back.
+	// Read streams first and tenants second. A tenant's data may move from a stream to the tenant's group between the two reads, but
+	// never the other way.
 	phases := [][]fanout.Span{{fanout.AllStreams()}, {fanout.AllTenants()}, nil}
 	next := func() ([]fanout.Span, error) {
 		phases = phases[1:]
@@ -62,8 +61,8 @@ func (s *tenantService) GetTenants(ctx context.Context, _ *metastorev1.GetTenant
 	return &metastorev1.GetTenantsResponse{TenantIds: tenants}, nil
 }
 
-// GetTenant bounds a tenant's data. The stats are always set; they are zero for
-// a tenant that nobody knows. The empty tenant means the segments as such.
+// GetTenant returns the time range of a tenant's data. The stats are always set, and are zero for an unknown tenant. The empty tenant
+// selects the segments themselves.
 func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetTenantRequest) (*metastorev1.GetTenantResponse, error) {
 	tenant := request.GetTenantId()
 	if !utf8.ValidString(tenant) {
@@ -85,12 +84,11 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 	return &metastorev1.GetTenantResponse{Stats: found.Answer()}, nil
 }
 
-// DeleteTenant removes what the tenant has stored up to now, by the clock of a node that a
-// majority agrees with; it returns when no query finds any of it, and says until when in
-// DeletedUntilTrailer. Segments that were created before, by the clock of
-// their writer, hide the tenant's part also if they come later. An error leaves
-// open what is deleted; a repeat is safe. Refusals have the one code that
-// clients do not repeat.
+// DeleteTenant deletes the data that the tenant has stored up to now. "Now" comes from a node whose clock agrees with a majority, and
+// is returned in DeletedUntilTrailer. The call returns once no query can find the data. The tenant's datasets are also hidden in
+// segments that arrive later but were created earlier, by their writer's clock.
+//
+// After an error the data may be partly deleted, and retrying is safe. Refusals use INVALID_ARGUMENT, the only code that clients do not retry.
 func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.DeleteTenantRequest) (*metastorev1.DeleteTenantResponse, error) {
 	tenant := request.GetTenantId()
 	switch {
@@ -106,8 +104,8 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 		return nil, err
 	}
 	until := uint64(now.UnixMilli())
-	// Streams first. Were a tenant's group to know of a deletion that a stream's does
-	// not, it would refuse what the stream makes of older and younger segments together.
+	// Delete in the streams first. If the tenant's group knew of the deletion before a stream's group did, it would refuse blocks that
+	// the stream compacts from segments on both sides of the deletion time.
 	for _, where := range []fanout.Span{fanout.AllStreams(), fanout.TenantSpan(tenant)} {
 		err := s.router.fanout.Run(ctx, fanout.DeleteTenantCall, s.router.options.QueryBudget/2, []fanout.Span{where},
 			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
@@ -118,7 +116,7 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 			return nil, err
 		}
 	}
-	// Fails only outside of gRPC, where nobody reads trailers.
+	// SetTrailer fails only outside a gRPC call, where trailers are not read.
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(DeletedUntilTrailer, now.UTC().Format(deletedUntilFormat)))
 	return &metastorev1.DeleteTenantResponse{}, nil
 }

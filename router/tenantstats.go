@@ -18,13 +18,13 @@ import (
 const (
 	// maxTenantStats bounds the tenants of one ListTenantStats. Nodes have the same bound.
 	maxTenantStats = 1000
-	// Calls of ListTenantStats that are served at a time; more wait.
+	// tenantStatsCalls limits concurrent ListTenantStats calls. Further calls wait.
 	tenantStatsCalls = 4
 )
 
 type tenantStatsService struct {
 	router *Router
-	// A place for each call that is served.
+	// serving is a semaphore for the calls in progress.
 	serving chan struct{}
 }
 
@@ -55,7 +55,7 @@ func (s *tenantStatsService) ListTenantStats(ctx context.Context, request *admin
 	}
 	selection := newSelection(nil, tenants)
 	found := merge.NewTenantStats(tenants)
-	var unknown atomic.Bool // to a node
+	var unknown atomic.Bool // set if a node does not implement the RPC
 	err := s.router.reader.Read(ctx, fanout.ListTenantStatsCall, s.router.options.QueryBudget, selection.spans, receive.HeaderSet(ctx, StrictHeader), nil, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			asked := selection.tenantsOf(p)

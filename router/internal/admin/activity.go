@@ -27,7 +27,7 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 	return response, nil
 }
 
-// ListTenantSizes passes the request on to its group.
+// ListTenantSizes forwards the request to the group that it names.
 func (s *Service) ListTenantSizes(ctx context.Context, request *nodev1.TenantSizesRequest) (*nodev1.TenantSizesResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.TenantSizesCall, []uint64{request.GetGroupId()}, 0,
 		func(ctx context.Context, node nodev1.NodeServiceClient, _ uint64) (*nodev1.TenantSizesResponse, error) {

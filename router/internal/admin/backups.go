@@ -10,22 +10,22 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Pin is passed on to the node that the request names.
+// Pin forwards the request to the node that it names.
 func (s *Service) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
 	return passOn(ctx, s, "Pin", request, nodev1.NodeServiceClient.Pin)
 }
 
-// ReadTable is passed on to the node that the request names.
+// ReadTable forwards the request to the node that it names.
 func (s *Service) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
 	return passOn(ctx, s, "ReadTable", request, nodev1.NodeServiceClient.ReadTable)
 }
 
-// RestoreGroup is passed on to the node that the request names.
+// RestoreGroup forwards the request to the node that it names.
 func (s *Service) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest) (*nodev1.RestoreGroupResponse, error) {
 	return passOn(ctx, s, "RestoreGroup", request, nodev1.NodeServiceClient.RestoreGroup)
 }
 
-// passOn makes one attempt: the caller knows which other nodes there are.
+// passOn forwards a request to the node that it names. It does not retry, because the client chooses which node to try next.
 func passOn[Q interface{ GetNodeId() string }, A any](ctx context.Context, s *Service, name string, request Q,
 	method func(nodev1.NodeServiceClient, context.Context, Q, ...grpc.CallOption) (*A, error),
 ) (*A, error) {

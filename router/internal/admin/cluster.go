@@ -19,14 +19,13 @@ import (
 )
 
 const (
-	// Elections of the directory included.
+	// operateBudget is the timeout of an operation. It leaves time for the directory to elect a leader.
 	operateBudget = 10 * time.Second
-	// After that the cluster is described without the directory.
+	// stateBudget is how long ClusterState waits for the directory before it describes the cluster without it.
 	stateBudget = 5 * time.Second
 )
 
-// Status describes the cluster. A node that cannot be asked is listed with the
-// reason: an operator looks at a broken cluster, too.
+// Status describes the cluster. An unreachable node is listed with its error, because operators need the status of a broken cluster too.
 func (s *Service) Status(ctx context.Context, _ *adminv1.StatusRequest) (*adminv1.StatusResponse, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
@@ -37,8 +36,7 @@ func (s *Service) Status(ctx context.Context, _ *adminv1.StatusRequest) (*adminv
 	return &adminv1.StatusResponse{Version: s.options.Version, Map: m.Proto(), Nodes: s.statuses(inner, m)}, nil
 }
 
-// statuses asks the nodes of a map, and answers in the map's order. Who was removed may be
-// switched off, and is not waited for.
+// statuses returns the status of each node, in the order of the map. Removed nodes are not called, because they may be switched off.
 func (s *Service) statuses(ctx context.Context, m *clusterv1.Map) []*adminv1.NodeStatus {
 	removed := func(node *clusterv1.Node) bool { return node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED }
 	told := everyNode(ctx, s, slices.DeleteFunc(slices.Clone(m.Proto().GetNodes()), removed), "Status",
@@ -58,9 +56,8 @@ func (s *Service) statuses(ctx context.Context, m *clusterv1.Map) []*adminv1.Nod
 	return answers
 }
 
-// Operate has the directory's leader change the cluster. All attempts carry one
-// request id, the caller's if it has one of 16 bytes: so a repeat is safe. Refusals
-// are passed on with code and text. UNAVAILABLE leaves open what was done.
+// Operate asks the directory's leader to change the cluster. All attempts carry the same request id, so retrying is safe; the caller
+// may supply an id of 16 bytes. Refusals keep their code and text. After UNAVAILABLE the operation may or may not have happened.
 func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) (*adminv1.OperateResponse, error) {
 	if request.GetOperation() == nil {
 		return nil, status.Error(codes.InvalidArgument, "operation is required")
@@ -76,7 +73,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes; leave it out, or give 16", len(operation.GetRequestId()))
 	}
-	// The codec did not check that texts are UTF-8, and they will be stored.
+	// The strings will be stored, and our codec has not checked that they are valid UTF-8. proto.Marshal does.
 	if _, err := proto.Marshal(operation); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be passed on: %v", err)
 	}
@@ -91,7 +88,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	return &adminv1.OperateResponse{Outcome: outcome}, nil
 }
 
-// PlanRebalance asks the directory's leader what would even out the groups.
+// PlanRebalance asks the directory's leader for a plan that balances the groups.
 func (s *Service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanceRequest) (*nodev1.PlanRebalanceResponse, error) {
 	var response *nodev1.PlanRebalanceResponse
 	err := s.fanout.Directory(ctx, fanout.RebalanceCall, operateBudget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
@@ -101,14 +98,13 @@ func (s *Service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalan
 	return response, err
 }
 
-// ClusterState describes the cluster as the directory's leader sees it. If there
-// is none the router says what it knows itself: an operator looks at a broken
-// cluster, too.
+// ClusterState describes the cluster as the directory's leader sees it. Without a leader the router builds the description from its
+// map and the nodes' status, because operators need to inspect a broken cluster too.
 func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateRequest) (*adminv1.ClusterStateResponse, error) {
 	response := &adminv1.ClusterStateResponse{}
 	budget := stateBudget
 	if deadline, limited := ctx.Deadline(); limited {
-		// Asking the nodes takes time, too.
+		// Leave half of the time for the fallback, which calls the nodes.
 		budget = min(budget, time.Until(deadline)/2)
 	}
 	err := s.fanout.Directory(ctx, fanout.StateCall, budget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
@@ -127,7 +123,7 @@ func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateReque
 		return nil, err
 	}
 	if s.options.RouterFault != nil {
-		// The nodes would look lost, and the advice would be to recover a cluster that has been replaced.
+		// If another cluster has replaced ours, the fallback would report all nodes as lost and wrongly advise a recovery.
 		if err := s.options.RouterFault(); err != nil {
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
@@ -151,8 +147,7 @@ func (s *Service) withoutDirectory(ctx context.Context, m *clusterv1.Map, cause 
 	return state
 }
 
-// DescribePlacement has the directory's leader tell over how many shards datasets are
-// to be spread. It bounds the page itself.
+// DescribePlacement returns one page of the number of shards that each dataset is spread over. The directory's leader limits the page size.
 func (s *Service) DescribePlacement(ctx context.Context, request *adminv1.DescribePlacementRequest) (*adminv1.DescribePlacementResponse, error) {
 	page := request.GetPage()
 	if page == nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// CompactionStatus tells what waits for compaction, group by group.
+// CompactionStatus returns the compaction backlog of each group, and the totals by level.
 func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.CompactionStatusRequest) (*adminv1.CompactionStatusResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.CompactionStatusCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
@@ -52,7 +52,7 @@ func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.Compact
 	return response, nil
 }
 
-// ListTombstones lists objects that are to be deleted, group by group.
+// ListTombstones lists the objects that are waiting for deletion in each group.
 func (s *Service) ListTombstones(ctx context.Context, request *adminv1.ListTombstonesRequest) (*adminv1.ListTombstonesResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.ListTombstonesCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ListTombstonesResponse, error) {
@@ -68,8 +68,7 @@ func (s *Service) ListTombstones(ctx context.Context, request *adminv1.ListTombs
 	return response, nil
 }
 
-// TransferStatus tells what waits in the outboxes of streams, group by group, and
-// for whom.
+// TransferStatus lists, for each group, the transfers that wait in the outboxes of its streams, and their destination groups.
 func (s *Service) TransferStatus(ctx context.Context, request *adminv1.TransferStatusRequest) (*adminv1.TransferStatusResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.WaitingCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.TransferStatusResponse, error) {
@@ -84,7 +83,7 @@ func (s *Service) TransferStatus(ctx context.Context, request *adminv1.TransferS
 	}
 	now, err := s.fanout.Now(ctx, s.options.LongBudget/2)
 	if err != nil {
-		now = time.Now() // the best there is, for people
+		now = time.Now() // good enough, because the time is only displayed
 	}
 	response := &adminv1.TransferStatusResponse{Now: now.UnixNano()}
 	for _, a := range answers {
@@ -98,7 +97,7 @@ func (s *Service) TransferStatus(ctx context.Context, request *adminv1.TransferS
 	return response, nil
 }
 
-// PlanRetention tells what the next sweeps would remove, group by group.
+// PlanRetention returns what the next retention sweeps would remove in each group.
 func (s *Service) PlanRetention(ctx context.Context, request *adminv1.PlanRetentionRequest) (*adminv1.PlanRetentionResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.PlanRetentionCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.PlanRetentionResponse, error) {
@@ -114,9 +113,8 @@ func (s *Service) PlanRetention(ctx context.Context, request *adminv1.PlanRetent
 	return response, nil
 }
 
-// ControlCompaction changes the group of a job, or all groups that are meant. Each
-// group stands for itself: those that did not do it are listed with the reason,
-// and a repeat is safe.
+// ControlCompaction retries or cancels a job, or pauses or resumes compaction in groups. Groups succeed or fail independently, and a
+// group that failed is listed with its error. Retrying is safe.
 func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.ControlCompactionRequest) (*adminv1.ControlCompactionResponse, error) {
 	control := func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ControlCompactionResponse, error) {
 		return node.ControlCompaction(ctx, &nodev1.ControlCompactionRequest{GroupId: id, Action: request.GetAction(), Job: request.GetJob()})
@@ -154,7 +152,7 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 	return response, nil
 }
 
-// controlJob goes to the owner of the job's point, as writes do.
+// controlJob sends the request to the group that owns the job's point, routed like a write.
 func (s *Service) controlJob(ctx context.Context, job string, control groupCall[*nodev1.ControlCompactionResponse]) (*adminv1.ControlCompactionResponse, error) {
 	tenant, shard, _, err := metastorev1.ParseJobName(job)
 	if err == nil && !utf8.ValidString(job) {

@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// GetDLQStatus asks all nodes. One that cannot be asked is listed with the reason.
+// GetDLQStatus returns the dead-letter status of every node. An unreachable node is listed with its error.
 func (s *Service) GetDLQStatus(ctx context.Context, _ *adminv1.GetDLQStatusRequest) (*adminv1.GetDLQStatusResponse, error) {
 	m, err := s.currentMap(ctx, "GetDLQStatus")
 	if err != nil {
@@ -25,7 +25,7 @@ func (s *Service) GetDLQStatus(ctx context.Context, _ *adminv1.GetDLQStatusReque
 	return response, nil
 }
 
-// ListDLQ lists what is in the object store, as some node sees it.
+// ListDLQ lists the dead letters in the object store, through any node that has access to it.
 func (s *Service) ListDLQ(ctx context.Context, request *adminv1.ListDLQRequest) (*adminv1.ListDLQResponse, error) {
 	answer, err := someNode(ctx, s, "ListDLQ", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ListDLQResponse, error) {
 		return node.ListDLQ(ctx, request.GetList())
@@ -33,7 +33,7 @@ func (s *Service) ListDLQ(ctx context.Context, request *adminv1.ListDLQRequest) 
 	return &adminv1.ListDLQResponse{List: answer}, err
 }
 
-// GetDLQEntry shows one entry.
+// GetDLQEntry returns one dead letter.
 func (s *Service) GetDLQEntry(ctx context.Context, request *adminv1.GetDLQEntryRequest) (*adminv1.GetDLQEntryResponse, error) {
 	answer, err := someNode(ctx, s, "GetDLQEntry", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.GetDLQEntryResponse, error) {
 		return node.GetDLQEntry(ctx, &nodev1.GetDLQEntryRequest{Key: request.GetKey()})
@@ -41,8 +41,8 @@ func (s *Service) GetDLQEntry(ctx context.Context, request *adminv1.GetDLQEntryR
 	return &adminv1.GetDLQEntryResponse{Entry: answer}, err
 }
 
-// RetryDLQ moves entries back, and once that is done tells all nodes to look. Where
-// another metastore has the queue, it would find there what it cannot read, and delete it.
+// RetryDLQ moves rejected dead letters back to the queue. After the last page it asks all nodes to sweep the queue. The call is
+// refused before the takeover, because the metastore that still owns the queue would delete entries that it cannot read.
 func (s *Service) RetryDLQ(ctx context.Context, request *adminv1.RetryDLQRequest) (*adminv1.RetryDLQResponse, error) {
 	if err := s.takenOver(ctx); err != nil {
 		return nil, err
@@ -77,8 +77,8 @@ func (s *Service) RetryDLQ(ctx context.Context, request *adminv1.RetryDLQRequest
 	return response, nil
 }
 
-// takenOver refuses what is wrong before the cluster has taken over its bucket. A map that
-// says so is read anew: it may be a moment old.
+// takenOver returns an error unless the cluster has taken over its bucket. Before refusing, it refreshes the map, which may be
+// slightly out of date.
 func (s *Service) takenOver(ctx context.Context) error {
 	m, err := s.currentMap(ctx, "RetryDLQ")
 	if err == nil && !m.Proto().GetCluster().TakenOver() {
@@ -95,7 +95,7 @@ func (s *Service) takenOver(ctx context.Context) error {
 	return err
 }
 
-// PurgeDLQ deletes rejected entries.
+// PurgeDLQ deletes rejected dead letters.
 func (s *Service) PurgeDLQ(ctx context.Context, request *adminv1.PurgeDLQRequest) (*adminv1.PurgeDLQResponse, error) {
 	answer, err := someNode(ctx, s, "PurgeDLQ", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.PurgeDLQResponse, error) {
 		return node.PurgeDLQ(ctx, request.GetPurge())

@@ -16,8 +16,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// Bounds of imports: blocks and bytes of one request, and requests at a time. All
-// blocks of a request wait in their groups' queues at once, and so fill entries.
+// These constants limit the size of an import request, and the number of concurrent requests. All blocks of a request are queued in
+// their groups at once, so that many blocks share a Raft entry. That is several times as fast as single adds.
 const (
 	importBlocksMax     = 1000
 	importBytesMax      = 32 << 20
@@ -25,8 +25,8 @@ const (
 	importsMax          = 4
 )
 
-// ImportBlocks adds each block as AddBlock does. Blocks that are not valid are told
-// one by one; another failure ends the request, and leaves open which are added.
+// ImportBlocks adds each block as AddBlock does. Invalid blocks are listed in the response. Any other error fails the request, and
+// some of the blocks may then have been added.
 func (s *Service) ImportBlocks(ctx context.Context, request *adminv1.ImportBlocksRequest) (*adminv1.ImportBlocksResponse, error) {
 	if n := len(request.GetBlocks()); n > importBlocksMax {
 		return nil, status.Errorf(codes.InvalidArgument, "%d blocks, at most %d are taken at once", n, importBlocksMax)
@@ -93,7 +93,7 @@ func (s *Service) importBlock(ctx context.Context, encoded []byte) (bool, error)
 	return s.addBlock(ctx, block, encoded)
 }
 
-// ImportTombstones hands each tombstone to the group that owns its point.
+// ImportTombstones sends each tombstone to the group that owns its point.
 func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportTombstonesRequest) (*adminv1.ImportTombstonesResponse, error) {
 	if n := len(request.GetTombstones()); n > importTombstonesMax {
 		return nil, status.Errorf(codes.InvalidArgument, "%d tombstones, at most %d are taken at once", n, importTombstonesMax)
@@ -104,7 +104,7 @@ func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportT
 	}
 	positions, order := map[owner][]int{}, []owner{}
 	for i, tombstone := range request.GetTombstones() {
-		// Of a tombstone that is neither or both, the group says so.
+		// A tombstone must name either blocks or a shard. The group reports it if it names neither or both.
 		of := owner{tombstone.GetBlocks().GetTenant(), tombstone.GetBlocks().GetShard()}
 		if shard := tombstone.GetShard(); shard != nil {
 			of = owner{shard.GetTenant(), shard.GetShard()}
@@ -143,7 +143,7 @@ func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportT
 	return response, nil
 }
 
-// checkForeign demands what messages between nodes must have.
+// checkForeign checks that all strings of an imported tombstone are valid UTF-8, as messages between nodes require.
 func checkForeign(tombstone *metastorev1.Tombstones) error {
 	blocks, shard := tombstone.GetBlocks(), tombstone.GetShard()
 	for _, text := range append([]string{blocks.GetName(), blocks.GetTenant(), shard.GetName(), shard.GetTenant()}, blocks.GetBlocks()...) {

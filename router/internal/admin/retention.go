@@ -17,8 +17,8 @@ import (
 
 const removalMax = 1000
 
-// ApproveRetention tells groups that retention may go as far as it asks. Each group
-// stands for itself: those that did not hear it are listed with the reason.
+// ApproveRetention sends an operator's approval of a retention period to the groups. Groups succeed or fail independently, and a group
+// that failed is listed with its error.
 func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.ApproveRetentionRequest) (*adminv1.ApproveRetentionResponse, error) {
 	approval := request.GetApproval()
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
@@ -41,7 +41,7 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 	return response, nil
 }
 
-// UndoRetention has groups keep the objects of what retention removed lately.
+// UndoRetention asks groups to keep the objects of blocks that retention has recently removed.
 func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetentionRequest) (*adminv1.UndoRetentionResponse, error) {
 	if request.GetSince() <= 0 {
 		return nil, status.Error(codes.InvalidArgument, "say since when removals are to be undone")
@@ -63,12 +63,12 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	return response, nil
 }
 
-// RemoveBlocks has the group that owns the blocks' point take them out of the index.
+// RemoveBlocks asks the group that owns the blocks' point to remove them from the index.
 func (s *Service) RemoveBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
 	return s.takeOut(ctx, request, clusterv1.FeatureRemoveBlocks, nodev1.NodeServiceClient.RemoveBlocks)
 }
 
-// ForgetBlocks leaves their objects alone.
+// ForgetBlocks is like RemoveBlocks, but the blocks' objects are not deleted.
 func (s *Service) ForgetBlocks(ctx context.Context, request *adminv1.RemoveBlocksRequest) (*adminv1.RemoveBlocksResponse, error) {
 	return s.takeOut(ctx, request, clusterv1.FeatureForgetBlocks, nodev1.NodeServiceClient.ForgetBlocks)
 }

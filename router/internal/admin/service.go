@@ -1,5 +1,4 @@
-// Package admin answers operators: it asks all nodes, groups or the directory, and describes
-// a broken cluster, too.
+// Package admin implements the admin API by calling nodes, groups or the directory. Its status calls also work in a broken cluster.
 package admin
 
 import (
@@ -21,26 +20,26 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// statusTimeout bounds asking one node for its status.
+// statusTimeout is the timeout of a status call to one node.
 const statusTimeout = 2 * time.Second
 
-// Service answers operators.
+// Service implements the admin API.
 type Service struct {
 	adminv1.UnimplementedAdminServiceServer
 	fanout  *fanout.Fanout
 	options Options
-	// addBlock adds a block that is valid and within limits, and tells whether it is new.
+	// addBlock adds an already validated block, and reports whether the block is new.
 	addBlock func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (added bool, err error)
-	// A place for each import of blocks under way.
+	// imports is a semaphore for the block imports in progress.
 	imports chan struct{}
 }
 
-// Options are shown to operators, or bound their calls.
+// Options holds the version that the service reports, and the limits of its calls.
 type Options struct {
 	Version string
-	// For calls that people wait for, and for those that take long.
+	// Budget is the timeout of interactive calls, and LongBudget that of slow calls.
 	Budget, LongBudget time.Duration
-	Calls              int // to nodes at a time
+	Calls              int // limit of concurrent calls to nodes
 	MaxAnswerBytes     int
 	// RouterFault returns an error if another cluster answers in place of the router's. It may be nil.
 	RouterFault func() error
@@ -48,22 +47,21 @@ type Options struct {
 	Workers func() []*nodev1.Worker
 }
 
-// New makes the operator's service.
+// New returns the admin service.
 func New(fanout *fanout.Fanout, options Options, addBlock func(context.Context, *metastorev1.BlockMeta, []byte) (bool, error)) *Service {
 	return &Service{fanout: fanout, options: options, addBlock: addBlock, imports: make(chan struct{}, importsMax)}
 }
 
-// lettersBudget bounds a call about dead letters: the object store is asked some
-// hundred times.
+// lettersBudget is the timeout of a dead-letter call. It is long because such a call makes hundreds of object store requests.
 const lettersBudget = time.Minute
 
-// lettersNodeBudget bounds what one node may take, before another one is asked.
+// lettersNodeBudget is how long a dead-letter call waits for one node before it tries the next.
 const lettersNodeBudget = 20 * time.Second
 
-// listLimitMax bounds what an operator may ask one group to list.
+// listLimitMax is the most entries that one group lists in a response.
 const listLimitMax = 10_000
 
-// currentMap waits for the first map if need be.
+// currentMap returns the range map. It waits if the first map has not been loaded yet.
 func (s *Service) currentMap(ctx context.Context, name string) (*clusterv1.Map, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
@@ -74,7 +72,7 @@ func (s *Service) currentMap(ctx context.Context, name string) (*clusterv1.Map, 
 	return m, nil
 }
 
-// askNode makes one call of a node.
+// askNode makes one call to a node.
 func askNode[A any](ctx context.Context, s *Service, node *clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error)) (answer A, err error) {
 	err = s.fanout.Node(ctx, node, name, func(ctx context.Context, client nodev1.NodeServiceClient) error {
 		answer, err = call(ctx, client)
@@ -83,7 +81,7 @@ func askNode[A any](ctx context.Context, s *Service, node *clusterv1.Node, name 
 	return answer, err
 }
 
-// presentNodes lists the nodes that may be asked.
+// presentNodes returns the nodes of the map that are not gone from the cluster.
 func presentNodes(m *clusterv1.Map) []*clusterv1.Node {
 	var nodes []*clusterv1.Node
 	for _, node := range m.Proto().GetNodes() {
@@ -94,9 +92,8 @@ func presentNodes(m *clusterv1.Map) []*clusterv1.Node {
 	return nodes
 }
 
-// someNode asks one node after the other, until one does it: they share the object
-// store. Nodes that have none, or do not answer, are passed over; the calls may be
-// repeated. What another one says counts.
+// someNode tries the nodes in turn until one serves the call. Any node will do, because all share the object store. Nodes that have no
+// object store or do not respond are skipped, so the call must be idempotent. Any other error is returned at once.
 func someNode[A any](ctx context.Context, s *Service, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error)) (A, error) {
 	var none A
 	m, err := s.currentMap(ctx, name)
@@ -137,7 +134,7 @@ type nodeAnswer[A any] struct {
 	fault  string
 }
 
-// everyNode asks nodes at the same time; the answers are in their order.
+// everyNode calls the nodes concurrently and returns their responses in the same order.
 func everyNode[A any](ctx context.Context, s *Service, nodes []*clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error)) []nodeAnswer[A] {
 	var (
 		all     sync.WaitGroup
@@ -161,18 +158,18 @@ func everyNode[A any](ctx context.Context, s *Service, nodes []*clusterv1.Node, 
 	return answers
 }
 
-// groupCall asks a node about one group.
+// groupCall makes one call about a group to a node.
 type groupCall[A any] func(ctx context.Context, node nodev1.NodeServiceClient, group uint64) (A, error)
 
-// groupAnswer is what one group answered, or why it did not.
+// groupAnswer holds the response or the error of one group.
 type groupAnswer[A any] struct {
 	group  uint64
 	answer A
 	fault  string
 }
 
-// askGroups asks groups at the same time, in the answer by id. A group that cannot
-// be asked is listed with the reason: an operator looks at a broken cluster, too.
+// askGroups calls groups concurrently and returns the results sorted by group id. An unreachable group is listed with its error,
+// because operators need to inspect a broken cluster too.
 func askGroups[A interface{ SizeVT() int }](
 	ctx context.Context, s *Service, call fanout.Call, ids []uint64, limit uint32, ask groupCall[A],
 ) ([]groupAnswer[A], error) {
@@ -230,7 +227,8 @@ func askGroups[A interface{ SizeVT() int }](
 	return answers, nil
 }
 
-// mapSays tells whether something holds of the cluster. A map that denies it may be late, and is read once more.
+// mapSays reports whether a condition holds for the cluster record. If not, it refreshes the map and checks once more, because the map
+// may be stale.
 func (s *Service) mapSays(ctx context.Context, call fanout.Call, holds func(*clusterv1.Cluster) bool) (bool, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
@@ -249,7 +247,8 @@ func (s *Service) mapSays(ctx context.Context, call fanout.Call, holds func(*clu
 	return false, nil
 }
 
-// needsFormat refuses what a cluster cannot do that older releases may belong to: they do not know the command.
+// needsFormat returns an error unless the cluster's data format supports the feature. Until then the cluster may contain older nodes
+// that do not know the command.
 func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, call fanout.Call, what string) error {
 	if has, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return c.Supports(feature) }); has || err != nil {
 		return err

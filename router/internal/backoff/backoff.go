@@ -1,4 +1,4 @@
-// Package backoff waits longer each time.
+// Package backoff implements exponential backoff with jitter.
 package backoff
 
 import (
@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// Pace is a range of waits: each wait is twice the one before.
+// Pace is the first and the longest delay of a backoff. Each delay is twice the previous one.
 type Pace struct{ First, Last time.Duration }
 
-// RetryPace and overloadPace are fixed by the error contract between groups and routers.
+// RetryPace is the backoff after a failed call. Like overloadPace, it is part of the error contract between groups and routers.
 func RetryPace() Pace    { return Pace{2 * time.Millisecond, 500 * time.Millisecond} }
 func overloadPace() Pace { return Pace{50 * time.Millisecond, 2 * time.Second} }
 
-// Backoff counts the waits of one piece of work. Each pace grows on its own.
+// Backoff holds the backoff state of one operation. The delays after failures and after overload grow independently.
 type Backoff struct{ retries, overloads int }
 
-// Retry waits before a call that failed is repeated.
+// Retry waits before a failed call is retried.
 func (b *Backoff) Retry(ctx context.Context) error {
 	b.retries++
 	return Wait(ctx, RetryPace().Nth(b.retries))
 }
 
-// RetryUnless is Retry, but ends when the channel is closed.
+// RetryUnless is like Retry, but returns early when the channel is closed.
 func (b *Backoff) RetryUnless(ctx context.Context, news <-chan struct{}) error {
 	b.retries++
 	timer := time.NewTimer(RetryPace().Nth(b.retries))
@@ -36,13 +36,13 @@ func (b *Backoff) RetryUnless(ctx context.Context, news <-chan struct{}) error {
 	return ctx.Err()
 }
 
-// Overload waits before a node that is overloaded is asked again.
+// Overload waits before a call to an overloaded node is retried.
 func (b *Backoff) Overload(ctx context.Context) error {
 	b.overloads++
 	return Wait(ctx, overloadPace().Nth(b.overloads))
 }
 
-// Nth returns the nth wait, from 1 up, with jitter: between a half and all of it.
+// Nth returns the nth delay, counting from 1. Jitter makes it between half and all of the nominal delay.
 func (p Pace) Nth(n int) time.Duration {
 	d := p.First
 	for ; n > 1 && d < p.Last; n-- {
@@ -52,7 +52,7 @@ func (p Pace) Nth(n int) time.Duration {
 	return d/2 + rand.N(d/2+1)
 }
 
-// Wait returns the context's error if that ends first.
+// Wait sleeps for d. It returns the context's error if the context ends first.
 func Wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

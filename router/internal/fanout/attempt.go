@@ -12,26 +12,25 @@ import (
 )
 
 const (
-	// timedOut is the outcome of an attempt that was given up for another one.
+	// timedOut is the outcome of an attempt that was abandoned so that another replica could be tried.
 	timedOut = "timeout"
-	// The shortest bounds of one attempt: an answer must be possible under load.
+	// These are the minimum timeouts of one attempt. They are long enough for a node under load to respond.
 	shortestWrite = 300 * time.Millisecond
 	shortestRead  = time.Second
-	// What is left of a budget that is not worth another attempt.
+	// tooLate is the remaining time below which another attempt is pointless.
 	tooLate = 5 * time.Millisecond
 )
 
-// attempt says how the next try of a part begins.
+// attempt is the retry state that decides which replica gets the next call for a part.
 type attempt struct {
-	again    string   // the replica to ask once more
-	tried    []string // replicas of the part's group that failed, this turn
-	timeouts int      // attempts that were given up
+	again    string   // the replica to call again, if any
+	tried    []string // replicas that have failed in this pass over the group
+	timeouts int      // number of attempts that timed out
 }
 
-// bound is how long one attempt may take: a replica that hangs costs a fraction
-// of the budget. The fraction doubles with every attempt that was given up: if
-// the next replica is as slow it is not the replica's fault, and asking ever more
-// of them would only add load. Writes to a busy group get longer, see giveUps. 0 means no bound.
+// bound returns the timeout of one attempt, or 0 for none. A hanging replica thus costs only a fraction of the request's time. The
+// timeout doubles after the first attempt times out, and the third attempt has none: if other replicas are slow too, more attempts
+// would only add load. Writes to a busy group get more time; see giveUps.
 func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok || j.first == 0 || replicas < 2 || timeouts >= 2 {
@@ -47,7 +46,7 @@ func (j *job) bound(ctx context.Context, group uint64, replicas, timeouts int) t
 	return bound
 }
 
-// firstBound is the bound of a request's first attempts.
+// firstBound returns the timeout of a request's first attempt, or 0 for none.
 func firstBound(ctx context.Context, call Call) time.Duration {
 	deadline, ok := ctx.Deadline()
 	switch {
@@ -60,8 +59,7 @@ func firstBound(ctx context.Context, call Call) time.Duration {
 	}
 }
 
-// try sends a part's call to one replica, or to a second one if the first is
-// slow, takes the answer in, and returns which node it was.
+// try sends a part's call to one replica, and hedges it if it is a slow read. It stores the response and returns the node that responded.
 func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (string, error) {
 	if err := j.enter(ctx); err != nil {
 		return "", err
@@ -85,13 +83,13 @@ func (j *job) try(ctx context.Context, m *clusterv1.Map, p Part, a attempt) (str
 	return r.node, j.judged(r.err)
 }
 
-// judged counts an attempt's end.
+// judged counts the outcome of an attempt in the metrics, and returns err unchanged.
 func (j *job) judged(err error) error {
 	j.metrics.attempts.WithLabelValues(j.call.Name, judge(err).outcome).Inc()
 	return err
 }
 
-// enter waits for a place among the request's calls.
+// enter waits until the request is below its limit of concurrent calls, and takes a slot.
 func (j *job) enter(ctx context.Context) error {
 	select {
 	case j.slots <- struct{}{}:
@@ -103,7 +101,7 @@ func (j *job) enter(ctx context.Context) error {
 
 func (j *job) leave() { <-j.slots }
 
-// result is how one call ended.
+// result is the outcome of one call to a node.
 type result struct {
 	node string
 	take Take
@@ -111,7 +109,7 @@ type result struct {
 	took time.Duration
 }
 
-// send calls one replica. With a bound that passes it returns a lateError.
+// send calls one replica. If the attempt's timeout (bound) expires, the result holds a lateError.
 func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, bound time.Duration) (r result) {
 	r.node = node
 	client, err := nodeclient.ByID(j.nodes, m, node)
@@ -150,8 +148,7 @@ func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, b
 	return r
 }
 
-// late tells whether a call ended because its attempt's time was over, or the
-// node's, and the request's is not.
+// late reports whether a call timed out, at the router or at the node, while the request still has time for another attempt.
 func (j *job) late(ctx context.Context, bound time.Duration, err error) bool {
 	code := nodeclient.AsStatus(err).Code()
 	if err == nil || bound == 0 || code != codes.DeadlineExceeded && code != codes.Canceled {
@@ -161,8 +158,8 @@ func (j *job) late(ctx context.Context, bound time.Duration, err error) bool {
 	return ctx.Err() == nil && (!limited || time.Until(deadline) > tooLate)
 }
 
-// hedge calls a replica, and another one if that is slow; the first success
-// counts, and the other call is cancelled. The caller has entered for one call.
+// hedge calls a replica, and also a second one if the first is slow. The first success is used, and the other call is cancelled. The
+// caller must hold one call slot.
 func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string, a attempt, bound time.Duration) result {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -200,7 +197,7 @@ func (j *job) hedge(ctx context.Context, m *clusterv1.Map, p Part, first string,
 			if flying == 0 || v.action != elsewhere && v.action != relieve {
 				return r
 			}
-			// The other one may do better.
+			// The call that is still in flight may succeed.
 			if _ = j.judged(r.err); v.action == elsewhere {
 				j.replicas.failed(m, j.call, p.Group, r.node, r.err)
 			}
@@ -217,7 +214,7 @@ func growStack(at int) byte {
 	return frame[at]
 }
 
-// second chooses another replica for a slow call, or none, and enters for it.
+// second chooses a replica for hedging a slow call and takes a call slot for it. It returns "" if no hedge may be sent.
 func (j *job) second(m *clusterv1.Map, p Part, first string, a attempt) string {
 	node := j.replicas.another(m.Group(p.Group), first, a.tried)
 	if node == "" {
@@ -236,8 +233,7 @@ func (j *job) second(m *clusterv1.Map, p Part, first string, a attempt) string {
 	return node
 }
 
-// hedgeEnded counts how a hedge ended. A first replica that was overtaken by far is
-// left alone.
+// hedgeEnded counts the outcome of a hedge. If the hedge was much faster, the first replica is avoided for a while.
 func (j *job) hedgeEnded(m *clusterv1.Map, p Part, first, second string, won result, elapsed time.Duration, open bool) {
 	switch {
 	case second == "":

@@ -5,7 +5,7 @@ type Call struct {
 	// Name labels metrics, traces and log lines.
 	Name   string
 	target target
-	// An attempt of a call with once set is never abandoned for another attempt, because what it did would be lost.
+	// If once is set, an attempt is never abandoned for another one, because its result would be lost.
 	once bool
 }
 

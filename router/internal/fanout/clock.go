@@ -15,13 +15,12 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// clockTimeout bounds the question to one node.
+// clockTimeout is the timeout for reading the clock of one node.
 const clockTimeout = time.Second
 
-// Now returns what time it is, from a node with which a majority agrees: the router's
-// own clock is compared with none. Nodes are asked one after the other, those that did
-// not answer lately at the end. The first release tells no time: if all are of it, the
-// router's clock must do.
+// Now returns the current time from a node whose clock agrees with a majority. The router's own clock is not checked against any
+// other. Nodes are tried in turn, recently unresponsive ones last. Nodes of the first release do not report a time; if no responding
+// node does, Now falls back to the router's clock.
 func (f *Fanout) Now(ctx context.Context, budget time.Duration) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
@@ -59,7 +58,7 @@ func (f *Fanout) Now(ctx context.Context, budget time.Duration) (time.Time, erro
 	return time.Now(), nil
 }
 
-// clockOf asks a node for its time; nil for one that tells none.
+// clockOf returns a node's clock reading, or nil if the node does not report one.
 func (f *Fanout) clockOf(ctx context.Context, m *clusterv1.Map, node *clusterv1.Node) (*nodev1.WallClock, error) {
 	client, err := nodeclient.Of(f.nodes, m, node)
 	if err != nil {

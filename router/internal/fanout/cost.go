@@ -17,22 +17,21 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// Groups that an explanation lists: it travels in a trailer, and connections
-// bound those.
+// explainedGroups limits a query explanation to the slowest groups. The explanation is sent in a gRPC trailer, whose size is limited.
 const explainedGroups = 200
 
-// Cost adds up what one request cost. Methods of a nil one do nothing.
+// Cost accumulates the cost of one request. Requests that are not measured pass a nil *Cost.
 type Cost struct {
 	start time.Time
 
 	mu       sync.Mutex
 	retries  uint32
 	reroutes uint32
-	rounds   uint32 // without the first
+	rounds   uint32 // read rounds after the first
 	groups   map[uint64]*groupCost
 }
 
-// groupCost is one group's share.
+// groupCost is the cost of a request in one group.
 type groupCost struct {
 	node     string
 	calls    uint32
@@ -41,12 +40,12 @@ type groupCost struct {
 	cost     nodev1.QueryCost
 }
 
-// NewCost begins to count.
+// NewCost starts measuring a request.
 func NewCost() *Cost {
 	return &Cost{start: time.Now(), groups: map[uint64]*groupCost{}}
 }
 
-// called counts a call to a node that ended.
+// called counts a finished call to a node.
 func (c *Cost) called(group uint64, node string, elapsed time.Duration) {
 	if c == nil {
 		return
@@ -63,7 +62,7 @@ func (c *Cost) called(group uint64, node string, elapsed time.Duration) {
 	g.elapsed += elapsed
 }
 
-// Answered adds what a group says its answer cost.
+// Answered adds the cost that a group reported with its response.
 func (c *Cost) Answered(group uint64, cost *nodev1.QueryCost) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +75,7 @@ func (c *Cost) Answered(group uint64, cost *nodev1.QueryCost) {
 	g.cost.Add(cost)
 }
 
-// judged counts what the router does about a call's outcome.
+// judged counts a retry or a reroute, depending on the action.
 func (c *Cost) judged(a action) {
 	if c == nil {
 		return
@@ -101,7 +100,7 @@ func (c *Cost) Again() {
 	c.rounds++
 }
 
-// Explain sums up. The request must have ended.
+// Explain returns the totals and the cost in each group. Call it only after the request has finished.
 func (c *Cost) Explain() *adminv1.QueryExplanation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,7 +128,7 @@ func (c *Cost) Explain() *adminv1.QueryExplanation {
 // tracerName names this package in spans.
 const tracerName = "github.com/skerrydb/skerry/router"
 
-// tracing makes spans. Its zero value makes none and costs nothing.
+// tracing creates trace spans. Its zero value creates none and has no overhead.
 type tracing struct{ tracer trace.Tracer }
 
 func newTracing(provider trace.TracerProvider) tracing {
@@ -139,7 +138,7 @@ func newTracing(provider trace.TracerProvider) tracing {
 	return tracing{provider.Tracer(tracerName)}
 }
 
-// call begins the span of a call to a node.
+// call starts the span of a call to a node.
 func (t tracing) call(ctx context.Context, name string, group uint64, node string) (context.Context, trace.Span) {
 	if t.tracer == nil {
 		return ctx, noop.Span{}
@@ -148,7 +147,7 @@ func (t tracing) call(ctx context.Context, name string, group uint64, node strin
 		attribute.Int64("skerry.group", int64(group)), attribute.String("skerry.node", node)))
 }
 
-// endCall ends it, with the router's reading of the outcome.
+// endCall ends the span of a call, and records how the router classified its error.
 func (t tracing) endCall(span trace.Span, err error) {
 	if t.tracer == nil {
 		return

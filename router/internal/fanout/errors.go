@@ -15,29 +15,29 @@ import (
 	"github.com/skerrydb/skerry/router/internal/rangemap"
 )
 
-// action is what an error of a node asks the router to do.
+// action is the router's reaction to a node's response or error.
 type action int
 
 const (
-	// The answer is there.
+	// accept uses the response.
 	accept action = iota
-	// Learn the hints and send the span again to whom the map names now.
+	// reroute corrects the range map with the group's hints, and resends the call to the new owner.
 	reroute
-	// Same group, same replica, after a pause.
+	// repeat retries on the same replica after a backoff.
 	repeat
-	// Same group, next replica, after a pause.
+	// elsewhere retries on another replica of the same group after a backoff.
 	elsewhere
-	// Same group after a longer pause; reads ask the other replicas at once, and then give up.
+	// relieve retries after a longer backoff, because the replica is overloaded. Reads instead try the other replicas at once, and then fail.
 	relieve
-	// No retry helps.
+	// surface returns the error to the client, because retrying cannot help.
 	surface
 )
 
-// verdict is the reading of one node's answer. The reason in the detail counts;
-// the code only if there is none; the text never.
+// verdict classifies a node's response. The reason in the RouteError detail decides, or the gRPC code if there is no detail. The error
+// text is never used.
 type verdict struct {
 	action action
-	// Label of the metric.
+	// outcome is the label value in skerry_router_attempts_total.
 	outcome string
 	hints   []*clusterv1.Range
 }
@@ -66,7 +66,7 @@ func judge(err error) verdict {
 		case clusterv1.RouteError_REASON_OVERLOADED:
 			return verdict{action: relieve, outcome: "overloaded"}
 		case clusterv1.RouteError_REASON_AMBIGUOUS:
-			// A replica that is cut off from its group stays ambiguous.
+			// Try another replica, because one that is cut off from its group would keep returning this error.
 			return verdict{action: elsewhere, outcome: "ambiguous"}
 		}
 	}
@@ -96,7 +96,7 @@ func RouteError(s *status.Status) *clusterv1.RouteError {
 	return nil
 }
 
-// lateError ends an attempt, not the request: the replica may hang.
+// lateError means that one attempt timed out, perhaps because the replica hangs. The request continues on another replica.
 type lateError struct {
 	node  string
 	after time.Duration
@@ -106,43 +106,41 @@ func (e *lateError) Error() string {
 	return fmt.Sprintf("node %s did not answer within %v", e.node, e.after.Round(time.Millisecond))
 }
 
-// GRPCStatus is what the caller sees if nobody else answers, either.
+// GRPCStatus returns the status that the caller gets if no other replica responds either.
 func (e *lateError) GRPCStatus() *status.Status {
 	return status.New(codes.DeadlineExceeded, e.Error())
 }
 
-// overloadError ends a read that no replica has room for.
+// overloadError fails a read that every replica has refused because of overload.
 type overloadError struct{ cause error }
 
 func (e *overloadError) Error() string { return nodeclient.AsStatus(e.cause).Message() }
 func (e *overloadError) Unwrap() error { return e.cause }
 
-// Overloaded makes an error of what says that nobody has room.
+// Overloaded marks an error as caused by overload. Clients see it as UNAVAILABLE.
 func Overloaded(cause error) error { return &overloadError{cause} }
 
-// IsOverload tells whether nobody had room for an answer.
+// IsOverload reports whether a request failed because of overload.
 func IsOverload(err error) bool {
 	overload := (*overloadError)(nil)
 	return errors.As(err, &overload)
 }
 
-// GRPCStatus has the one code that clients repeat and everybody understands.
+// GRPCStatus returns UNAVAILABLE, which all clients understand and retry.
 func (e *overloadError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
 
-// spentError ends a request that may be repeated: its time is over. It wraps
-// what the last attempt said.
+// spentError means that a request ran out of time or attempts, and that the client may retry it. It wraps the last attempt's error.
 type spentError struct{ cause error }
 
-// Spent makes an error of what would have been tried again.
+// Spent marks a retryable error as final, because the request has run out of time or attempts.
 func Spent(cause error) error { return &spentError{cause} }
 
 func (e *spentError) Error() string { return e.cause.Error() }
 func (e *spentError) Unwrap() error { return e.cause }
 
-// edge makes the error that a client sees. Clients retry every code but
-// INVALID_ARGUMENT up to 50 times, follow a leader hint in a detail, and know
-// nothing of ABORTED; so the only codes are INVALID_ARGUMENT, UNAVAILABLE,
-// INTERNAL, CANCELLED and DEADLINE_EXCEEDED, without details.
+// edge converts an error into the one that the client gets. Pyroscope's clients retry every code except INVALID_ARGUMENT up to 50
+// times, follow leader hints in error details, and do not handle ABORTED. So edge drops all details, and returns only
+// INVALID_ARGUMENT, UNAVAILABLE, INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
 func (f *Fanout) edge(caller, inner context.Context, name string, err error) error {
 	var spent *spentError
 	s := nodeclient.AsStatus(err)
@@ -160,9 +158,9 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 	return status.Error(codes.Internal, s.Message())
 }
 
-// Ended tells whose time is over. A node sees a deadline a little earlier than
-// the router's timers do; so it is not asked whether the caller's deadline has
-// passed, but whether it is the one that counts.
+// Ended returns the error for a request that ran out of time: the caller's context error if the caller's deadline was the limit, and
+// UNAVAILABLE if the router's own timeout was. A node may notice a deadline slightly before the router's timer fires, so Ended checks
+// which deadline is earlier rather than which has passed.
 func (f *Fanout) Ended(caller, inner context.Context, name string, err error) error {
 	if caller.Err() != nil {
 		return status.FromContextError(caller.Err()).Err()

@@ -1,5 +1,5 @@
-// Package fanout asks the groups that own what a request touches, in parallel: it finds the
-// groups, chooses healthy replicas, and retries what may be retried.
+// Package fanout calls the groups that own the data of a request, in parallel. It finds the groups, chooses healthy replicas, and
+// retries where that is safe.
 //
 //	spans of the hash space ─► groups ─► each: replica ─► attempt, perhaps hedged ─► answer
 //	                             ▲                 ▲              │
@@ -27,11 +27,11 @@ import (
 	"github.com/skerrydb/skerry/router/internal/tasks"
 )
 
-// After so many corrections in a row a span is no longer sent again at once:
-// groups that contradict each other must not keep a router spinning.
+// immediateReroutes is how many times in a row a call is rerouted without a backoff. The limit keeps groups that contradict each other
+// from sending the router into a busy loop.
 const immediateReroutes = 3
 
-// How long other replicas are asked after one refused a read since it is overloaded.
+// overloadPatience is how long a read keeps trying other replicas after one refused it because of overload.
 const overloadPatience = 500 * time.Millisecond
 
 // Span is a part of the hash space that a request touches.
@@ -41,41 +41,40 @@ type Span struct {
 	Lo, Hi uint64
 }
 
-// AllStreams is read by every query: segments hold data of any tenant.
+// AllStreams returns the span of all streams. Every query reads it, because a segment may hold data of any tenant.
 func AllStreams() Span { return Span{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM} }
 
-// AllTenants holds what is not in segments.
+// AllTenants returns the span of all tenants, which holds all blocks that have left their streams.
 func AllTenants() Span { return Span{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT} }
 
-// TenantSpan holds all shards of a tenant.
+// TenantSpan returns the span that covers all shards of a tenant.
 func TenantSpan(tenant string) Span {
 	lo, hi := clusterv1.TenantSpan(tenant)
 	return Span{clusterv1.Keyspace_KEYSPACE_TENANT, lo, hi}
 }
 
-// PointSpan holds the one point of a (tenant, shard) or of a stream.
+// PointSpan returns the span of a single point: a tenant's shard, or a stream if the tenant is empty.
 func PointSpan(tenant string, shard uint32) Span {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	return Span{keyspace, point, point + 1}
 }
 
-// Part is what one group owns of the spans.
+// Part is the portion of a request's spans that one group owns.
 type Part struct {
 	Group uint64
 	Refs  []*clusterv1.RangeRef
-	// See Received.
+	// received counts response bytes by zone; see Received.
 	received prometheus.Counter
 }
 
-// Ask sends one call about one part. It runs concurrently with itself, and two
-// replicas may be asked about the same part: so it keeps nothing, but returns what
-// takes its answer in, or nil if it does not matter how often it was answered.
+// Ask sends one call for one part. It runs concurrently, and two replicas may get the same part. So it must not store the response
+// itself, but returns a Take that does. It may return a nil Take if duplicate responses do no harm.
 type Ask func(ctx context.Context, node nodev1.NodeServiceClient, p Part) (Take, error)
 
-// Take keeps an answer. It runs concurrently with other parts', once for any point.
+// Take stores a response. It runs once for each point of the hash space, concurrently with the Takes of other parts.
 type Take func() error
 
-// panicText is logged with the call whose code panicked.
+// panicText is the log message for a panic during a call to a node.
 const panicText = "panic in a fan-out"
 
 // Fanout sends requests to the groups that own spans.
@@ -87,13 +86,13 @@ type Fanout struct {
 	tracing    tracing
 	hedges     *hedges
 	giveUps    giveUps
-	limit      int // calls of a request at a time
+	limit      int // limit of concurrent node calls for one request
 	log        *zap.Logger
 	metrics    *fanoutMetrics
 }
 
-// New makes one whose requests call so many nodes at a time, and read in a zone unless that is empty. The tracer may
-// be nil.
+// New returns a Fanout that makes at most limit concurrent calls for each request. Reads prefer replicas in the zone, unless it is
+// empty. The tracer may be nil.
 func New(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Group, limit int, zone string, tracer trace.TracerProvider, log *zap.Logger) *Fanout {
 	return &Fanout{
 		Source: source, nodes: nodes, replicas: newReplicas(source, nodes, background, zone, log), background: background,
@@ -101,15 +100,14 @@ func New(source *rangemap.Source, nodes nodeclient.Nodes, background *tasks.Grou
 	}
 }
 
-// Run asks the owner of every point of the spans, each exactly once with
-// success, or returns a public error (see edge). The budget bounds all of it.
+// Run gets exactly one successful response for every point of the spans from its owner, or returns an error for the client (see edge).
+// The budget is the timeout of the whole request.
 func (f *Fanout) Run(ctx context.Context, call Call, budget time.Duration, spans []Span, ask Ask) error {
 	return f.Rounds(ctx, call, budget, spans, nil, func() ([]Span, error) { return nil, nil }, ask)
 }
 
-// Rounds is Run, and then again, within the same budget, with the spans that next
-// returns, until it returns none. No answer of a round is taken in after its end.
-// The calls are added to the cost, which may be nil.
+// Rounds is like Run, but then repeats with the spans that next returns, until next returns none. All rounds share the budget. No
+// response is stored after its round has ended. The calls are added to cost, which may be nil.
 func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, spans []Span, cost *Cost, next func() ([]Span, error), ask Ask) error {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
@@ -126,9 +124,8 @@ func (f *Fanout) Rounds(ctx context.Context, call Call, budget time.Duration, sp
 	return nil
 }
 
-// RunEach is Run for requests whose parts stand for themselves: a failure of one
-// part does not end the others, and is handed to lost with the spans that stay
-// unanswered. lost may be called concurrently.
+// RunEach is like Run for requests whose parts are independent. A failed part does not cancel the others. Instead, lost is called with
+// its spans and error, possibly concurrently.
 func (f *Fanout) RunEach(ctx context.Context, call Call, spans []Span, ask Ask, lost func([]Span, error)) {
 	if len(spans) == 0 {
 		return
@@ -139,20 +136,19 @@ func (f *Fanout) RunEach(ctx context.Context, call Call, spans []Span, ask Ask, 
 	}
 }
 
-// job is one request under way.
+// job is one request in progress.
 type job struct {
 	*Fanout
 	call  Call
 	ask   Ask
 	cost  *Cost
-	lost  func([]Span, error) // see RunEach; nil if one failure fails all
-	slots chan struct{}       // held during a call
-	first time.Duration       // bound of the first attempts; 0 for none
+	lost  func([]Span, error) // see RunEach; nil if one failed part fails the request
+	slots chan struct{}       // semaphore for concurrent node calls
+	first time.Duration       // timeout of the first attempt; 0 for none
 }
 
-// serve gets the spans answered. What lies in one group goes round the loop;
-// what lies in several is divided, and each part has its own loop: so a
-// correction by one group never asks another one again.
+// serve retries until the spans have a response. Spans that belong to several groups are divided, and each part gets its own retry
+// loop. So a reroute by one group never causes another call to the other groups.
 func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) error {
 	failures, reroutes := 0, 0
 	begun := time.Now()
@@ -177,13 +173,13 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			return nil
 		case surface:
 			if nodeclient.AsStatus(err).Code() == codes.DeadlineExceeded {
-				// The replica may hang: let the next request try another.
+				// The replica may hang, so make the next request try another one.
 				j.replicas.failed(m, j.call, p.Group, node, err)
 			}
 			return err
 		case repeat:
 			next.again = node
-			// The range may be on its way to another group: then the map tells soon.
+			// The range may be moving to another group. If so, the map will change soon, and the backoff ends early.
 			news := j.Source.Changed()
 			if !j.moved(spans, p) {
 				err = j.pause(ctx, p, err, func(ctx context.Context) error { return pauses.RetryUnless(ctx, news) })
@@ -196,7 +192,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 				err = j.pause(ctx, p, err, pauses.Overload)
 				break
 			}
-			// Another replica may have room, but whoever asks learns soon that there is none.
+			// Another replica may have capacity. Try each once without a backoff, so that the client gets a refusal quickly.
 			next.tried = append(next.tried, node)
 			if len(next.tried) < len(askable(m.Group(p.Group))) && time.Since(begun) < overloadPatience {
 				continue
@@ -210,8 +206,8 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			}
 			if failures++; failures%max(1, len(askable(m.Group(p.Group)))) == 0 {
 				next.tried = nil
-				// No replica answers: they may have moved. Do not wait for
-				// the map: more likely the group elects a leader.
+				// Every replica has failed, so the replicas may have moved. Refresh the map in the background only, because a leader
+				// election is the more likely cause.
 				j.Source.RefreshSoon()
 			}
 			err = j.pause(ctx, p, err, pauses.Retry)
@@ -224,7 +220,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 					continue
 				}
 			} else {
-				// The group told nothing new: the directory may know.
+				// The group's hints did not change the route, so fetch the directory's map.
 				_ = j.Source.Refresh(ctx)
 				if reroutes <= immediateReroutes && j.moved(spans, p) {
 					continue
@@ -238,7 +234,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 	}
 }
 
-// moved tells whether the map leads elsewhere than to the part that was asked.
+// moved reports whether the current map routes the spans differently from the part that was just sent.
 func (j *job) moved(spans []Span, asked Part) bool {
 	parts := Cover(j.Source.Map(), spans)
 	return len(parts) != 1 || parts[0].Group != asked.Group ||
@@ -254,8 +250,8 @@ func (j *job) pause(ctx context.Context, p Part, cause error, pause func(context
 	return &spentError{fmt.Errorf("group %d: %w", p.Group, cause)}
 }
 
-// divide serves parts at the same time. The first error ends the others and is
-// returned after they have ended; unless parts stand for themselves.
+// divide serves the parts concurrently. The first error cancels the other parts, and is returned once they have ended. Under RunEach,
+// errors go to the lost callback instead.
 func (j *job) divide(ctx context.Context, parts []Part, pauses backoff.Backoff) error {
 	all, ctx := errgroup.WithContext(ctx)
 	for _, p := range parts {
@@ -271,7 +267,7 @@ func (j *job) divide(ctx context.Context, parts []Part, pauses backoff.Backoff) 
 	return all.Wait()
 }
 
-// guarded is serve on a goroutine of our own.
+// guarded calls serve and turns a panic into an error. On a goroutine that the router started, a panic would end the process.
 func (j *job) guarded(ctx context.Context, spans []Span, pauses backoff.Backoff) (err error) {
 	defer j.background.Recover(panicText, j.call.Name, &err)
 	return j.serve(ctx, spans, pauses)
@@ -279,7 +275,7 @@ func (j *job) guarded(ctx context.Context, spans []Span, pauses backoff.Backoff)
 
 // Cover divides spans by owner, in order of the group ids.
 func Cover(m *clusterv1.Map, spans []Span) []Part {
-	if len(spans) == 1 { // as for all adds
+	if len(spans) == 1 { // fast path, taken by every AddBlock
 		if pieces := m.Cover(spans[0].Keyspace, spans[0].Lo, spans[0].Hi); len(pieces) == 1 {
 			return []Part{{Group: pieces[0].GroupID, Refs: []*clusterv1.RangeRef{pieces[0].Ref}}}
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
 )
 
-// Group sends one call to a group as such, whatever it owns: its replicas are
-// asked in turn, once each, as long as another try is allowed after an error; nil allows all.
+// Group sends a call to the group with the given id, regardless of the ranges that it owns. It tries each replica at most once. After
+// an error it continues only if again is nil or returns true.
 func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan struct{}, again func(error) bool, ask Ask) (err error) {
 	defer f.background.Recover(panicText, call.Name, &err)
 	j := &job{Fanout: f, call: call, ask: ask, slots: slots}
@@ -44,11 +44,11 @@ func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan str
 	}
 }
 
-// directoryBound bounds the first attempt of calls to the directory; see job.bound.
+// directoryBound is the timeout of the first attempt of a call to the directory; see job.bound.
 const directoryBound = 2 * time.Second
 
-// Directory has the directory's leader answer a call, or returns an error for an
-// operator. The calls must be idempotent.
+// Directory sends a call to the directory's leader, with retries, so the call must be idempotent. A refusal keeps its code and text,
+// because the error is for an operator.
 func (f *Fanout) Directory(ctx context.Context, call Call, budget time.Duration, ask Ask) (err error) {
 	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
@@ -65,7 +65,7 @@ func (f *Fanout) Directory(ctx context.Context, call Call, budget time.Duration,
 	return nil
 }
 
-// lead asks the replicas of a group until its leader has answered.
+// lead tries the replicas of a group until its leader responds.
 func (j *job) lead(ctx context.Context, group uint64) error {
 	var (
 		next   attempt
@@ -109,7 +109,7 @@ func (f *Fanout) Guard(name string, do func() error) (err error) {
 	return do()
 }
 
-// Node makes one call of a node, whatever its groups.
+// Node makes one call to a specific node, without retries.
 func (f *Fanout) Node(ctx context.Context, node *clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) error) error {
 	return f.Guard(name, func() error {
 		client, err := nodeclient.Of(f.nodes, f.Source.Map(), node)

@@ -21,29 +21,29 @@ func towards95th(estimate, took time.Duration) time.Duration {
 }
 
 const (
-	// A second replica is asked no sooner and no later than that.
+	// hedgeSoonest and hedgeLatest bound the delay before a read is hedged.
 	hedgeSoonest = 50 * time.Millisecond
 	hedgeLatest  = 2 * time.Second
-	// Without experience.
+	// hedgeFirst is the delay before any latency has been measured.
 	hedgeFirst = 200 * time.Millisecond
-	// Second calls per first call, on average, and how many may come at once: all
-	// of them slow at the same time means load, which more calls would add to.
+	// hedgeShare is the average number of hedges allowed per call, and hedgeBurst the size of the token bucket. If all calls are slow
+	// at once, the cause is load, and more hedges would add to it.
 	hedgeShare = 0.05
 	hedgeBurst = 20
 )
 
-// hedges knows how long calls usually take, and how many more may be made.
+// hedges tracks the latency of reads and rate-limits hedged calls.
 type hedges struct {
 	mu     sync.Mutex
 	tokens float64
-	usual  map[string]time.Duration // by call: what 19 of 20 stay below
+	usual  map[string]time.Duration // estimated 95th percentile, by call name
 }
 
 func newHedges() *hedges {
 	return &hedges{tokens: hedgeBurst, usual: map[string]time.Duration{}}
 }
 
-// delay counts a call and returns after which time it is slow.
+// delay adds a call's share of tokens, and returns how long to wait before hedging the call.
 func (h *hedges) delay(call string) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -55,14 +55,14 @@ func (h *hedges) delay(call string) time.Duration {
 	return max(hedgeSoonest, min(usual*3/2, hedgeLatest))
 }
 
-// took learns from a call that was answered.
+// took updates the latency estimate with a successful call.
 func (h *hedges) took(call string, d time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.usual[call] = towards95th(h.usual[call], d)
 }
 
-// allow spends a token.
+// allow takes a token, and reports false if there is none.
 func (h *hedges) allow() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -74,18 +74,18 @@ func (h *hedges) allow() bool {
 }
 
 const (
-	// Writes given up per write, on average, and how many may be at once: what is
-	// under way to a leader in the moment in which it hangs.
+	// giveUpShare is the average fraction of writes that may be abandoned and retried. giveUpBurst allows for all writes that are in
+	// flight when a leader starts to hang.
 	giveUpShare = 0.05
 	giveUpBurst = 256
 )
 
-// giveUps decides when a write is given up and proposed again. That helps if the leader hangs. If the leader is only
-// busy, it adds to its work.
+// giveUps decides when a write attempt is abandoned and proposed again. That helps if the leader hangs, but adds to its load if it is
+// only busy.
 type giveUps struct {
 	mu    sync.Mutex
 	spent float64
-	// The 95th percentile of the writes that succeeded.
+	// usual is the estimated 95th percentile of the latency of successful writes.
 	usual map[groupCall]time.Duration
 }
 
@@ -94,8 +94,8 @@ type groupCall struct {
 	call  string
 }
 
-// after counts a write and returns how long its attempt may take: the given time, or twice what such writes normally
-// take in the group. It returns 0 if the write must not be given up.
+// after counts a write and returns the timeout of its attempt: twice the group's 95th percentile, but no less than least. It returns
+// 0, for no timeout, if too many writes have been abandoned recently.
 func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -106,7 +106,7 @@ func (g *giveUps) after(write groupCall, least time.Duration) time.Duration {
 	return max(least, 2*g.usual[write])
 }
 
-// took learns from a write that succeeded.
+// took updates the latency estimate with a successful write.
 func (g *giveUps) took(write groupCall, d time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

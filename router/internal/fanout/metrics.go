@@ -32,11 +32,11 @@ func newFanoutMetrics() *fanoutMetrics {
 	}
 }
 
-// Collectors are those of all calls to nodes.
+// Collectors returns the metrics of calls to nodes.
 func (f *Fanout) Collectors() []prometheus.Collector {
 	m := f.metrics
 	return []prometheus.Collector{m.attempts, m.spent, m.overloaded, m.hedges, m.received, f.replicas.suspects}
 }
 
-// CountOverload counts a question that was refused since nobody has room for its answer.
+// CountOverload counts a query that was refused because of overload.
 func (f *Fanout) CountOverload(name string) { f.metrics.overloaded.WithLabelValues(name).Inc() }

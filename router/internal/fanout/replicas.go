@@ -21,25 +21,22 @@ import (
 )
 
 const (
-	// restTime is how long a replica that failed is left alone, as long as others
-	// are there. Then the next request finds out.
+	// restTime is how long a failed replica is avoided, provided that the group has others. After that, requests try it again.
 	restTime = time.Second
-	// Between two looks at a node that did not answer, and how long one may take.
+	// suspectPace is the interval and the timeout of health probes to an unresponsive node.
 	suspectPace = time.Second
-	// Knowledge of leaders is looked up again after that time, and while there is
-	// none.
+	// A group's leader is looked up again after leaderAge, or after leaderRetry while no leader is known.
 	leaderAge   = 10 * time.Second
 	leaderRetry = 250 * time.Millisecond
-	// Nobody waits for the look-up; this bounds it.
+	// leaderTimeout is the timeout of a leader lookup, which runs in the background.
 	leaderTimeout = 2 * time.Second
 )
 
-// replicas knows how healthy the replicas of groups are, and chooses whom to ask. Any
-// replica serves any call: of two that are picked at random the one with fewer calls under
-// way is asked, so that a slow node gets less and no node all. Writes go to the leader, as
-// far as some node said lately who that is: replicas forward them, but those that come to
-// it directly save a hop and share more entries. Polls need it. Reads stay in the router's zone,
-// if it has one: see near.
+// replicas tracks the health of replicas and chooses which one gets a call.
+//
+// By default it picks two replicas at random and takes the one with fewer calls in flight, so a slow node gets fewer calls. Writes go
+// to the leader if it is known. Followers would forward them, but direct writes save a hop and batch better. Compaction polls must go
+// to the leader. Reads prefer the router's zone; see near.
 type replicas struct {
 	source     *rangemap.Source
 	nodes      nodeclient.Nodes
@@ -51,25 +48,25 @@ type replicas struct {
 	mu      sync.Mutex
 	hosts   map[string]*host // by node id
 	leaders map[uint64]leader
-	// Until when a replica is left alone.
+	// rests holds the time until which each failed replica is avoided.
 	rests map[rested]time.Time
 	turns int64
-	// Of groups, and whether a replica was behind when it was asked last.
+	// fronts holds each group's applied index, and behind whether a replica lagged at its last status call.
 	fronts map[uint64]front
 	behind map[rested]bool
 }
 
-// host is what is known of a node, whatever its groups.
+// host is the router's view of one node, across all its groups.
 type host struct {
-	calls atomic.Int64 // under way
-	// It did not answer, and was not heard of since.
+	calls atomic.Int64 // calls in flight
+	// suspect is set from a call that the node did not respond to until a successful probe.
 	suspect bool
-	// It is being asked for its replicas, and when it was last.
+	// asked is set while a GroupStatus call to the node is in flight. askedAt is when the last one started.
 	asked   bool
 	askedAt time.Time
 }
 
-// rested is a node's replica of a group.
+// rested identifies one replica by its group and node.
 type rested struct {
 	group uint64
 	node  string
@@ -77,7 +74,7 @@ type rested struct {
 
 type leader struct {
 	node  string // empty if unknown
-	term  uint64 // of the last one that was looked up
+	term  uint64 // Raft term from the last lookup
 	asked time.Time
 }
 
@@ -92,8 +89,8 @@ func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *ta
 	}
 }
 
-// askable returns the replicas that are asked: voters. A learner may be far behind
-// and holds reads up until it has caught up, one that leaves may be gone already.
+// askable returns the replicas that may get calls: the voters, or all replicas if there are none. A learner may lag far behind and
+// would delay reads, and a leaving replica may already be gone.
 func askable(group *clusterv1.Group) []*clusterv1.Replica {
 	if voters := group.Voters(); len(voters) > 0 {
 		return voters
@@ -101,9 +98,9 @@ func askable(group *clusterv1.Group) []*clusterv1.Replica {
 	return group.GetReplicas()
 }
 
-// choose returns the node to ask: the one to ask again if it has a replica, the leader if
-// that is known and the call needs it, else one that was not tried; ok is false if the group
-// has no replica.
+// choose returns the node for the next attempt. In order of preference, that is the node that the attempt wants to call again, the
+// known leader for a write, a replica in the router's zone for a read, and any untried replica. ok is false if the group has no
+// replica.
 func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call Call, a attempt) (node string, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,7 +120,7 @@ func (r *replicas) choose(m *clusterv1.Map, group *clusterv1.Group, call Call, a
 	return r.pick(group, a.tried)
 }
 
-// another returns a healthy replica to ask beside the first, or none.
+// another returns a healthy replica other than first for a hedge, or "" if there is none.
 func (r *replicas) another(group *clusterv1.Group, first string, tried []string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -134,21 +131,21 @@ func (r *replicas) another(group *clusterv1.Group, first string, tried []string)
 	return node
 }
 
-// underWay counts the calls to a node.
+// underWay returns the counter of calls in flight to a node.
 func (r *replicas) underWay(node string) *atomic.Int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return &r.host(node).calls
 }
 
-// suspected tells whether a node did not answer, and was not heard of since.
+// suspected reports whether a node has stopped responding.
 func (r *replicas) suspected(node string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.host(node).suspect
 }
 
-// answered learns from an answer that only a leader can give.
+// answered records the node as the group's leader if only a leader can serve the call.
 func (r *replicas) answered(call Call, group uint64, node string) {
 	if call.leaderOnly() {
 		r.mu.Lock()
@@ -157,9 +154,8 @@ func (r *replicas) answered(call Call, group uint64, node string) {
 	}
 }
 
-// failed learns from a failure: the replica is left alone for a while, and so is
-// the whole node if it does not answer anything. A leader that failed is asked for again
-// at once.
+// failed records a failed call. The replica is avoided for a while, and so is the whole node if the error has no RouteError detail. If
+// the replica was the known leader, the next call looks the leader up again.
 func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string, err error) {
 	if node == "" {
 		return
@@ -177,7 +173,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 			}
 		}
 		if call.toLeader() {
-			return // a follower in good health
+			return // the node is a healthy follower, so do not avoid it
 		}
 	}
 	r.rest(group, node)
@@ -186,7 +182,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 	}
 }
 
-// overtaken is told of a replica that was slower by far than another one.
+// overtaken records that a replica was much slower than the hedge sent to another one.
 func (r *replicas) overtaken(m *clusterv1.Map, group uint64, node string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -205,18 +201,18 @@ func (r *replicas) host(node string) *host {
 	return h
 }
 
-// awake tells whether nothing is known against a replica.
+// awake reports whether a replica is usable: it has not failed recently, and its node is not suspect.
 func (r *replicas) awake(group uint64, node string) bool {
 	return !r.host(node).suspect && !r.rests[rested{group, node}].After(time.Now())
 }
 
-// rest leaves a replica alone for a while.
+// rest makes the router avoid a replica for restTime.
 func (r *replicas) rest(group uint64, node string) {
-	r.turns++ // tells apart what came at the same time
+	r.turns++ // breaks ties between failures at the same instant
 	r.rests[rested{group, node}] = time.Now().Add(restTime + time.Duration(r.turns))
 }
 
-// pick returns a node that was not tried, is not suspect and does not rest.
+// pick chooses a replica. It prefers those that are untried, not suspect, and have not failed recently.
 func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok bool) {
 	members := askable(group)
 	if len(members) == 0 {
@@ -230,7 +226,7 @@ func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok
 		}
 	}
 	if len(fresh) == 0 {
-		// Whoever tried all of them begins again.
+		// The request has tried every replica, so it starts over with a random one.
 		return members[rand.IntN(len(members))].GetNodeId(), true
 	}
 	id := group.GetGroupId()
@@ -241,7 +237,7 @@ func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok
 		}
 	}
 	if len(awake) == 0 {
-		// All rest: one that lives, and of these the one that has rested longest.
+		// No candidate is healthy. Prefer a node that is not suspect, and then the replica that failed longest ago.
 		return slices.MinFunc(fresh, func(a, b string) int {
 			if sa, sb := r.host(a).suspect, r.host(b).suspect; sa != sb {
 				if sa {
@@ -259,8 +255,8 @@ func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok
 	return a, true
 }
 
-// leader returns the node that leads a group, empty if unknown. If it is unknown, does not
-// answer, or is long known, two replicas are asked for the next time.
+// leader returns the node that leads a group, or "" if that is unknown. If the leader is unknown or unhealthy, or the information is
+// old, two replicas are asked in the background for the benefit of later calls.
 func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	id := group.GetGroupId()
 	if len(group.GetReplicas()) < 2 {
@@ -268,7 +264,7 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	}
 	known, age := r.leaders[id], leaderAge
 	node := known.node
-	// A node whose replica has left answers NOT_OWNER, which is no failure that would make the router forget it.
+	// Check that the node still has a replica. If not, it returns NOT_OWNER, and that error does not clear the cached leader.
 	member := slices.ContainsFunc(group.GetReplicas(), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == node })
 	if !member || !r.awake(id, node) {
 		node = ""
@@ -287,22 +283,21 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	return node
 }
 
-// learn has a node asked for its replicas, unless it is being asked.
+// learn starts a background GroupStatus call to a node, unless one is in flight.
 func (r *replicas) learn(m *clusterv1.Map, node string) {
 	if h := r.host(node); !h.asked {
 		h.askedAt, h.asked = time.Now(), r.background.Start(func(ctx context.Context) { r.learnLeaders(ctx, m, node) })
 	}
 }
 
-// leads is told of a leader, by itself or by another replica.
+// leads records the leader of a group, as reported by the leader itself or by another replica.
 func (r *replicas) leads(group uint64, node string) {
 	r.leaders[group] = leader{node, r.leaders[group].term, time.Now()}
 }
 
-// suspect leaves a node alone that did not answer a call, for all groups, until
-// it says that it lives. One that lives is asked again within milliseconds: then
-// it was its group that hangs. So a node that stopped costs each request in
-// flight one attempt, and later ones nothing, however many groups it has.
+// suspect makes all groups avoid an unresponsive node until it responds to a probe. The first probe is sent at once, so a live node
+// with one hanging group is back within milliseconds. A stopped node costs each request in flight one attempt, and later requests
+// nothing, however many groups it has.
 func (r *replicas) suspect(m *clusterv1.Map, node string) {
 	h := r.host(node)
 	if h.suspect {
@@ -318,20 +313,20 @@ func (r *replicas) suspect(m *clusterv1.Map, node string) {
 			h.suspect = false
 		}()
 		for r.dead(ctx, m, node) && backoff.Wait(ctx, backoff.Pace{First: suspectPace, Last: suspectPace}.Nth(1)) == nil {
-			// Its address may have changed, or it is gone.
+			// Reload the map, because the node may have a new address or may have been removed.
 			if m = r.source.Map(); m.Node(node) == nil || m.Node(node).GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
 				return
 			}
 			if m.Node(node).Gone() {
-				uncount() // it may have replicas still, but nobody expects an answer
+				uncount() // the node may still have replicas, but it is not expected to respond
 			}
 		}
 	})
 }
 
-// The methods below ask nodes, without the lock.
+// The methods below call nodes, so the caller must not hold the lock.
 
-// dead asks a node for a sign of life.
+// dead probes a node with Hello, and reports whether the probe failed.
 func (r *replicas) dead(ctx context.Context, m *clusterv1.Map, node string) bool {
 	err := r.ask(ctx, m, node, suspectPace, panicText, "Hello", func(ctx context.Context, client nodev1.NodeServiceClient) error {
 		_, err := client.Hello(ctx, &nodev1.HelloRequest{})
@@ -345,11 +340,10 @@ func (r *replicas) dead(ctx context.Context, m *clusterv1.Map, node string) bool
 	return true
 }
 
-// learnLeaders asks one node about all groups that it has. Of two leaders the one with
-// the higher term is believed.
+// learnLeaders updates the leaders of all groups on one node from its GroupStatus. If reports conflict, the higher term wins.
 func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node string) {
 	var answer *nodev1.GroupStatusResponse
-	// Who does not answer says nothing.
+	// The error can be ignored: a failed call leaves the response nil, and the loop below does nothing.
 	_ = r.ask(ctx, m, node, leaderTimeout, "panic while asking for leaders", "GroupStatus", func(ctx context.Context, client nodev1.NodeServiceClient) (err error) {
 		answer, err = client.GroupStatus(ctx, &nodev1.GroupStatusRequest{})
 		return err

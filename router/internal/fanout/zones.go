@@ -10,27 +10,27 @@ import (
 )
 
 const (
-	// While a router with a zone reads, it asks progressNodes nodes in each progressAge how far their replicas are. In a
-	// larger cluster each node is asked less often, or these calls would grow with the square of the nodes.
+	// A router with a zone polls the applied indexes of progressNodes nodes in each progressAge, as long as it serves reads. In a
+	// larger cluster each node is polled less often. Otherwise these calls would grow with the square of the cluster size.
 	progressAge   = time.Second
 	progressNodes = 3
-	// A replica is behind if it has not applied what another one had that long before.
+	// A replica is behind if it has not applied an entry that another replica had applied behindAfter earlier.
 	behindAfter = progressAge / 2
-	// A node with so many more calls under way than one in another zone has enough to do.
+	// Reads spill over to another zone when the local node has spillCalls more calls in flight than a node there.
 	spillCalls = 16
 )
 
-// front is how far a group's log was applied, by any replica.
+// front tracks the highest log index that any replica of a group has applied.
 type front struct {
-	// Long enough ago that all should have it.
+	// due is an index that was seen long enough ago that every replica should have applied it.
 	due uint64
-	// What is due next, and when that was the newest.
+	// next will replace due. It was the highest known index at the time at.
 	next   uint64
 	at     time.Time
 	newest uint64
 }
 
-// applied learns how far a replica was, of which a node was asked at some time. It requires the lock.
+// applied records a replica's applied index from a status call, and decides whether the replica lags. The caller holds the lock.
 func (r *replicas) applied(node string, replica *nodev1.GroupReplica, asked, answered time.Time) {
 	id := replica.GetGroupId()
 	f := r.fronts[id]
@@ -41,8 +41,8 @@ func (r *replicas) applied(node string, replica *nodev1.GroupReplica, asked, ans
 	r.behind[rested{id, node}] = replica.GetAppliedIndex() < f.due || replica.GetLeaderReplicaId() == 0
 }
 
-// near returns the replica to read from in the router's zone. If there is none that is healthy, has caught up and has
-// time, it returns the least busy one elsewhere, or none. It requires the lock.
+// near chooses a replica for a read. It prefers one in the router's zone that is healthy, caught up and not too busy, and otherwise
+// takes the least busy one elsewhere. It returns "" if it has no preference. The caller holds the lock.
 func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string) string {
 	members, now := askable(group), time.Now()
 	own := func(replica *clusterv1.Replica) bool { return m.Node(replica.GetNodeId()).GetZone() == r.zone }
@@ -56,7 +56,7 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 		node := replica.GetNodeId()
 		h := r.host(node)
 		behind := r.behind[rested{group.GetGroupId(), node}]
-		// A replica in the router's own zone is to be used again as soon as it has caught up.
+		// Poll a lagging replica in the router's zone more often, so that it is used again as soon as it has caught up.
 		if since := now.Sub(h.askedAt); since >= age || behind && own(replica) && since >= progressAge {
 			r.learn(m, node)
 		}
@@ -71,7 +71,7 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 	return best
 }
 
-// Received counts the bytes of an answer with data, for the zone that it came from, and returns them.
+// Received adds the size of a response to the metric for the zone that it came from, and returns the size.
 func (p Part) Received(bytes int) int {
 	if p.received != nil {
 		p.received.Add(float64(bytes))

@@ -18,8 +18,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Blocks are the blocks of a query, a sorted list for each part. Each point
-// is in the lists as it was read last.
+// Blocks collects the blocks of a query, as one sorted list for each response. For each point of the hash space it holds only the
+// blocks of the latest read.
 type Blocks struct {
 	size *Size
 
@@ -28,10 +28,10 @@ type Blocks struct {
 	marks watermarks
 }
 
-// NewBlocks is empty.
+// NewBlocks returns an empty collection whose bytes count towards size.
 func NewBlocks(size *Size) *Blocks { return &Blocks{size: size} }
 
-// Add takes in a sorted answer.
+// Add stores one group's response, whose blocks must be sorted.
 func (f *Blocks) Add(answer *nodev1.QueryBlocksResponse) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -60,8 +60,7 @@ func (f *Blocks) drop(which func(*nodev1.EncodedBlock) bool) {
 	}
 }
 
-// placeOf is where a block was read: in the outbox of a stream, or where it
-// belongs.
+// placeOf returns the point at which a block was read: its stream's point if it is in an outbox, and its own point otherwise.
 func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 	if block.GetTransfer() != 0 {
 		return clusterv1.BlockPoint("", block.GetShard())
@@ -69,9 +68,8 @@ func placeOf(block *nodev1.EncodedBlock) (clusterv1.Keyspace, uint64) {
 	return clusterv1.BlockPoint(block.GetTenant(), block.GetShard())
 }
 
-// visible merges the lists, without the blocks of transfers that were accepted
-// before the tenant was read: its list has them, or what became of them. Nothing
-// may be stale.
+// visible merges the lists. It omits outbox blocks whose transfer the tenant's group had already accepted, because that group's
+// response holds the same data. The caller must have reread all stale points.
 func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 	waiting := func(block *nodev1.EncodedBlock) bool { return block.GetTransfer() != 0 }
 	if slices.ContainsFunc(f.lists, func(list []*nodev1.EncodedBlock) bool { return slices.ContainsFunc(list, waiting) }) {
@@ -95,7 +93,7 @@ func (f *Blocks) visible() ([]*nodev1.EncodedBlock, error) {
 	return mergeBlocks(f.lists), nil
 }
 
-// Answer is an encoded metastore.v1.QueryMetadataResponse.
+// Answer returns the blocks as an encoded metastore.v1.QueryMetadataResponse.
 func (f *Blocks) Answer() ([]byte, error) {
 	merged, err := f.visible()
 	if err != nil {
@@ -121,7 +119,7 @@ func encodedSizes(blocks []*nodev1.EncodedBlock) int {
 	return total
 }
 
-// CompareBlocks is the order of answers: tenant, "" first, then shard, then id.
+// CompareBlocks defines the order of blocks in responses: by tenant (the empty tenant first), then shard, then id.
 func CompareBlocks(a, b *nodev1.EncodedBlock) int {
 	return cmp.Or(
 		strings.Compare(a.GetTenant(), b.GetTenant()),
@@ -171,27 +169,25 @@ func (h *blockHeads) Pop() any {
 	return list
 }
 
-// Blocks pass through undecoded. QueryMetadataResponse and
-// GetBlockMetadataResponse are both `repeated BlockMeta blocks = 1`, and a
-// repeated message is on the wire one record per element: tag, length, bytes.
-// So the encoded blocks, each behind the same tag, are the encoded answer. They
-// are attached as the message's unknown fields, which every encoder, the
-// generated fast path too, appends verbatim. The receiver cannot tell the
-// difference; whoever reads the message in this process sees no blocks.
+// blocksField is the field number of the blocks in both QueryMetadataResponse and GetBlockMetadataResponse.
+//
+// The router does not decode blocks. On the wire, a repeated field is one record (tag, length, bytes) for each element, so the
+// concatenated records are a valid response. They are attached as the message's unknown fields, which every encoder copies verbatim. A
+// gRPC client sees a normal response, but code that reads the message in this process sees no blocks.
 const blocksField = 1
 
-// recordSize is what an encoded block takes in an answer.
+// recordSize returns the size of an encoded block in a response, including its tag and length.
 func recordSize(block []byte) int {
 	return protowire.SizeTag(blocksField) + protowire.SizeBytes(len(block))
 }
 
-// appendRecord appends an encoded block to an encoded answer.
+// appendRecord appends an encoded block to an encoded response.
 func appendRecord(answer, block []byte) []byte {
 	answer = protowire.AppendTag(answer, blocksField, protowire.BytesType)
 	return protowire.AppendBytes(answer, block)
 }
 
-// Attach makes an encoded answer the content of an empty message.
+// Attach makes an empty message encode as the given bytes; see blocksField.
 func Attach(message proto.Message, answer []byte) {
 	message.ProtoReflect().SetUnknown(protoreflect.RawFields(answer))
 }

@@ -11,21 +11,20 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// ByID are blocks of one tenant and shard, by id. They are looked for where
-// they belong, then, if some are missing there, in the outbox of their stream, and
-// if some are missing in both, where they belong: they may have gone there between
-// the two reads. Mostly the first read finds all, and no stream is asked.
+// ByID looks up blocks of one tenant and shard by id, in up to three rounds. It reads the tenant's group first, then the outbox of the
+// stream for any missing blocks, and then the tenant's group again, because blocks may have moved there between the first two reads.
+// Usually the first round finds all blocks.
 type ByID struct {
 	size *Size
-	ids  []string // in the order of the answer
+	ids  []string // in the order of the response
 
 	mu     sync.Mutex
-	places []fanout.Span // to read, in turn, from this round on
+	places []fanout.Span // the spans to read in this round and the following ones
 	rest   []string
 	blocks map[string][]byte
 }
 
-// NewByID looks for the blocks of a list.
+// NewByID prepares a lookup of the blocks in a list.
 func NewByID(list *metastorev1.BlockList, size *Size) *ByID {
 	f := &ByID{size: size, ids: list.GetBlocks(), rest: list.GetBlocks(), blocks: map[string][]byte{}}
 	home, stream := fanout.PointSpan(list.GetTenant(), list.GetShard()), fanout.PointSpan("", list.GetShard())
@@ -35,11 +34,10 @@ func NewByID(list *metastorev1.BlockList, size *Size) *ByID {
 	return f
 }
 
-// First is where the blocks belong.
+// First returns the span of the first round, which is the blocks' own point.
 func (f *ByID) First() []fanout.Span { return f.places[:1] }
 
-// Missing returns the ids to ask for. A call that another one overtook may still
-// want them when the next round has begun.
+// Missing returns the ids that have not been found yet. It takes the lock because the loser of a hedge may call it during the next round.
 func (f *ByID) Missing() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -78,7 +76,7 @@ func (f *ByID) Next() ([]fanout.Span, error) {
 	return f.places[:1], nil
 }
 
-// Answer is an encoded metastore.v1.GetBlockMetadataResponse.
+// Answer returns the blocks as an encoded metastore.v1.GetBlockMetadataResponse.
 func (f *ByID) Answer() []byte {
 	raw := make([]byte, 0, f.size.used.Load())
 	for _, id := range f.ids {
@@ -89,7 +87,7 @@ func (f *ByID) Answer() []byte {
 	return raw
 }
 
-// encodedID reads the id, one of the first fields, of an encoded block.
+// encodedID extracts the id from an encoded block. That is cheap, because the id is one of the first fields.
 func encodedID(block []byte) (string, error) {
 	const idField = 2
 	for rest := block; len(rest) > 0; {

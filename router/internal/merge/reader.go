@@ -1,5 +1,5 @@
-// Package merge puts the answers of groups together, so that each datum is in there once,
-// though it may move between groups while they are read.
+// Package merge combines the responses of groups so that each piece of data appears exactly once, even if it moves between groups
+// during the query.
 package merge
 
 import (
@@ -20,67 +20,66 @@ import (
 )
 
 const (
-	// Reads after the first that make both sides of transfers fit. A second one
-	// takes a transfer that was made and accepted within the time of a read.
+	// maxRereads limits the extra reads that make the source and destination of transfers consistent. A second reread is needed only
+	// if a transfer was issued and accepted during the first.
 	maxRereads = 5
-	// Reads of everything of which two in a row must agree, if asked for.
+	// maxCollects limits the complete reads of a strict query, which needs two consecutive reads with the same result.
 	maxCollects = 5
 )
 
-// Reasons of rounds, as metrics name them.
+// These are the reasons for an extra read round, as metric label values.
 const (
 	tenantsBehind = "tenants_behind"
 	streamsBehind = "streams_behind"
 	strictRound   = "strict"
 )
 
-// Collected is what the parts of a query bring together. No read is under way
-// when its methods are called.
+// Collected accumulates the responses of a query. Its methods are called only between read rounds.
 type Collected interface {
-	// stale tells which points do not fit to the others.
+	// stale returns the points that were read too early to be consistent with the other responses.
 	stale() stale
-	// forget drops what was read of spans: they are read anew.
+	// forget drops the results for the spans, which are about to be read again.
 	forget(spans spanSet)
-	// reset drops all.
+	// reset drops all results.
 	reset()
-	// sum identifies the answer to the client.
+	// sum returns a checksum of the response that the client would get.
 	sum() ([sha256.Size]byte, error)
 }
 
-// Reader reads spans in rounds, until what it collected makes an answer.
+// Reader reads spans in rounds until the responses of all groups are consistent.
 type Reader struct {
 	fanout  *fanout.Fanout
 	log     *zap.Logger
 	metrics *roundMetrics
 }
 
-// NewReader reads by a fan-out.
+// NewReader returns a Reader that calls groups through fanout.
 func NewReader(fanout *fanout.Fanout, log *zap.Logger) *Reader {
 	return &Reader{fanout, log, newRoundMetrics()}
 }
 
-// agreement decides, after each round of reads, what is read once more.
+// agreement decides after each round of a query which spans must be read again.
 type agreement struct {
 	*Reader
 	call   string
 	into   Collected
 	cost   *fanout.Cost
 	strict bool
-	all    []fanout.Span // what a collect reads
+	all    []fanout.Span // the spans of a complete read
 
-	answers  atomic.Int32 // of parts
-	rereads  int          // in this collect
+	answers  atomic.Int32 // number of responses from groups
+	rereads  int          // rereads since the last complete read
 	collects int
-	rounds   int // in all, without the first
+	rounds   int // all rounds after the first
 	last     [sha256.Size]byte
 }
 
-// next returns the spans to read anew; none if the answer is complete.
+// next returns the spans to read again, or none if the result is complete.
 func (a *agreement) next() ([]fanout.Span, error) {
 	if behind := a.into.stale(); len(behind.streams)+len(behind.tenants) > 0 {
 		return a.reread(behind)
 	}
-	// What one part answered at once is a snapshot.
+	// A single response from one group is already a snapshot.
 	if !a.strict || a.answers.Load() == 1 {
 		return nil, nil
 	}
@@ -101,7 +100,7 @@ func (a *agreement) next() ([]fanout.Span, error) {
 	return a.all, nil
 }
 
-// reread reads the side that is behind, and nothing else.
+// reread drops the results of the stale points and returns their spans. Other points are not read again.
 func (a *agreement) reread(behind stale) ([]fanout.Span, error) {
 	if a.rereads == maxRereads {
 		a.log.Warn("streams and tenants do not fit", zap.String("call", a.call), zap.Int("streams_behind", len(behind.streams)), zap.Int("tenants_behind", len(behind.tenants)))
@@ -129,14 +128,14 @@ func (a *agreement) again(reasons ...string) {
 	}
 }
 
-// exhausted ends a query that may be repeated.
+// exhausted returns the retryable error for a query that needed too many rounds.
 func (a *agreement) exhausted(reason, format string, args ...any) error {
 	a.metrics.exhausted.WithLabelValues(a.call, reason).Inc()
 	return fanout.Spent(status.Errorf(codes.Unavailable, format, args...))
 }
 
-// Read runs a request until what it collected makes an answer: if strict, one that is a
-// snapshot of all streams and tenants asked for. The cost may be nil.
+// Read runs a query until the collected responses are consistent. If strict is set, the result is one snapshot of all queried streams
+// and tenants. The cost may be nil.
 func (r *Reader) Read(
 	ctx context.Context, call fanout.Call, budget time.Duration, spans []fanout.Span, strict bool, cost *fanout.Cost, into Collected, ask fanout.Ask,
 ) error {
@@ -153,7 +152,7 @@ func (r *Reader) Read(
 	return err
 }
 
-// roundMetrics count reads after the first that consistency takes.
+// roundMetrics count the extra read rounds that queries need for consistency.
 type roundMetrics struct {
 	rounds    *prometheus.CounterVec
 	exhausted *prometheus.CounterVec
@@ -177,26 +176,26 @@ func newRoundMetrics() *roundMetrics {
 	}
 }
 
-// Collectors are the package's metrics.
+// Collectors returns the package's metrics.
 func (r *Reader) Collectors() []prometheus.Collector {
 	m := r.metrics
 	return []prometheus.Collector{m.rounds, m.exhausted, m.rereads}
 }
 
-// Size bounds the answer of one request while its parts come in.
+// Size enforces the size limit of one response while its parts arrive.
 type Size struct {
 	limit int64
 	used  atomic.Int64
 }
 
-// NewSize allows so many bytes.
+// NewSize returns a Size with a limit in bytes.
 func NewSize(limit int) *Size { return &Size{limit: int64(limit)} }
 
-// Left is what a node may still send. Never 0, which would mean no limit.
+// Left returns how many bytes a node may still send. It never returns 0, because nodes treat 0 as no limit.
 func (a *Size) Left() uint64 { return uint64(max(1, a.limit-a.used.Load())) }
 
-// Add counts bytes. A retry cannot help when they are too many, and
-// INVALID_ARGUMENT is the one code that clients do not retry.
+// Add counts bytes and returns an error above the limit. The code is INVALID_ARGUMENT, because a retry cannot help and clients retry
+// all other codes.
 func (a *Size) Add(bytes int) error {
 	if a.used.Add(int64(bytes)) > a.limit {
 		return status.Errorf(codes.InvalidArgument,
@@ -205,14 +204,13 @@ func (a *Size) Add(bytes int) error {
 	return nil
 }
 
-// release takes back what add counted.
+// release subtracts bytes that Add has counted.
 func (a *Size) release(bytes int) { a.used.Add(-int64(bytes)) }
 
-// Hold counts the whole answer in the memory of the process.
+// Hold reserves memory for the merged response in the process's budget for responses.
 func (a *Size) Hold(ctx context.Context) error { return takeMemory(ctx, int(a.used.Load())) }
 
-// TakeIn takes memory for an answer that came over a connection. What a node in this
-// process answers it has counted itself.
+// TakeIn reserves memory for a response from a remote node. A node in this process has already reserved its own.
 func TakeIn(ctx context.Context, node nodev1.NodeServiceClient, bytes int) error {
 	if nodeclient.IsDirect(node) {
 		return nil
@@ -220,7 +218,7 @@ func TakeIn(ctx context.Context, node nodev1.NodeServiceClient, bytes int) error
 	return takeMemory(ctx, bytes+bytes/2)
 }
 
-// takeMemory counts bytes of the call's answer.
+// takeMemory reserves bytes in the process's budget for responses, on behalf of the current call.
 func takeMemory(ctx context.Context, bytes int) error {
 	if err := wirecodec.ShareOf(ctx).TakeComplete(ctx, int64(bytes)); err == wirecodec.ErrNoMemory {
 		return fanout.Overloaded(status.Error(codes.ResourceExhausted, err.Error()))

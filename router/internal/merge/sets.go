@@ -13,9 +13,8 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// Labels are the labels of a query, of all its parts. They are a set: it
-// does not matter that data was read on both sides of a transfer, or that a point
-// was read twice.
+// Labels collects the label sets of a query from all groups. Duplicates are dropped, so it does no harm to read data on both sides of
+// a transfer, or to read a point twice.
 type Labels struct {
 	size *Size
 
@@ -25,7 +24,7 @@ type Labels struct {
 	marks  watermarks
 }
 
-// NewLabels is empty.
+// NewLabels returns an empty collection whose bytes count towards size.
 func NewLabels(size *Size) *Labels { return &Labels{size: size} }
 
 func (f *Labels) Add(answer *nodev1.QueryLabelsResponse) error {
@@ -46,7 +45,7 @@ func (f *Labels) reset() {
 	f.labels, f.bytes, f.marks = nil, 0, watermarks{}
 }
 
-// Answer is distinct and sorted.
+// Answer returns the distinct label sets, sorted.
 func (f *Labels) Answer() []*typesv1.Labels {
 	f.labels = mergeLabels(f.labels)
 	return f.labels
@@ -57,7 +56,7 @@ func (f *Labels) sum() ([sha256.Size]byte, error) {
 	return sha256.Sum256(encoded), err
 }
 
-// Stats bound a tenant's data in all parts. They are the bounds of a set, too.
+// Stats collects the time range of a tenant's data from all groups. Reading the same data twice does not change the result.
 type Stats struct {
 	mu    sync.Mutex
 	total metastorev1.TenantStats
@@ -72,7 +71,7 @@ func (f *Stats) Add(answer *nodev1.TenantStatsResponse) error {
 	return nil
 }
 
-// Answer is valid once all parts have been read.
+// Answer returns the combined statistics. Call it after all parts have been read.
 func (f *Stats) Answer() *metastorev1.TenantStats { return &f.total }
 
 func (f *Stats) stale() stale         { return f.marks.stale(false) }
@@ -88,16 +87,16 @@ func (f *Stats) sum() ([sha256.Size]byte, error) {
 	return sha256.Sum256(encoded), err
 }
 
-// TenantStats is Stats of many tenants.
+// TenantStats is like Stats, for many tenants.
 type TenantStats struct {
-	tenants []string // in the order of the answer
+	tenants []string // in the order of the response
 
 	mu       sync.Mutex
 	byTenant map[string]*metastorev1.TenantStats
 	marks    watermarks
 }
 
-// NewTenantStats answers in the order of the tenants.
+// NewTenantStats returns an empty collection whose result lists the tenants in the given order.
 func NewTenantStats(tenants []string) *TenantStats {
 	f := &TenantStats{tenants: tenants}
 	f.reset()
@@ -150,14 +149,13 @@ func widen(total, more *metastorev1.TenantStats) {
 	total.NewestProfileTime = max(total.NewestProfileTime, more.GetNewestProfileTime())
 }
 
-// mergeLabels sorts label sets and drops repeats. The slice is consumed.
+// mergeLabels sorts label sets and drops duplicates, in place.
 func mergeLabels(sets []*typesv1.Labels) []*typesv1.Labels {
 	slices.SortFunc(sets, compareLabels)
 	return slices.CompactFunc(sets, func(a, b *typesv1.Labels) bool { return compareLabels(a, b) == 0 })
 }
 
-// compareLabels compares pair by pair, name before value; of two sets that
-// agree as far as both go the shorter comes first.
+// compareLabels compares label sets pair by pair, by name and then value. If one set is a prefix of the other, the shorter comes first.
 func compareLabels(a, b *typesv1.Labels) int {
 	return slices.CompareFunc(a.GetLabels(), b.GetLabels(), func(a, b *typesv1.LabelPair) int {
 		return cmp.Or(strings.Compare(a.GetName(), b.GetName()), strings.Compare(a.GetValue(), b.GetValue()))

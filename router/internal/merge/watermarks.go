@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// transferPair is what transfers are numbered for: a stream's shard and a tenant.
+// transferPair identifies a stream and a tenant. Transfers are numbered separately for each pair.
 type transferPair struct {
 	stream uint32
 	tenant string
@@ -21,8 +21,8 @@ type transferPair struct {
 func (p transferPair) source() fanout.Span      { return fanout.PointSpan("", p.stream) }
 func (p transferPair) destination() fanout.Span { return fanout.PointSpan(p.tenant, p.stream) }
 
-// watermark is a number of a transfer. Numbers begin anew with each incarnation
-// of a stream. The zero watermark is below all others.
+// watermark is the sequence number of a transfer. Numbering restarts with each incarnation of a stream. The zero watermark is less
+// than all others.
 type watermark struct{ incarnation, number uint64 }
 
 func (w watermark) less(other watermark) bool {
@@ -33,8 +33,8 @@ func issuedOf(row *nodev1.IssuedWatermark) watermark {
 	return watermark{row.GetIncarnation(), row.GetIssued()}
 }
 
-// finishedOf is 0 if the stream, in this incarnation, did not finish any: that
-// says nothing about what was accepted before.
+// finishedOf returns the last transfer that a stream has finished. It returns the zero watermark if the current incarnation has
+// finished none, so that nothing is required of the tenant's group.
 func finishedOf(row *nodev1.IssuedWatermark) watermark {
 	if row.GetFinished() == 0 {
 		return watermark{}
@@ -46,7 +46,7 @@ func acceptedOf(row *nodev1.AcceptedWatermark) watermark {
 	return watermark{row.GetIncarnation(), row.GetAccepted()}
 }
 
-// watermarks are those of all parts that a query has read.
+// watermarks holds the transfer watermarks from all responses of a query.
 type watermarks struct {
 	issued   []*nodev1.IssuedWatermark
 	accepted []*nodev1.AcceptedWatermark
@@ -67,8 +67,8 @@ func (w *watermarks) forget(spans spanSet) {
 	})
 }
 
-// acceptedByPair has no entry where nothing was accepted. A point is read once,
-// so no pair has two.
+// acceptedByPair returns the last accepted transfer of each pair that has one. A pair has at most one row, because only the latest
+// read of each point is kept.
 func (w *watermarks) acceptedByPair() map[transferPair]watermark {
 	found := make(map[transferPair]watermark, len(w.accepted))
 	for _, row := range w.accepted {
@@ -85,19 +85,19 @@ func (w *watermarks) issuedByPair() map[transferPair]*nodev1.IssuedWatermark {
 	return found
 }
 
-// stale are the points that were read too early to fit to what was read of the
-// other side, each once and in order.
+// stale lists the points that were read too early to be consistent with the other side of their transfers. The lists are sorted and
+// have no duplicates.
 type stale struct{ streams, tenants []fanout.Span }
 
 func (s stale) spans() []fanout.Span { return slices.Concat(s.streams, s.tenants) }
 
-// stale compares both sides of each pair (see the DESIGN.md of router, Consistency):
+// stale checks this invariant for each pair of stream and tenant (see "Consistency" in router/DESIGN.md):
 //
 //	finished ≤ accepted ≤ issued
 //
-// Below, data was gone from the stream before, and came to the tenant after it
-// was read. Above, the tenant has what the stream still held as segments. If it
-// does not matter how often data is read, the upper bound is of no interest.
+// If accepted is too low, the query missed data that moved from the stream to the tenant between the two reads. If accepted is too
+// high, the query saw data twice: in the tenant's blocks and in the stream's segments. The upper bound is checked only if twiceMatters
+// is set.
 func (w *watermarks) stale(twiceMatters bool) stale {
 	streams, tenants := map[fanout.Span]bool{}, map[fanout.Span]bool{}
 	accepted := w.acceptedByPair()
@@ -122,7 +122,7 @@ func sortedSpans(set map[fanout.Span]bool) []fanout.Span {
 	return slices.SortedFunc(maps.Keys(set), func(a, b fanout.Span) int { return cmp.Compare(a.Lo, b.Lo) })
 }
 
-// spanSet finds points in spans that do not overlap.
+// spanSet is a set of non-overlapping spans, sorted for looking up points.
 type spanSet map[clusterv1.Keyspace][]fanout.Span
 
 func newSpanSet(spans []fanout.Span) spanSet {
@@ -139,6 +139,6 @@ func newSpanSet(spans []fanout.Span) spanSet {
 func (s spanSet) holds(keyspace clusterv1.Keyspace, point uint64) bool {
 	list := s[keyspace]
 	i := sort.Search(len(list), func(i int) bool { return list[i].Lo > point })
-	// A hi of 0 wraps to the last point.
+	// Hi is 0 for the end of the space, and Hi-1 then wraps around to the last point.
 	return i > 0 && point <= list[i-1].Hi-1
 }

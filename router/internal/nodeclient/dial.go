@@ -24,10 +24,9 @@ import (
 )
 
 const (
-	// Bounds the lookup of names: those that take longer are left to the dialer.
+	// lookupTimeout is the timeout of DNS lookups for seeds. A name that takes longer is resolved by the dialer instead.
 	lookupTimeout = time.Second
-	// Of the nodes that one name stands for so many are asked at a time, others each
-	// time.
+	// placesMax limits how many of a name's IP addresses are used. Each lookup takes a new random sample.
 	placesMax = 16
 )
 
@@ -35,19 +34,17 @@ const (
 // and servers do.
 const MaxMessageBytes = 100 << 20
 
-// Connections between routers and nodes. gRPC's clients ping every ten seconds
-// at most; but bytes that nobody acknowledges end a connection after the time-out
-// (TCP_USER_TIMEOUT), so a peer that vanished while it is talked to is noticed
-// within that.
+// These constants configure connections between routers and nodes. A gRPC client pings at most every 10 s, but NodePingTimeout also
+// sets TCP_USER_TIMEOUT. So a dead host is detected after 3 s if there is traffic, and after 13 s if there is none.
 const (
 	NodePing        = 10 * time.Second
 	NodePingTimeout = 3 * time.Second
-	// Blocks come with their sort keys, so answers may exceed public ones.
+	// MaxNodeMessage exceeds the public limit because nodes send a sort key with each block.
 	MaxNodeMessage = 2 * MaxMessageBytes
 )
 
-// Seeds are the nodes that a router without a map asks for one. It may return
-// others each time (say, after a lookup), and must not block for more than a moment.
+// Seeds returns the nodes from which a router fetches its first range map. The result may change between calls, for example after a
+// DNS lookup. The function must not block for long.
 type Seeds func() []nodev1.NodeServiceClient
 
 // StaticSeeds always returns the same clients.
@@ -55,13 +52,13 @@ func StaticSeeds(clients ...nodev1.NodeServiceClient) Seeds {
 	return func() []nodev1.NodeServiceClient { return clients }
 }
 
-// Seeds are the nodes at some addresses, after those that come as clients (say,
-// the node of the same process). Names are looked up each time: see Resolve.
+// Seeds returns Seeds that yield the given clients first (such as the node in this process), and then the nodes at the addresses.
+// Names are looked up on every call; see Resolve.
 func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seeds {
 	return func() []nodev1.NodeServiceClient {
 		clients := slices.Clone(first)
 		for _, address := range p.Resolve(context.Background(), addresses) {
-			// Without a client the others are asked.
+			// Skip an address that has no client. The other seeds can still be used.
 			if client, err := p.Client(address); err == nil {
 				clients = append(clients, client)
 			}
@@ -70,11 +67,9 @@ func (p *Pool) Seeds(addresses []string, first ...nodev1.NodeServiceClient) Seed
 	}
 }
 
-// Resolve returns the addresses of all nodes that some addresses stand for. The name
-// of a headless service has one for each node. These are written NAME:PORT@IP, which
-// Client understands: it connects to the IP, and the certificate must be good for the
-// name. All others stay as they are, and so do names that have never been looked up
-// successfully and take more than a second.
+// Resolve expands each name with several IP addresses, such as a headless service, into one address for each node. These have the form
+// NAME:PORT@IP, for which Client connects to the IP and verifies the certificate against the name. All other addresses are returned
+// unchanged, as are names whose lookup takes more than a second and has never succeeded.
 //
 // Each call starts a new search for nodes, so connections to the returned addresses are
 // renewed, about once a second at most: a TCP balancer may then choose another node.
@@ -98,7 +93,7 @@ func resolve(ctx context.Context, look dns.LookupFunc, addresses []string) []str
 	return slices.Concat(found...)
 }
 
-// places are the nodes at one address, in any order.
+// places expands one address into the addresses of its nodes, in random order.
 func places(ctx context.Context, look dns.LookupFunc, address string) []string {
 	host, _, err := net.SplitHostPort(address)
 	if _, literal := netip.ParseAddr(host); err != nil || literal == nil {
@@ -116,7 +111,7 @@ func places(ctx context.Context, look dns.LookupFunc, address string) []string {
 	return out
 }
 
-// splitPlace splits an address of Client into the HOST:PORT that the node needs a certificate for, and the one to dial.
+// splitPlace splits an address from Resolve into the HOST:PORT that the certificate must match, and the address to dial.
 func splitPlace(address string) (name, dialed string) {
 	name, ip, fixed := strings.Cut(address, "@")
 	_, port, err := net.SplitHostPort(name)
@@ -126,18 +121,15 @@ func splitPlace(address string) (name, dialed string) {
 	return name, net.JoinHostPort(ip, port)
 }
 
-// Bytes that a peer may send for a call before they are read, and that may be under way on a
-// connection. A message that is being read may come whole.
-// They are fixed, because gRPC finds out its own by a ping for nearly each small call.
+// CallWindow and ConnectionWindow are the HTTP/2 flow-control windows of a call and a connection. A message that is being read may
+// exceed CallWindow. The sizes are fixed because gRPC's automatic sizing sends a ping for nearly every small call.
 const (
 	CallWindow       = 1 << 20
 	ConnectionWindow = 16 << 20
 )
 
-// DialOptions returns what a connection to a node needs, except credentials.
-// Answers of nodes may be a little larger than public ones: each block comes
-// with its sort key. With tracing, which may be nil, nodes hear of the traces
-// that their calls belong to.
+// DialOptions returns the gRPC options for a connection to a node, except credentials. If tracing is not nil, calls propagate their
+// trace context to nodes.
 func DialOptions(tracing trace.TracerProvider) []grpc.DialOption {
 	options := []grpc.DialOption{
 		grpc.WithDefaultCallOptions(
@@ -154,8 +146,8 @@ func DialOptions(tracing trace.TracerProvider) []grpc.DialOption {
 	return options
 }
 
-// HandlerOptions are those of gRPC's spans: W3C trace context in and out, no
-// metrics (there are others), no health checks.
+// HandlerOptions configures gRPC's tracing. It propagates W3C trace context, skips health checks, and turns off OpenTelemetry metrics
+// because Skerry has its own.
 func HandlerOptions(provider trace.TracerProvider) []otelgrpc.Option {
 	return []otelgrpc.Option{
 		otelgrpc.WithTracerProvider(provider),

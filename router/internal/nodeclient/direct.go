@@ -12,15 +12,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Direct is the client of a node in the same process: the server's methods are
-// called without a connection and nothing is encoded. The server must neither
-// change nor keep the request, and must hand over the answer for good. Call
-// options are ignored. Errors look as they would behind a connection.
+// Direct returns a client for a node in the same process. It calls the server's methods without a connection or encoding. The server
+// must not modify or keep the request, and must not use the response after returning it. Call options are ignored. Errors are
+// converted as gRPC would convert them.
 func Direct(server nodev1.NodeServiceServer) nodev1.NodeServiceClient { return direct{server} }
 
 type direct struct{ server nodev1.NodeServiceServer }
 
-// IsDirect tells whether a node is in the same process.
+// IsDirect reports whether a client belongs to a node in the same process.
 func IsDirect(node nodev1.NodeServiceClient) bool {
 	_, inside := node.(direct)
 	return inside
@@ -30,13 +29,12 @@ func (d direct) AddBlock(ctx context.Context, in *nodev1.AddBlockRequest, _ ...g
 	return call(ctx, in, d.server.AddBlock)
 }
 
-// checkedBlocks is implemented by nodes that need not check again a block that a router
-// in the same process has decoded and checked.
+// checkedBlocks is implemented by nodes that can skip validating a block that a router in the same process has already validated.
 type checkedBlocks interface {
 	AddCheckedBlock(context.Context, *nodev1.AddBlockRequest, *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error)
 }
 
-// AddChecked is AddBlock with the block that the request holds, valid and within limits.
+// AddChecked is like AddBlock, but also takes the decoded and validated block, so that a node in this process need not validate it again.
 func AddChecked(ctx context.Context, node nodev1.NodeServiceClient, in *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
 	if d, inside := node.(direct); inside {
 		if server, ok := d.server.(checkedBlocks); ok {
@@ -265,12 +263,11 @@ func (d direct) WatchMap(ctx context.Context, in *nodev1.WatchMapRequest, _ ...g
 	return directWatchClient{directWatch: w}, nil
 }
 
-// directWatch is a stream of map updates within the process. Nothing is buffered:
-// a server waits for its client, as behind a connection that is full.
+// directWatch is an in-process stream of map updates. It has no buffer, so the server blocks until the client receives.
 type directWatch struct {
 	ctx     context.Context
 	updates chan *clusterv1.MapUpdate
-	// Closed after err was set.
+	// ended is closed after err is set.
 	ended chan struct{}
 	err   error
 }
@@ -320,5 +317,3 @@ func call[Q, A any](ctx context.Context, in Q, method func(context.Context, Q) (
 	var none A
 	return none, AsStatus(err).Err()
 }
-
-// AsStatus

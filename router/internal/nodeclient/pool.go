@@ -1,4 +1,4 @@
-// Package nodeclient reaches nodes: over connections that are kept, or in the same process.
+// Package nodeclient provides clients for nodes, over pooled connections or within the same process.
 package nodeclient
 
 import (
@@ -27,16 +27,13 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Nodes finds the client of a node by its record, which comes from the router's
-// map. It is called for every attempt, from any number of goroutines, and must
-// not block: it returns a client of the same process, or one over a connection
-// that is kept and re-dialled elsewhere (see Pool). An error counts as a node
-// that does not answer.
+// Nodes returns the client of a node, given the node's record in the range map. NodeClient is called concurrently for every attempt
+// and must not block, so connections must be dialled in the background, as Pool does. An error counts as an unreachable node.
 type Nodes interface {
 	NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient, error)
 }
 
-// ByID finds a node of a map.
+// ByID returns the client of the node with the given id in the map.
 func ByID(nodes Nodes, m *clusterv1.Map, id string) (nodev1.NodeServiceClient, error) {
 	node := m.Node(id)
 	if node == nil {
@@ -45,12 +42,12 @@ func ByID(nodes Nodes, m *clusterv1.Map, id string) (nodev1.NodeServiceClient, e
 	return Of(nodes, m, node)
 }
 
-// membered is implemented by Nodes whose calls say which node of which cluster they mean.
+// membered is implemented by Nodes whose calls carry the ids of the intended cluster and node.
 type membered interface {
 	nodeIn(cluster *clusterv1.Cluster, node *clusterv1.Node) (nodev1.NodeServiceClient, error)
 }
 
-// Of is the client of a node as a member of a map's cluster.
+// Of returns the client of a node in a map. Its calls carry the cluster and node ids if nodes supports that.
 func Of(nodes Nodes, m *clusterv1.Map, node *clusterv1.Node) (nodev1.NodeServiceClient, error) {
 	if n, ok := nodes.(membered); ok {
 		return n.nodeIn(m.Proto().GetCluster(), node)
@@ -58,48 +55,43 @@ func Of(nodes Nodes, m *clusterv1.Map, node *clusterv1.Node) (nodev1.NodeService
 	return nodes.NodeClient(node)
 }
 
-// Retainer is implemented by Nodes that keep what belongs to nodes of the map. It
-// is called now and then.
+// Retainer is implemented by Nodes that hold resources for each node. The router calls Retain periodically, so that they can release
+// those of nodes that have left the map.
 type Retainer interface{ Retain(m *clusterv1.Map) }
 
-// WithOwn is implemented by Nodes that may have a node in the same process, with a
-// client then: its map is the cheapest to watch.
+// WithOwn is implemented by Nodes that may have a node in the same process. Own returns a nil client if there is none. The router
+// prefers to watch the range map on that node, which is cheapest.
 type WithOwn interface {
 	Own() (nodeID string, client nodev1.NodeServiceClient)
 }
 
-// ErrOptions is wrapped by every fault that Validate reports.
+// ErrOptions is wrapped by every error about invalid options.
 var ErrOptions = errors.New("invalid router options")
 
-// ErrPoolClosed tells that a pool gives no more clients.
+// ErrPoolClosed is returned by a pool that has been closed.
 var ErrPoolClosed = errors.New("the pool of connections is closed")
 
-// unusedTime is how long an address may go without a call before its connection
-// may make room for another.
+// unusedTime is how long a connection must be unused before the pool may close it.
 const unusedTime = time.Minute
 
 // PoolOptions configures the connections to nodes.
 type PoolOptions struct {
-	// TLS of the connections; nil for none. Without a ServerName in it, a node's
-	// certificate must be good for the host of its address.
+	// TLS configures the connections; nil means plain text. If it has no ServerName, a node's certificate must match the host of its address.
 	TLS *tls.Config
-	// Credentials go with every call; nil for none.
+	// Credentials are sent with every call. They may be nil.
 	Credentials credentials.PerRPCCredentials
-	// Dial has more options, which win over those of the fields above: transport
-	// credentials, say, that follow files.
+	// Dial holds extra options that override the fields above, such as transport credentials that reload from files.
 	Dial []grpc.DialOption
-	// LocalIP is where connections start from; nil lets the system choose.
+	// LocalIP is the source address of connections; nil lets the system choose.
 	LocalIP net.IP
-	// Tracing lets nodes hear of the traces that their calls belong to; nil for
-	// none.
+	// Tracing, if not nil, makes calls propagate their trace context to nodes.
 	Tracing trace.TracerProvider
-	// MaxConnections bounds the addresses that are connected. Default 1,024.
+	// MaxConnections limits the number of connections in the pool. Default 1,024.
 	MaxConnections int
 }
 
-// Pool keeps one connection for each address of a node. It connects in the
-// background, at the first call to an address, and again whenever that fails,
-// once a second at least. It may be used from any number of goroutines.
+// Pool keeps one connection for each node address. It connects in the background on the first call, and retries about once a second or
+// sooner after a failure. It is safe for concurrent use.
 type Pool struct {
 	dial     []grpc.DialOption
 	max      int
@@ -110,28 +102,28 @@ type Pool struct {
 	closed      bool
 }
 
-// connection is one address of the pool.
+// connection is the pool's connection to one address.
 type connection struct {
 	channel *grpc.ClientConn
 	client  nodev1.NodeServiceClient
-	calls   atomic.Int64 // under way
+	calls   atomic.Int64 // calls in flight
 	used    time.Time    // guarded by the pool's mu
-	// Who was meant last, and the client that says so; guarded by the pool's mu.
+	// These fields cache the last NamedClient and its arguments. They are guarded by the pool's mu.
 	meant    nodev1.Names
 	demanded bool
 	named    nodev1.NodeServiceClient
 
-	// The fields below serve renew. The place tells gRPC the address to dial.
+	// The fields below are used by renew. place is the resolver that gives gRPC the address to dial.
 	place  *manual.Resolver
 	dialed string
-	called atomic.Bool // since the last renewal
+	called atomic.Bool // a call was made since the last renewal
 	// These are guarded by the pool's mu.
-	member    bool // a call has meant a certain node at this address
+	member    bool // the address has been used for a specific node id, not only as a seed
 	renewals  uint64
 	keepUntil time.Time
 }
 
-// NewPool makes a pool without connections. Close it in the end.
+// NewPool returns an empty connection pool. The caller must close it.
 func NewPool(options PoolOptions) (*Pool, error) {
 	if options.MaxConnections < 0 {
 		return nil, fmt.Errorf("%w: MaxConnections is %d, must not be negative", ErrOptions, options.MaxConnections)
@@ -165,10 +157,9 @@ func NewPool(options PoolOptions) (*Pool, error) {
 	return p, nil
 }
 
-// Client returns the client of the node at an address, host and port, or at one that
-// Resolve returned. It does not wait for a connection; the calls do, within their
-// deadlines, while the first attempt is under way, and fail at once with UNAVAILABLE if
-// the last one failed. With all places taken by addresses in use it returns an error.
+// Client returns a client for a HOST:PORT address, or for an address from Resolve. It does not wait for the connection. Calls wait
+// during the first connection attempt, and fail at once with UNAVAILABLE if the last attempt failed. Client returns an error if the
+// pool is full and no connection can be evicted.
 func (p *Pool) Client(address string) (nodev1.NodeServiceClient, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -179,8 +170,8 @@ func (p *Pool) Client(address string) (nodev1.NodeServiceClient, error) {
 	return c.client, nil
 }
 
-// NamedClient is Client for calls that say whom they mean, and take no answer from
-// another node; see nodev1.NamedClient.
+// NamedClient is like Client, but its calls carry the ids of the intended cluster and node, and reject responses from any other node.
+// See nodev1.NamedClient.
 func (p *Pool) NamedClient(address string, meant nodev1.Names, demanded bool) (nodev1.NodeServiceClient, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,7 +186,7 @@ func (p *Pool) NamedClient(address string, meant nodev1.Names, demanded bool) (n
 	return c.named, nil
 }
 
-// connection returns that of an address, a new one if need be. The caller holds mu.
+// connection returns the connection to an address, and creates it if necessary. The caller holds mu.
 func (p *Pool) connection(address string) (*connection, error) {
 	if address == "" {
 		return nil, errors.New("connect to a node: it has no address")
@@ -219,14 +210,13 @@ func (p *Pool) connection(address string) (*connection, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	// Without names, but with the sign that this release knows of them.
+	// This client names no node, but its headers still show that the caller's release supports named calls.
 	c.channel, c.client = channel, nodev1.NamedClient(channel, nodev1.Names{}, false)
 	p.connections[address] = c
 	return c, nil
 }
 
-// evict closes the connection that was not asked for longest, if that is long
-// ago and nothing runs on it. The caller holds mu.
+// evict closes the least recently used connection that has been idle for unusedTime, and reports whether there was one. The caller holds mu.
 func (p *Pool) evict(now time.Time) bool {
 	oldest := ""
 	for address, c := range p.connections {
@@ -241,8 +231,7 @@ func (p *Pool) evict(now time.Time) bool {
 	return true
 }
 
-// Retain closes connections to addresses that are not in use: not kept, not asked
-// for in the last minute, and without calls.
+// Retain closes the connections that have been idle for a minute, except those for which keep returns true.
 func (p *Pool) Retain(keep func(address string) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -254,21 +243,21 @@ func (p *Pool) Retain(keep func(address string) bool) {
 	}
 }
 
-// drop forgets a connection. The caller holds mu.
+// drop closes a connection and removes it from the pool. The caller holds mu.
 func (p *Pool) drop(address string) {
-	// Fails only if it is closed already.
+	// Close fails only if the connection is already closed.
 	_ = p.connections[address].channel.Close()
 	delete(p.connections, address)
 }
 
-// Len returns the number of addresses that are kept.
+// Len returns the number of connections in the pool.
 func (p *Pool) Len() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.connections)
 }
 
-// Close ends all connections and the calls on them. It may be repeated.
+// Close closes all connections and cancels their calls. It is idempotent.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -299,9 +288,8 @@ func (c *connection) stream(ctx context.Context, description *grpc.StreamDesc, c
 	return stream, err
 }
 
-// Nodes finds nodes at the addresses of their records. The node of the same
-// process, if there is one, is reached by its own client; the id is empty
-// otherwise.
+// Nodes returns a Nodes that connects to the address in each node's record. For the node ownID, which runs in this process, it uses
+// the client own instead. Pass "" and nil if there is no such node.
 func (p *Pool) Nodes(ownID string, own nodev1.NodeServiceClient) Nodes {
 	return pooledNodes{p, ownID, own}
 }
@@ -339,7 +327,7 @@ func (n pooledNodes) Retain(m *clusterv1.Map) {
 	n.pool.Retain(func(address string) bool { return addresses[address] })
 }
 
-// AsStatus does what a gRPC server does to a handler's error.
+// AsStatus converts an error to a status in the same way as a gRPC server converts a handler's error.
 func AsStatus(err error) *status.Status {
 	if s, ok := status.FromError(err); ok {
 		return s

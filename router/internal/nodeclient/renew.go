@@ -9,16 +9,16 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// renewAfter is the average of the shortest time between two renewals of a connection. The actual time is random, so that
-// processes which take turns at a round-robin balancer do not get the same backend each time.
+// renewAfter is the average minimum interval between renewals of a connection. The interval has jitter, so that processes that
+// alternate at a round-robin balancer do not always get the same backend.
 const renewAfter = time.Second
 
-// renewalKey marks the attribute that makes gRPC take an address for a new one.
+// renewalKey is the key of an attribute whose change makes gRPC treat an address as new and reconnect.
 type renewalKey struct{}
 
-// renew makes the next calls to a seed's address use a new connection. The address may be that of a TCP balancer, whose
-// choice of a backend lasts as long as the connection, and the backend may be the caller itself or a node without a cluster.
-// Calls under way finish on the old connection. A node's own address keeps its connection.
+// renew makes later calls to a seed address use a new connection. The address may be a TCP balancer, which keeps one backend for the
+// life of a connection, and that backend may be the caller itself or a node without a cluster. Calls in flight finish on the old
+// connection. Connections to a specific node are never renewed.
 func (p *Pool) renew(address string) {
 	p.mu.Lock()
 	c, now := p.connections[address], time.Now()

@@ -22,36 +22,36 @@ const (
 	hintLifeMin, hintLifeMax = time.Second, 5 * time.Second
 	// A group whose call failed is probed again after this time.
 	failureRest = 2 * time.Second
-	// After this many empty offers in a row, a group's hint is ignored until the group is probed or gets reports. A
-	// group that keeps counting work that it does not hand out cannot draw the slots of every poll.
+	// After this many empty offers in a row, a group's hint is ignored until the group is probed or gets reports. Otherwise a group
+	// that reports due work but never assigns it would attract the slots of every poll.
 	emptyOffersMax = 2
-	// A group whose call with both reports and an offer failed gets them in separate calls for this time.
+	// After a call with both reports and an offer fails, the group gets them in separate calls for this long.
 	apartFor = 30 * time.Second
 )
 
-// hints is what a router knows of the due work of groups. Each response of a group replaces its hint, so losing hints
-// costs only probes.
+// hints caches how much compaction work is due in each group. Every response of a group replaces its hint, so losing the cache only
+// costs probes.
 type hints struct {
 	mu     sync.Mutex
 	m      *clusterv1.Map // the map whose groups are listed
 	groups map[uint64]*hint
 }
 
-// hint is what a router knows of one group.
+// hint is the cached compaction state of one group.
 type hint struct {
 	offers.Group
-	// When the group last responded; zero if it never did, or has failed since.
+	// updated is when the group last responded. It is zero if the group never did, or has failed since.
 	updated time.Time
 	probing bool
-	// Offers in a row that brought no job.
+	// emptyOffers counts consecutive offers that returned no job.
 	emptyOffers int
-	// When a call last failed, and when a call with both reports and an offer did.
+	// failed is when a call last failed. failedTogether is the same for calls with both reports and an offer.
 	failed, failedTogether time.Time
 }
 
 func newHints() *hints { return &hints{groups: map[uint64]*hint{}} }
 
-// follow adds groups that own ranges and forgets those that do not.
+// follow updates the set of hints to the groups that own ranges in the map.
 func (h *hints) follow(m *clusterv1.Map) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -99,8 +99,8 @@ func (g *hint) lastCall() time.Time {
 	return g.updated
 }
 
-// startOffers divides slots among groups; reportsTo is the group that gets the poll's reports, or 0. Other polls count
-// the offered jobs as taken until the caller ends each offer with finishOffer, fail or withdraw.
+// startOffers divides a worker's slots among groups. reportsTo is the group that gets the poll's reports, or 0. Other polls treat the
+// offered jobs as taken until the caller ends each offer with finishOffer, fail or withdraw.
 func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -117,7 +117,7 @@ func (h *hints) startOffers(slots int, reportsTo uint64) []offers.Offer {
 	return chosen
 }
 
-// change ends an offer, which may have no slots, and updates the hint of its group unless the group has left the map.
+// change releases the slots of an offer, if any, and applies update to the group's hint. It does nothing if the group has left the map.
 func (h *hints) change(offer offers.Offer, update func(*hint)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -127,7 +127,7 @@ func (h *hints) change(offer offers.Offer, update func(*hint)) {
 	}
 }
 
-// learn takes the response to a probe or to reports.
+// learn updates a group's hint from its response to a probe or to reports.
 func (h *hints) learn(group uint64, response *nodev1.PollCompactionResponse) {
 	h.change(offers.Offer{Group: group}, func(g *hint) {
 		g.emptyOffers = 0
@@ -135,7 +135,7 @@ func (h *hints) learn(group uint64, response *nodev1.PollCompactionResponse) {
 	})
 }
 
-// finishOffer takes the response to an offer that brought the given number of jobs.
+// finishOffer ends an offer that returned the given number of jobs, and updates the group's hint.
 func (h *hints) finishOffer(offer offers.Offer, jobs int, response *nodev1.PollCompactionResponse) {
 	h.change(offer, func(g *hint) {
 		g.emptyOffers++
@@ -160,8 +160,8 @@ func (h *hints) keepApart(group uint64) {
 	h.change(offers.Offer{Group: group}, func(g *hint) { g.failedTogether = time.Now() })
 }
 
-// keptApart reports whether a group must get reports without an offer. That also holds until a group responds for the
-// first time or after a failure, so that its reports lose no time to probes.
+// keptApart reports whether a group must get its reports without an offer. That is also the case until the group responds for the
+// first time, or again after a failure, so that probes do not delay its reports.
 func (h *hints) keptApart(group uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -184,10 +184,10 @@ func (g *hint) update(response *nodev1.PollCompactionResponse) {
 	}
 }
 
-// manyJobs is more than polls ever ask for.
+// manyJobs stands for a number of due jobs that is larger than any poll can take.
 const manyJobs = math.MaxInt32
 
-// dueWork translates a group's count to the router's clock.
+// dueWork converts a group's due work, turning ages into times on the router's clock.
 func dueWork(due *nodev1.DueWork, now time.Time) []offers.Work {
 	var work []offers.Work
 	for _, level := range due.GetLevels() {

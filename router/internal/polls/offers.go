@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// Rounds of offers in one poll. One is enough unless a hint was wrong, or a leader of an earlier release created
-	// jobs without assigning them.
+	// offerRounds limits the rounds of offers in one poll. One round is enough unless a hint was wrong, or a leader of an earlier
+	// release created jobs without assigning them.
 	offerRounds = 4
-	// Reports that may go with an offer: more could take so long that its jobs are lost.
+	// reportsWithOffer limits the reports that share a call with an offer. With more, the call could time out and lose the assigned jobs.
 	reportsWithOffer = 128
-	// The least time for such a call.
+	// withReportsMin is the minimum timeout of a call with both reports and an offer.
 	withReportsMin = time.Second
-	// Groups that one poll probes at most.
+	// probesMax limits the groups that one poll probes.
 	probesMax = 32
-	// A group that does not answer must not eat up the poll's time.
+	// These timeouts keep an unresponsive group from using up the time of the whole poll.
 	offerTimeout = 2 * time.Second
 	probeTimeout = 500 * time.Millisecond
 )
@@ -51,7 +51,7 @@ func (p *poll) offer(ctx context.Context, slots int) {
 		for i := 1; i < len(chosen); i++ {
 			all.Go(func() { taken[i] = p.offerGroup(ctx, calls, chosen[i]) })
 		}
-		taken[0] = p.offerGroup(ctx, calls, chosen[0]) // on a stack that has grown already
+		taken[0] = p.offerGroup(ctx, calls, chosen[0]) // on this goroutine, whose stack has already grown
 		all.Wait()
 		for _, n := range taken {
 			slots -= n
@@ -154,7 +154,7 @@ func (p *poll) takeOffered(offer offers.Offer, freed int, response *nodev1.PollC
 	return taken
 }
 
-// probe asks groups with expired hints what is due, once in a poll. A probe takes no slot and no Raft entry.
+// probe asks the groups with expired hints how much work is due, at most once in each poll. A probe uses no slot and no Raft entry.
 func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
 	if p.probed {
 		return
@@ -208,9 +208,8 @@ func (p *poll) missed(err error, phase string) {
 	p.miss(err)
 }
 
-// untouched allows another replica only if the first surely did nothing: a
-// repeated offer assigns jobs twice, and those of the lost answer wait for the
-// end of their leases.
+// untouched reports whether an error proves that the replica did nothing, so that the offer may go to another replica. Otherwise a
+// retry could assign jobs twice, and the jobs in the lost response would wait until their leases expire.
 func untouched(err error) bool {
 	return fanout.RouteError(nodeclient.AsStatus(err)).GetReason() == clusterv1.RouteError_REASON_NOT_READY
 }

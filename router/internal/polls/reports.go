@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// Reports in one call to a group, and their bytes. Groups take 16,384 and 64 MiB, but
-	// an attempt is given up after some hundred milliseconds: these are applied sooner.
+	// reportsEach and reportBytesEach limit the reports in one call to a group. Groups accept 16,384 reports and 64 MiB, but a batch
+	// must be small enough to be applied within an attempt's timeout, which is below a second.
 	reportsEach     = 1024
 	reportBytesEach = 16 << 20
 )
@@ -28,9 +28,9 @@ type place struct {
 	point    uint64
 }
 
-// reports are updates that go out together: in one call to each group.
+// reports is a batch of job status updates that is sent with one call to each group.
 type reports struct {
-	// Updates by the point of their job, and the spans of those points.
+	// byPoint holds the indexes of the updates by their job's point, and spans lists those points.
 	byPoint map[place][]int
 	spans   []fanout.Span
 }
@@ -46,7 +46,7 @@ func (r *reports) add(at fanout.Span, update int) {
 	r.byPoint[key] = append(r.byPoint[key], update)
 }
 
-// of lists the updates for a part, in their order.
+// of returns the indexes of the updates that belong to a part, in ascending order.
 func (r *reports) of(part fanout.Part) []int {
 	var mine []int
 	for _, ref := range part.Refs {
@@ -56,8 +56,7 @@ func (r *reports) of(part fanout.Part) []int {
 	return mine
 }
 
-// report sends every update to the group of its job. Groups stand for
-// themselves: those that can be reached renew their leases.
+// report sends each update to the group that owns its job. Groups are independent: reachable groups renew their leases even if others fail.
 func (p *poll) report(ctx context.Context) {
 	if len(p.reports.spans) == 0 {
 		return
@@ -76,8 +75,7 @@ func (p *poll) report(ctx context.Context) {
 	all.Wait()
 }
 
-// divide returns what takes one call to each group, and a queue of calls for each
-// group that gets more.
+// divide returns one batch for all groups whose updates fit into a single call, and a queue of batches for each other group.
 func (p *poll) divide(m *clusterv1.Map) (together *reports, queues [][]*reports) {
 	together = &reports{}
 	for _, part := range fanout.Cover(m, p.reports.spans) {
@@ -93,8 +91,7 @@ func (p *poll) divide(m *clusterv1.Map) (together *reports, queues [][]*reports)
 	return together, queues
 }
 
-// queue divides a group's updates. Those of one job stay together, in their order:
-// the first one counts.
+// queue splits a group's updates into batches. Updates of the same job stay together and in order, because the group uses only the first.
 func (p *poll) queue(mine []int) []*reports {
 	var names []string
 	jobs := map[string][]int{}
@@ -124,8 +121,8 @@ func (p *poll) queue(mine []int) []*reports {
 	return queue
 }
 
-// sendInTurn sends one call after the other, as long as there is time for the next:
-// one that is cut off makes its node look as if it hangs.
+// sendInTurn sends the batches one after another, and stops when the next one is unlikely to finish in time. A call that times out
+// would make the router suspect a healthy node.
 func (p *poll) sendInTurn(ctx context.Context, queue []*reports) {
 	longest := time.Duration(0)
 	for _, next := range queue {
@@ -148,7 +145,7 @@ func (p *poll) send(ctx context.Context, r *reports) {
 	})
 }
 
-// unreported keeps why some updates were not taken.
+// unreported records the first error that kept updates from reaching their group.
 func (p *poll) unreported(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -178,8 +175,8 @@ func (p *poll) updatesAt(places []int) []*metastorev1.CompactionJobStatusUpdate 
 	return updates
 }
 
-// reported keeps what a group answered to some updates, and returns the slots that they freed. A lease that
-// comes with its job is a new one.
+// reported records a group's response to some updates, and returns how many slots they freed. An assignment that comes with its job is
+// new, so it is not counted as a renewal.
 func (p *poll) reported(mine []int, answer *nodev1.PollCompactionResponse) (freed int) {
 	p.metrics.updates.WithLabelValues("routed").Add(float64(len(mine)))
 	given := map[string]bool{}

@@ -1,5 +1,5 @@
-// Package polls answers compaction workers: it hands their reports to the groups of the jobs,
-// and offers their free slots to groups with due work.
+// Package polls serves the polls of compaction workers. It sends their job reports to the groups that own the jobs, and offers their
+// free slots to groups with due work.
 package polls
 
 import (
@@ -23,15 +23,14 @@ import (
 )
 
 const (
-	// Slots that one poll fills at most, whatever the worker asks for: no worker
-	// has as many threads.
+	// pollSlotsMax caps the slots that one poll fills, whatever the worker requests. No real worker has this many threads.
 	pollSlotsMax = 1024
-	// keptLease is written into assignments that stand in for a group's answer.
-	// Nobody knows the lease; workers do not look at it.
+	// keptLease is the lease in assignments that the router makes up when a group does not respond. The real expiry is unknown, and
+	// workers ignore the value.
 	keptLease = 15 * time.Second
 )
 
-// Service answers compaction workers.
+// Service implements the compaction service that workers poll.
 type Service struct {
 	metastorev1.UnimplementedCompactionServiceServer
 	fanout  *fanout.Fanout
@@ -42,14 +41,14 @@ type Service struct {
 	workers workers
 }
 
-// Options bound polls.
+// Options holds the limits of a poll.
 type Options struct {
 	Budget     time.Duration
 	MaxUpdates int
-	Calls      int // to groups at a time
+	Calls      int // limit of concurrent calls to groups
 }
 
-// New makes the service of compaction workers.
+// New returns the compaction service.
 func New(fanout *fanout.Fanout, options Options, log *zap.Logger) *Service {
 	return &Service{fanout: fanout, hints: newHints(), options: options, log: log, metrics: newPollMetrics()}
 }
@@ -66,8 +65,7 @@ func New(fanout *fanout.Fanout, options Options, log *zap.Logger) *Service {
 //
 // If one group gets all reports, its first offer goes along with them.
 //
-// A worker forgets the results of an answered poll, and drops the jobs that the
-// answer does not assign to it.
+// After a successful poll, a worker forgets the results that it reported, and drops any job that the response does not assign to it.
 func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.PollCompactionJobsRequest) (*metastorev1.PollCompactionJobsResponse, error) {
 	outcomes := s.metrics.polls
 	if updates := len(request.GetStatusUpdates()); updates > s.options.MaxUpdates {
@@ -78,8 +76,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	defer cancel()
 	p := newPoll(s, request.GetStatusUpdates())
 	defer p.withdrawUnsent()
-	// An answer that comes too late loses the jobs in it: the last part of the
-	// time is kept for sending it.
+	// The jobs in a late response are lost, so the last part of the budget is reserved for sending the response.
 	start := time.Now()
 	s.workers.note(ctx, request, start)
 	deadline, _ := inner.Deadline()
@@ -110,29 +107,29 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	return p.answer(), nil
 }
 
-// poll is one request under way.
+// poll is one request in progress.
 type poll struct {
 	*Service
 	updates []*metastorev1.CompactionJobStatusUpdate
-	points  []fanout.Span // of their jobs; none of those that no group gets
+	points  []fanout.Span // the point of each update's job; zero for ignored updates
 	reports reports
 	probed  bool
-	// Offers that were chosen before the reports were sent, and wait until all reports are taken.
+	// unsent holds offers that were chosen early, and must wait until the groups have accepted all reports.
 	unsent []offers.Offer
 
 	mu       sync.Mutex
-	answered []bool // by update
-	lost     error  // why some is not answered
+	answered []bool // for each update, whether it was delivered or ignored
+	lost     error  // the first error that left an update undelivered
 	freed    int
-	kept     int // jobs that the router itself assigns again
-	heard    int // calls that groups answered
-	unserved int // calls that nodes do not know
+	kept     int // jobs that the router reassigned itself because their group did not respond
+	heard    int // calls that got a response
+	unserved int // calls that failed with UNIMPLEMENTED
 	renewed  []*metastorev1.CompactionJobAssignment
 	granted  []*metastorev1.CompactionJobAssignment
 	jobs     []*metastorev1.CompactionJob
 }
 
-// newPoll finds the points that the updates are for.
+// newPoll maps each update to the point of its job, and sets malformed updates aside.
 func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll {
 	p := &poll{Service: s, updates: updates, points: make([]fanout.Span, len(updates)), answered: make([]bool, len(updates))}
 	strange := map[string]bool{}
@@ -140,8 +137,7 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 		tenant, shard, _, err := metastorev1.ParseJobName(update.GetName())
 		switch {
 		case err != nil || !utf8.ValidString(update.GetName()):
-			// No job has this name. The slot of a result is free in the worker's own
-			// count already.
+			// No job can have this name, so the slot is free. If the update is a SUCCESS, the worker has already counted the slot as free.
 			p.answered[i] = true
 			if !strange[update.GetName()] && update.GetStatus() != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				p.freed++
@@ -149,8 +145,7 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 			strange[update.GetName()] = true
 			s.metrics.updates.WithLabelValues("unknown").Inc()
 		case !readable(update.GetCompactedBlocks()):
-			// Sent on, it would fail the call of all others, poll after poll. The job
-			// goes to another worker when its lease ends.
+			// Forwarding this result would fail the call for all other updates, in every poll. The job is reassigned when its lease expires.
 			p.answered[i] = true
 			s.metrics.updates.WithLabelValues("bad").Inc()
 			s.log.Warn("a compaction result is not UTF-8 and is ignored; the job will be assigned again: look at the worker that reported it",
@@ -163,7 +158,7 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 	return p
 }
 
-// readable tells whether a node can decode a result.
+// readable reports whether a node can decode a result, which requires valid UTF-8 in all strings.
 func readable(result *metastorev1.CompactedBlocks) bool {
 	bad := func(text string) bool { return !utf8.ValidString(text) }
 	sources := result.GetSourceBlocks()
@@ -175,9 +170,8 @@ func readable(result *metastorev1.CompactedBlocks) bool {
 	})
 }
 
-// checkReports fails the poll if a result was not taken, and keeps the jobs in
-// progress whose groups did not answer: should one be given to somebody else
-// meanwhile, its token protects it.
+// checkReports fails the poll if a job result did not reach its group. If only a progress update was lost, the worker keeps the job.
+// That is safe even if the group has reassigned the job, because the old token is then rejected.
 func (p *poll) checkReports(caller context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -210,7 +204,7 @@ func (p *poll) checkReports(caller context.Context) error {
 		unanswered, example, nodeclient.AsStatus(p.lost).Message())
 }
 
-// failure names a failed poll in metrics.
+// failure returns the metric label for a failed poll.
 func (*poll) failure(err error) string {
 	switch status.Code(err) {
 	case codes.Canceled, codes.DeadlineExceeded:
@@ -221,15 +215,15 @@ func (*poll) failure(err error) string {
 	return "unanswered"
 }
 
-// miss counts an error of a call. The lock is held.
+// miss counts a call that failed with UNIMPLEMENTED. The caller holds the lock.
 func (p *poll) miss(err error) {
 	if nodeclient.AsStatus(err).Code() == codes.Unimplemented {
 		p.unserved++
 	}
 }
 
-// answer lists the leases that the worker keeps, then the new ones; urgent jobs
-// first, since a worker that has too many drops the last.
+// answer builds the response, with renewed leases before new ones. Urgent jobs come first, because a worker that gets too many jobs
+// drops the last ones.
 func (p *poll) answer() *metastorev1.PollCompactionJobsResponse {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -239,8 +233,8 @@ func (p *poll) answer() *metastorev1.PollCompactionJobsResponse {
 	return &metastorev1.PollCompactionJobsResponse{CompactionJobs: p.jobs, Assignments: slices.Concat(p.renewed, p.granted)}
 }
 
-// take keeps what a group gave for an offer. More than was offered, or what is
-// not both a job and its assignment, is of no use to a worker.
+// take adds the jobs that a group returned for an offer, and returns their number. It stops at a job that has no assignment or exceeds
+// the offered slots, because the worker could not use it.
 func (p *poll) take(group uint64, slots int, answer *metastorev1.PollCompactionJobsResponse) (taken int) {
 	assignments := map[string]*metastorev1.CompactionJobAssignment{}
 	for _, assignment := range answer.GetAssignments() {
@@ -257,7 +251,7 @@ func (p *poll) take(group uint64, slots int, answer *metastorev1.PollCompactionJ
 		}
 		taken++
 		if i := slices.IndexFunc(p.granted, func(a *metastorev1.CompactionJobAssignment) bool { return a.GetName() == job.GetName() }); i >= 0 {
-			// The lease ended since another group, or this one, gave it for an earlier offer.
+			// An earlier offer of this poll returned the same job, and its lease has expired since. Keep the newer token.
 			if assignment.GetToken() > p.granted[i].GetToken() {
 				p.granted[i] = assignment
 			}
@@ -270,7 +264,7 @@ func (p *poll) take(group uint64, slots int, answer *metastorev1.PollCompactionJ
 	return taken
 }
 
-// levelLabel bounds what a metric can grow to.
+// levelLabel returns the metric label for a compaction level, with bounded cardinality.
 func levelLabel(level uint32) string {
 	if level > 9 {
 		return "more"
@@ -313,7 +307,7 @@ func newPollMetrics() *pollMetrics {
 	}
 }
 
-// Collectors are the package's metrics.
+// Collectors returns the package's metrics.
 func (s *Service) Collectors() []prometheus.Collector {
 	m := s.metrics
 	return []prometheus.Collector{m.polls, m.updates, m.offers, m.probes, m.jobs, m.unreachable}

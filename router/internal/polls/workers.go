@@ -21,7 +21,7 @@ const (
 	maxWorkers = 1000
 )
 
-// workers remembers who has polled lately. Workers send no name, so each connection counts as one.
+// workers tracks the compaction workers that have polled recently. Workers send no name, so each connection counts as one worker.
 type workers struct {
 	mu     sync.Mutex
 	seen   map[string]worker
@@ -63,13 +63,13 @@ func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJ
 	w.seen[address] = latest
 }
 
-// prune forgets silent workers. The caller holds the lock.
+// prune removes workers that have stopped polling. The caller holds the lock.
 func (w *workers) prune(now time.Time) {
 	w.pruned = now
 	maps.DeleteFunc(w.seen, func(_ string, one worker) bool { return now.Sub(one.polled) > workerKept })
 }
 
-// Workers lists those that have polled in the last minute, by their addresses.
+// Workers returns the workers that have polled in the last minute, sorted by address.
 func (s *Service) Workers() []*nodev1.Worker { return s.workers.list(time.Now()) }
 
 func (w *workers) list(now time.Time) (all []*nodev1.Worker) {

@@ -17,8 +17,8 @@ var (
 	errOwnNode     = errors.New("the node of this process has not joined that cluster")
 )
 
-// take adopts a map that a node has sent. The first map decides which cluster the router serves until it ends, so the
-// router checks that choice by the rules that a new node follows.
+// take adopts a map that a node has sent. The first map decides for good which cluster the router serves, so that choice is checked by
+// the same rules that a new node follows.
 func (s *Source) take(ctx context.Context, m *clusterv1.RangeMap) error {
 	if s.cluster == "" && s.Map() == nil {
 		err := s.checkFirstCluster(ctx, m.GetCluster().GetClusterId())
@@ -32,8 +32,8 @@ func (s *Source) take(ctx context.Context, m *clusterv1.RangeMap) error {
 	return s.adopt(m)
 }
 
-// checkFirstCluster returns an error unless the router may choose the cluster. Beside a node it must be that node's cluster.
-// Otherwise it must be the only one at the seeds, not counting superseded clusters and seeds that do not answer.
+// checkFirstCluster returns an error unless the router may serve the cluster. If the process has a node, it must be that node's
+// cluster. Otherwise it must be the only cluster among the seeds, ignoring superseded clusters and unresponsive seeds.
 func (s *Source) checkFirstCluster(ctx context.Context, id string) error {
 	if own := s.ownNode(); own != nil {
 		hello := s.greet(ctx, []nodev1.NodeServiceClient{own})[0]
@@ -79,7 +79,7 @@ func (s *Source) greet(ctx context.Context, clients []nodev1.NodeServiceClient) 
 					s.background.Panicked("panic while asking a node for its cluster", r)
 				}
 			}()
-			responses[i], _ = hello(ctx, client) // a silent node says nothing about its cluster
+			responses[i], _ = hello(ctx, client) // an unresponsive node is ignored
 		})
 	}
 	calls.Wait()

@@ -13,19 +13,19 @@ import (
 )
 
 var (
-	// ErrSuperseded means that the router has met the successor of its cluster. It must stop.
+	// ErrSuperseded means that another cluster has replaced the router's cluster. The router must stop.
 	ErrSuperseded = errors.New("the router's cluster is superseded")
 	// errStranded means that only nodes of another cluster answer at the addresses that the router knows.
 	errStranded = errors.New("the router's cluster is gone")
 )
 
-// strandedAfter is how long no node of the router's own cluster must have answered before the router counts as stranded.
-// A watched node answers more often.
+// strandedAfter is how long the router's own cluster must be unresponsive before Fault returns errStranded. A healthy watched node
+// responds more often than that.
 const strandedAfter = watchPing + watchPingTimeout
 
-// Fault returns why a router with a map cannot serve: its cluster was superseded, or another cluster has taken the
-// addresses of its nodes. A router never changes its cluster by itself, because the other one may be a test copy.
-// A router without a map has a fault if its seeds belong to two clusters.
+// Fault returns why a router with a map cannot serve: its cluster was superseded, or another cluster has taken over the addresses of
+// its nodes. A router never switches clusters by itself, because the other one may be a test copy. Before the first map, Fault returns
+// an error if the seeds belong to two clusters.
 func (w *Watcher) Fault() error {
 	if conflict := w.source.conflict.Load(); conflict != nil && !w.source.Ready() {
 		return *conflict
@@ -46,7 +46,7 @@ func (w *Watcher) Fault() error {
 	return nil
 }
 
-// identifyNodes asks in the background which cluster the seeds and the nodes of the map belong to, unless that is under way.
+// identifyNodes starts a background check of which cluster the seeds and the map's nodes belong to, unless one is running.
 func (w *Watcher) identifyNodes() {
 	m := w.source.Map()
 	if m == nil || !w.identifying.CompareAndSwap(false, true) {
@@ -58,16 +58,16 @@ func (w *Watcher) identifyNodes() {
 	})
 }
 
-// identifiedNodes bounds how many nodes of the map are asked at a time.
+// identifiedNodes limits how many of the map's nodes one check calls.
 const identifiedNodes = 8
 
-// clientsToIdentify returns the seeds and some nodes of the map: a node that survived a disaster may be no seed.
+// clientsToIdentify returns the seeds and a sample of the map's nodes, because a node that survived a disaster may not be a seed.
 func (w *Watcher) clientsToIdentify(m *clusterv1.Map) []nodev1.NodeServiceClient {
 	clients := slices.Clone(w.source.seeds())
 	nodes := slices.DeleteFunc(slices.Clone(m.Proto().GetNodes()), (*clusterv1.Node).Gone)
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	for _, node := range nodes[:min(len(nodes), identifiedNodes)] {
-		// These calls name no cluster, so that the nodes of any cluster answer.
+		// These calls carry no cluster id, so that nodes of any cluster respond.
 		if client, err := w.source.nodes.NodeClient(node); err == nil {
 			clients = append(clients, client)
 		}

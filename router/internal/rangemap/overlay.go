@@ -10,13 +10,12 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ErrOtherCluster tells that a node's map belongs to another cluster.
+// ErrOtherCluster means that a node's map belongs to another cluster.
 var ErrOtherCluster = errors.New("range map of another cluster")
 
-// learn lays descriptors over a map: at every point of the space the one with
-// the higher epoch wins, and the map wins a tie. So a lagging replica's hint
-// never displaces newer knowledge. What is left of a range that was cut keeps
-// its old epoch: if it is wrong, its group will say so.
+// learn overlays range descriptors on a map. At each point the higher epoch wins, and the map wins a tie, so a hint from a lagging
+// replica never replaces newer information. If a hint covers part of a range, the remainder keeps its old epoch. Its group corrects
+// that later if it is wrong.
 //
 // It returns the map itself if no point changed its owner or epoch.
 func learn(m *clusterv1.Map, hints []*clusterv1.Range) (*clusterv1.Map, error) {
@@ -36,9 +35,8 @@ func learn(m *clusterv1.Map, hints []*clusterv1.Range) (*clusterv1.Map, error) {
 	return learnt, nil
 }
 
-// succeed merges a map read from a node with the one in use. The newer version
-// gives nodes and groups, the higher epoch gives the ranges: a data group's own
-// descriptors may be ahead of the directory.
+// succeed merges a fetched map with the current one. Nodes and groups come from the newer version. For ranges the higher epoch wins,
+// because a data group's own descriptors may be ahead of the directory.
 func succeed(current, fetched *clusterv1.Map) (*clusterv1.Map, error) {
 	if current == nil {
 		return fetched, nil
@@ -52,7 +50,7 @@ func succeed(current, fetched *clusterv1.Map) (*clusterv1.Map, error) {
 	}
 	merged, err := learn(newer, older.Proto().GetRanges())
 	if err != nil {
-		// A range of the older map is ahead, but its group is gone from the newer.
+		// The older map has a range with a higher epoch, but the newer map no longer has that range's group.
 		return newer, nil
 	}
 	return merged, nil
@@ -69,8 +67,8 @@ func in(ranges []*clusterv1.Range, keyspace clusterv1.Keyspace) []*clusterv1.Ran
 	return found
 }
 
-// overlay cuts the space at every border of base and hints and chooses the
-// winner of each elementary span, then joins neighbours with the same winner.
+// overlay cuts the hash space at every boundary in base and hints, and picks the range with the highest epoch for each piece. It then
+// joins adjacent pieces of the same range.
 func overlay(base, hints []*clusterv1.Range) (result []*clusterv1.Range, changed bool) {
 	if len(hints) == 0 {
 		return base, false
@@ -80,8 +78,7 @@ func overlay(base, hints []*clusterv1.Range) (result []*clusterv1.Range, changed
 		cuts = append(cuts, r.GetLo())
 	}
 	for _, r := range hints {
-		// A hi of 0 is the end of the space; as a cut it is the beginning,
-		// which base has anyway.
+		// A Hi of 0 means the end of the space. As a cut it only duplicates the first cut of base, so it is harmless.
 		cuts = append(cuts, r.GetLo(), r.GetHi())
 	}
 	slices.Sort(cuts)
@@ -106,7 +103,7 @@ func overlay(base, hints []*clusterv1.Range) (result []*clusterv1.Range, changed
 	return result, true
 }
 
-// winners tells for each elementary span which range it belongs to.
+// winners returns the range with the highest epoch for each piece between two cuts.
 func winners(cuts []uint64, base, hints []*clusterv1.Range) []*clusterv1.Range {
 	result := make([]*clusterv1.Range, len(cuts))
 	at := 0

@@ -1,5 +1,5 @@
-// Package rangemap keeps the map of the groups that own the hash space. The map is a guess,
-// which the groups correct.
+// Package rangemap keeps the router's copy of the range map, which says which group owns each part of the hash space. The copy may be
+// out of date, and groups correct it.
 package rangemap
 
 import (
@@ -25,13 +25,13 @@ import (
 	"github.com/skerrydb/skerry/router/internal/tasks"
 )
 
-// ErrNoMap tells that no node has given a range map yet.
+// ErrNoMap means that no node has returned a range map yet.
 var ErrNoMap = errors.New("no range map")
 
-// NoClusterError tells that nodes answer, but wait for a cluster themselves.
+// NoClusterError means that nodes respond, but none of them belongs to a cluster yet.
 type NoClusterError struct {
 	told string
-	// None was silent: only people can change it.
+	// certain is set if every seed responded, so that only an operator can fix the error.
 	certain bool
 }
 
@@ -39,17 +39,16 @@ func (e *NoClusterError) Error() string {
 	return "no node that answers belongs to a cluster: " + e.told
 }
 
-// noClusterPatience is how long silent nodes may take to start, beside others that wait for
-// a cluster. It is less than what commands wait for an answer.
+// noClusterPatience is how long Await waits for unresponsive seeds to start, while the other seeds have no cluster. It is shorter than
+// the timeout of CLI commands.
 const noClusterPatience = 3 * time.Second
 
-// Source keeps the range map: it reads the map from nodes, learns what the groups say
-// about themselves, and never goes back to an older descriptor. It may be used from any
-// number of goroutines.
+// Source keeps the range map. It reads the map from nodes and applies corrections from groups, and never reverts to an older range
+// descriptor. It is safe for concurrent use.
 type Source struct {
 	seeds nodeclient.Seeds
 	nodes nodeclient.Nodes
-	// Id of the cluster; empty: that of the first map.
+	// cluster is the required cluster id. If it is empty, the first map decides.
 	cluster    string
 	timeout    time.Duration
 	background *tasks.Group
@@ -58,11 +57,11 @@ type Source struct {
 
 	current atomic.Pointer[clusterv1.Map]
 	mu      sync.Mutex    // guards changes of current
-	changed chan struct{} // closed with the next change; nil if nobody waits
+	changed chan struct{} // closed on the next change; nil if there is no waiter
 	reads   singleflight.Group
-	// Why the last map could not be the first one: the seeds belong to two clusters. See take.
+	// conflict holds the error if the first map was rejected because the seeds belong to two clusters; see take.
 	conflict atomic.Pointer[error]
-	start    int // the seed to ask first: the last one that answered; for the read under way
+	start    int // index of the seed to try first; used only by the running read
 }
 
 type mapMetrics struct {
@@ -98,8 +97,7 @@ func newMapMetrics() *mapMetrics {
 	}
 }
 
-// New makes a source without a map. An empty cluster means that of the first map; the
-// time-out bounds one node's answer.
+// New returns a Source that has no map yet. If cluster is empty, the first map decides the cluster. The timeout applies to each call to a node.
 func New(seeds nodeclient.Seeds, nodes nodeclient.Nodes, cluster string, timeout time.Duration, background *tasks.Group, log *zap.Logger) *Source {
 	return &Source{
 		seeds: seeds, nodes: nodes, cluster: cluster, timeout: timeout,
@@ -110,7 +108,7 @@ func New(seeds nodeclient.Seeds, nodes nodeclient.Nodes, cluster string, timeout
 // Map returns the map in use, or nil.
 func (s *Source) Map() *clusterv1.Map { return s.current.Load() }
 
-// put takes another map into use. The caller holds the lock.
+// put replaces the current map and wakes up waiters. The caller holds the lock.
 func (s *Source) put(m *clusterv1.Map) {
 	s.current.Store(m)
 	if s.changed != nil {
@@ -119,7 +117,7 @@ func (s *Source) put(m *clusterv1.Map) {
 	}
 }
 
-// Changed returns a channel that is closed when another map than the present one is in use.
+// Changed returns a channel that is closed when the current map is replaced.
 func (s *Source) Changed() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,12 +127,11 @@ func (s *Source) Changed() <-chan struct{} {
 	return s.changed
 }
 
-// Ready tells whether a map is loaded. Once true it stays true: an old map
-// still leads to the groups, which correct it.
+// Ready reports whether a map is loaded. It never becomes false again, because even an old map leads to groups that can correct it.
 func (s *Source) Ready() bool { return s.Map() != nil }
 
-// Refresh reads the map from a node. Callers at the same time share one read.
-// It returns the context's error if that ends first; the read goes on.
+// Refresh reads the map from a node. Concurrent callers share one read. If the context ends first, Refresh returns its error and the
+// read continues.
 func (s *Source) Refresh(ctx context.Context) error {
 	select {
 	case read := <-s.refresh():
@@ -144,16 +141,15 @@ func (s *Source) Refresh(ctx context.Context) error {
 	}
 }
 
-// refresh has the map read, for whoever asks while the read is under way.
+// refresh starts a read of the map, or joins the read in progress.
 func (s *Source) refresh() <-chan singleflight.Result {
 	return s.reads.DoChan("", func() (any, error) { return nil, s.background.Run(s.read) })
 }
 
-// RefreshSoon is Refresh for those who do not wait.
+// RefreshSoon is like Refresh, but does not wait for the result.
 func (s *Source) RefreshSoon() { _ = s.refresh() }
 
-// Await returns the map, after waiting for the first one if need be. Where no cluster
-// was founded yet it does not wait for one.
+// Await returns the map, and waits for the first one if necessary. It fails early if the nodes report that no cluster has been created yet.
 func (s *Source) Await(ctx context.Context) (*clusterv1.Map, error) {
 	var pauses backoff.Backoff
 	begun := time.Now()
@@ -173,7 +169,7 @@ func (s *Source) Await(ctx context.Context) (*clusterv1.Map, error) {
 	}
 }
 
-// Learn takes in what a group said about itself.
+// Learn applies the range descriptors that a group returned with an error.
 func (s *Source) Learn(hints []*clusterv1.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,8 +179,7 @@ func (s *Source) Learn(hints []*clusterv1.Range) {
 	}
 	learnt, err := learn(current, hints)
 	if err != nil {
-		// Say, the owner is a group younger than the map. The caller sees that
-		// nothing changed and refreshes.
+		// For example, the hint names a group that is newer than the map. The caller sees that the map is unchanged, and refreshes it.
 		s.log.Info("cannot use a group's descriptors", zap.Error(err))
 		return
 	}
@@ -205,8 +200,8 @@ func (s *Source) read(ctx context.Context) error {
 	return err
 }
 
-// ask tries the seeds, then the nodes of the map, until one answers. All
-// together get a few times one node's time: the next refresh starts elsewhere.
+// ask tries the seeds and then the nodes of the map, until one returns a map. The whole search gets four times the timeout of one
+// node. After a failure, the next search starts with another seed.
 func (s *Source) ask(ctx context.Context) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -273,7 +268,7 @@ func (s *Source) askNode(ctx context.Context, client nodev1.NodeServiceClient) e
 	return s.take(ctx, answer.GetMap())
 }
 
-// adopt takes in a directory's map, of whatever age.
+// adopt merges a map from the directory into the current one. The given map may be older.
 func (s *Source) adopt(source *clusterv1.RangeMap) error {
 	fetched, err := clusterv1.NewMap(source)
 	if err != nil {

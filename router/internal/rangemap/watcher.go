@@ -23,58 +23,55 @@ import (
 )
 
 const (
-	// How often the watched node is asked whether it lives. Its stream says
-	// nothing as long as nothing changes.
+	// watchPing is the interval of health checks on the watched node. They are needed because the stream is idle while the map is unchanged.
 	watchPing = 5 * time.Second
-	// Bounds one such question.
+	// watchPingTimeout is the timeout of one health check.
 	watchPingTimeout = 2 * time.Second
-	// A watch that lasted so long ended for a new reason.
+	// watchStable is how long a watch must last to reset the backoff.
 	watchStable = 10 * time.Second
-	// While a node is watched the map is also read from another one, once in so
-	// many intervals.
+	// While a watch is open, the map is also polled once in this many refresh intervals.
 	watchedPollTurns = 10
-	// A node that failed is the last choice for that long.
+	// watchShun is how long a node stays the last choice after its watch has failed.
 	watchShun = time.Minute
-	// What a watched node may be behind the map in use.
+	// watchLag is how long the watch may lag behind a map that was read elsewhere.
 	watchLag = 2 * time.Second
 )
 
-// watchPace is the wait before the next node is watched.
+// watchPace is the backoff before the next node is watched.
 func watchPace() backoff.Pace {
 	return backoff.Pace{First: 50 * time.Millisecond, Last: 5 * time.Second}
 }
 
-// Reasons why a watch ends, besides errors of the stream.
+// These errors end a watch whose stream has not failed by itself.
 var (
 	errSilentWatch = errors.New("the watched node does not answer")
 	errLateWatch   = errors.New("the watched node's map is late")
 )
 
-// Watcher keeps a source's map up to date: it watches the map of a node, and reads the
-// map of others now and then.
+// Watcher keeps the map of a Source up to date. It streams changes from one node, and occasionally polls others.
 type Watcher struct {
 	source   *Source
 	interval time.Duration
 
 	mu sync.Mutex
-	// Ends the stream under way; nil if there is none.
+	// end cancels the open stream. It is nil if there is none.
 	end context.CancelCauseFunc
-	// The last version that the stream brought.
+	// version is the last map version received on the stream.
 	version uint64
-	// When the map was last known to be up to date, as far as a node knew.
+	// fresh is when a node last sent the map or confirmed that it is current.
 	fresh time.Time
-	// The id of the cluster that has superseded the router's, and of another cluster that answers in its place.
+	// successor is the id of a cluster that has superseded the router's. foreign is the id of any other cluster that responds in its place.
 	successor, foreign string
 
 	identifying atomic.Bool
 }
 
-// NewWatcher reads the map after each interval while no node can be watched.
+// NewWatcher returns a Watcher that polls the map at the given interval while no node can be watched.
 func NewWatcher(source *Source, interval time.Duration) *Watcher {
 	return &Watcher{source: source, interval: interval}
 }
 
-// Collectors are those of the map, too.
+// Collectors returns the metrics of the Watcher and its Source.
 func (w *Watcher) Collectors() []prometheus.Collector {
 	m := w.source.metrics
 	return []prometheus.Collector{m.refreshes, m.hints, m.version, m.watched, m.watchEnds, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -90,30 +87,29 @@ func (w *Watcher) Collectors() []prometheus.Collector {
 	})}
 }
 
-// Start begins to watch and to poll.
+// Start starts watching and polling in the background.
 func (w *Watcher) Start() {
 	w.source.background.Start(w.poll)
 	w.source.background.Start(w.watchNodes)
 }
 
-// failuresMin are so many in a row, over some ten seconds, that are not worth a
-// line: nodes that start elect leaders first, and groups correct an old map.
+// failuresMin is the number of consecutive failed refreshes, about ten seconds' worth, before a warning is logged. Fewer are normal
+// while starting nodes elect leaders, and groups correct an old map anyway.
 const failuresMin = 7
 
-// poll keeps the map from growing old when no group has reason to complain and no
-// node can be watched. While one is, it finds out now and then whether that one
-// lives behind the times.
+// poll refreshes the map periodically, for the case that no node can be watched and no group sends corrections. During a watch it
+// polls less often, to detect a watched node that is out of date.
 func (w *Watcher) poll(ctx context.Context) {
 	var failures int
 	for turn := 0; ; turn++ {
 		var err error
-		// A node without a cluster can be watched too, but sends nothing.
+		// Also poll until the first map arrives, because a node without a cluster accepts a watch but sends nothing.
 		if turn%watchedPollTurns == 0 || !w.watching() || !w.source.Ready() {
 			err = w.source.Refresh(ctx)
 			w.suspectWatch(ctx)
 		}
 		if turn > 0 && w.source.ownNode() == nil {
-			// The watched node may be of a superseded cluster, and not know it. A node in this process checks that by itself.
+			// The watched node may belong to a superseded cluster without knowing it. If this process has a node, that node does the check.
 			w.identifyNodes()
 		}
 		if tidy, ok := w.source.nodes.(nodeclient.Retainer); ok && w.source.Ready() {
@@ -137,15 +133,14 @@ func (w *Watcher) poll(ctx context.Context) {
 	}
 }
 
-// watching tells whether a stream of changes is open.
+// watching reports whether a stream of map changes is open.
 func (w *Watcher) watching() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.end != nil
 }
 
-// suspectWatch ends the stream under way if it does not bring what was learnt
-// elsewhere.
+// suspectWatch ends the watch if, after watchLag, it still has not delivered a map version that was read elsewhere.
 func (w *Watcher) suspectWatch(ctx context.Context) {
 	w.mu.Lock()
 	end, have, m := w.end, w.version, w.source.Map()
@@ -161,13 +156,13 @@ func (w *Watcher) suspectWatch(ctx context.Context) {
 	}
 }
 
-// watchNodes follows the map of one node after another, each as long as it can.
+// watchNodes watches the map on one node, and moves on to another node whenever the watch ends.
 func (w *Watcher) watchNodes(ctx context.Context) {
 	var (
 		candidates []candidate
 		base       *clusterv1.RangeMap // the directory's map, without hints
 		failures   int
-		failed     = map[string]time.Time{} // node id → when
+		failed     = map[string]time.Time{} // time of the last failure, by node id
 	)
 	for ctx.Err() == nil {
 		if len(candidates) == 0 {
@@ -197,13 +192,12 @@ func (w *Watcher) watchNodes(ctx context.Context) {
 
 // candidate is a node that may be watched.
 type candidate struct {
-	node string // empty if its address is all that is known
+	node string // the node id; empty for a seed
 	open func() (nodev1.NodeServiceClient, error)
 }
 
-// candidates are the node of this process, the nodes of the map in any order, so
-// that routers spread, and the seeds; those that failed lately come last. Those
-// that failed long ago are forgotten.
+// candidates returns the nodes to watch, in order: the node in this process, the nodes of the map (shuffled to spread routers over
+// them), and the seeds. Nodes that failed recently come last. Old entries are removed from failed.
 func (w *Watcher) candidates(failed map[string]time.Time) []candidate {
 	var all []candidate
 	add := func(node string, client nodev1.NodeServiceClient) {
@@ -233,8 +227,7 @@ func (w *Watcher) candidates(failed map[string]time.Time) []candidate {
 	return all
 }
 
-// watchNode follows one node's map until that ends, and returns the last map of
-// the directory that it knows.
+// watchNode applies one node's map updates until the stream ends. It returns the directory's latest map, as the base for the next watch.
 func (w *Watcher) watchNode(life context.Context, open func() (nodev1.NodeServiceClient, error), base *clusterv1.RangeMap) (last *clusterv1.RangeMap, err error) {
 	last = base
 	defer w.recoverWatch(&err)
@@ -264,7 +257,7 @@ func (w *Watcher) watchNode(life context.Context, open func() (nodev1.NodeServic
 			err = w.source.take(ctx, next)
 		}
 		if err != nil {
-			// The next node is asked for the whole map.
+			// Return no base map, so that the next node sends a full snapshot.
 			return nil, fmt.Errorf("an update of the range map cannot be used: %w", err)
 		}
 		last = next
@@ -272,8 +265,7 @@ func (w *Watcher) watchNode(life context.Context, open func() (nodev1.NodeServic
 	}
 }
 
-// updated returns the map that an update leads to. One without content is a sign
-// of life.
+// updated applies an update to base. An empty update is a heartbeat and changes nothing.
 func updated(base *clusterv1.RangeMap, update *clusterv1.MapUpdate) (*clusterv1.RangeMap, error) {
 	switch {
 	case update.GetSnapshot() != nil:
@@ -287,8 +279,8 @@ func updated(base *clusterv1.RangeMap, update *clusterv1.MapUpdate) (*clusterv1.
 	}
 }
 
-// attend asks the watched node whether it lives, and ends the watch if it does
-// not, or does not send what it has.
+// attend checks the watched node's health periodically. It ends the watch if the node fails two checks in a row, belongs to another
+// cluster, or has a newer map than it has sent.
 func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, end context.CancelCauseFunc) {
 	var err error
 	defer w.recoverWatch(&err)
@@ -316,7 +308,7 @@ func (w *Watcher) attend(ctx context.Context, client nodev1.NodeServiceClient, e
 			end(fmt.Errorf("%w: %q", ErrOtherCluster, response.GetClusterId()))
 			return
 		case response.GetMapVersion() < have:
-			// It restarted, say. If others know more the poll finds out.
+			// The node has an older map, perhaps after a restart. Polling will detect it if other nodes have a newer one.
 		case response.GetMapVersion() == have:
 			late = false
 			w.confirmed()
@@ -364,7 +356,7 @@ func (w *Watcher) confirmed() {
 	w.fresh, w.foreign = time.Now(), ""
 }
 
-// watchEnd is the label of a reason.
+// watchEnd returns the metric label for the error that ended a watch.
 func watchEnd(err error) string {
 	switch {
 	case errors.Is(err, errSilentWatch):
@@ -380,7 +372,7 @@ func watchEnd(err error) string {
 	}
 }
 
-// recoverWatch must be deferred itself.
+// recoverWatch turns a panic into an error. It must be called directly by defer.
 func (w *Watcher) recoverWatch(err *error) {
 	if r := recover(); r != nil {
 		w.source.background.Panicked("panic while watching the range map", r)

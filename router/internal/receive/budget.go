@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// callBytes is what a call takes apart from its request: a goroutine, a stream and contexts.
+	// callBytes is the memory overhead of a call apart from its request: a goroutine, a stream and contexts.
 	callBytes = 16 << 10
-	// smallBytes is the most that a small call takes. The add of a segment is far below it.
+	// smallBytes is the memory up to which a call counts as small. Adding a segment takes far less.
 	smallBytes = 2 << 20
-	// tinyBytes is the most that a public call may take to use the last of the clients' room.
+	// tinyBytes is the memory up to which a public call counts as tiny, and may use the last part of the budget that is open to clients.
 	tinyBytes = 512 << 10
 )
 
 const queryRoutes = "/metastore.v1.MetadataQueryService/"
 
-// Reasons for a refusal, as the metric's label names them.
+// These are the reasons for refusing a request, as metric label values.
 const (
 	reasonSize    = "size"
 	reasonMemory  = "memory"
@@ -45,7 +45,7 @@ type Budget struct {
 	undecodable *prometheus.CounterVec
 }
 
-// NewBudget makes a budget of this many bytes. The logger should limit its rate, because it gets every refusal.
+// NewBudget returns a budget of the given size. The logger should be rate-limited, because every refusal is logged.
 func NewBudget(bytes int64, log *zap.Logger) *Budget {
 	b := &Budget{
 		bytes: bytes, log: log,
@@ -73,7 +73,7 @@ func (b *Budget) Collectors() []prometheus.Collector {
 	}, func() float64 { return float64(b.used.Load()) })}
 }
 
-// mark returns how far a call that takes this many bytes may fill the budget.
+// mark returns the level up to which a call of the given size may fill the budget.
 func (m *method) mark(bytes int64) int64 {
 	var sixteenths int64
 	switch {
@@ -91,7 +91,7 @@ func (m *method) mark(bytes int64) int64 {
 	return m.budget.bytes / 16 * sixteenths
 }
 
-// take counts more bytes, unless the budget would be filled beyond the mark.
+// take reserves bytes, and reports false if that would fill the budget beyond the mark.
 func (b *Budget) take(bytes, mark int64) bool {
 	for {
 		used := b.used.Load()

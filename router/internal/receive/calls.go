@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// callMetrics are what alerts go by. Pyroscope's histogram cannot serve them: it does not tell a client's mistake from a
-// failure, and its series depend on whether Prometheus scrapes native histograms.
+// callMetrics are the metrics that alerts use. Pyroscope's histogram is unsuitable: it does not distinguish client errors from server
+// errors, and its series depend on whether Prometheus scrapes native histograms.
 type callMetrics struct {
 	ended     *prometheus.CounterVec
 	durations *prometheus.HistogramVec
@@ -30,7 +30,7 @@ func newCallMetrics() callMetrics {
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2, 5, 10, 20},
 		}, []string{"call"}),
 	}
-	// Rates miss what a series begins with, which would be all of a short outage.
+	// Create the error series up front. rate() misses the first value of a new series, which could hide a short outage.
 	for _, call := range []string{"AddBlock", "QueryMetadata"} {
 		for _, code := range []string{"Unavailable", "Canceled", "DeadlineExceeded"} {
 			m.ended.WithLabelValues(call, code)
@@ -39,7 +39,7 @@ func newCallMetrics() callMetrics {
 	return m
 }
 
-// RestoreHeader marks adds that are not a segment-writer's.
+// RestoreHeader marks an AddBlock that restores a block, as opposed to one from a segment-writer.
 const RestoreHeader = "skerry-restore"
 
 func (m callMetrics) observe(ctx context.Context, route string, err error, seconds float64) {

@@ -26,8 +26,8 @@ func keepsData(message any) bool {
 	return add
 }
 
-// decode counts what the decoded request will take, and then decodes it. The encoded request stays counted:
-// it stands for the copy that handlers pass on.
+// decode reserves the memory that the decoded request will need, and then decodes it. The encoded size stays reserved, to cover the
+// copy that handlers send to nodes.
 func (c *call) decode(data []byte, message any) error {
 	request, ok := message.(proto.Message)
 	if !ok {
@@ -74,8 +74,8 @@ func (c *call) unmarshal(data []byte, request proto.Message) error {
 	return proto.Unmarshal(data, request)
 }
 
-// addBlock decodes a request with a block, and keeps the block as it came: it is proposed like that.
-// It reports false if there is anything else in the request, or the request is malformed.
+// addBlock decodes an AddBlockRequest and keeps the block's original encoding, so that it can be proposed without re-encoding. It
+// returns false if the request is malformed or has any other field.
 func (c *call) addBlock(data []byte, request *metastorev1.AddBlockRequest) bool {
 	number, kind, tag := protowire.ConsumeTag(data)
 	if tag < 0 || number != addBlockField || kind != protowire.BytesType {
@@ -93,7 +93,7 @@ func (c *call) addBlock(data []byte, request *metastorev1.AddBlockRequest) bool 
 	return true
 }
 
-// undecodable refuses a request with INVALID_ARGUMENT. gRPC would answer INTERNAL, which clients repeat up to 50 times.
+// undecodable refuses a request with INVALID_ARGUMENT. gRPC would return INTERNAL, which clients retry up to 50 times.
 func (c *call) undecodable(err error) error {
 	c.budget.undecodable.WithLabelValues(c.route).Inc()
 	return status.Errorf(codes.InvalidArgument, "the request cannot be decoded: %v", err)

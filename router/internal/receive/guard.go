@@ -17,8 +17,7 @@ import (
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
-// guard stands between the connections and the services: it measures calls,
-// turns panics into errors and bounds the public calls in progress.
+// guard provides the gRPC interceptors that measure calls, turn panics into errors, and limit concurrent public calls.
 type guard struct {
 	log        *zap.Logger
 	panicText  string
@@ -29,12 +28,12 @@ type guard struct {
 	Collectors []prometheus.Collector
 }
 
-// Bounds of public requests in progress and waiting.
+// Bounds limits the public requests that are running and queued.
 type Bounds struct{ Writes, QueuedWrites, Reads, QueuedReads int }
 
-// NewPublicGuard makes one for the public API.
+// NewPublicGuard returns the interceptors for the public API.
 func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
-	// The name and labels are Pyroscope's: its dashboards show them.
+	// The metric has Pyroscope's name and labels, so that Pyroscope's dashboards keep working.
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:                            "pyroscope_request_duration_seconds",
 		Help:                            "Time (in seconds) spent serving requests.",
@@ -72,7 +71,7 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 	return g
 }
 
-// NewNodeGuard makes one for the node API.
+// NewNodeGuard returns the interceptors for the node API.
 func NewNodeGuard(log *zap.Logger) *guard {
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "skerry_node_api_duration_seconds", Help: "Time of calls to the node API.",
@@ -115,7 +114,7 @@ func (g *guard) Stream(server any, stream grpc.ServerStream, info *grpc.StreamSe
 	return handler(server, stream)
 }
 
-// observe counts a call from now on and measures it when it ends.
+// observe counts a call as in flight, and returns a function that records its end.
 func (g *guard) observe(ctx context.Context, route string) func(*error) {
 	start, inFlight := time.Now(), g.inFlight.WithLabelValues(route)
 	inFlight.Inc()
@@ -125,7 +124,7 @@ func (g *guard) observe(ctx context.Context, route string) func(*error) {
 	}
 }
 
-// recover must be deferred itself.
+// recover turns a panic into an INTERNAL error. It must be called directly by defer.
 func (g *guard) recover(route string, err *error) {
 	if r := recover(); r != nil {
 		g.panics(route).Inc()
@@ -134,7 +133,7 @@ func (g *guard) recover(route string, err *error) {
 	}
 }
 
-// statusLabel has the values that Pyroscope's servers use.
+// statusLabel returns the status_code label value that Pyroscope's servers would use.
 func statusLabel(err error) string {
 	switch {
 	case err == nil:
@@ -146,11 +145,10 @@ func statusLabel(err error) string {
 	}
 }
 
-// limits bound writes apart from reads.
+// limits holds separate concurrency limits for writes and reads.
 type limits struct{ writes, reads *limiter }
 
-// of returns nil for calls that are never held up: health, node to node,
-// and the operator's.
+// of returns the limiter for a route. It returns nil for health checks, the node API and the admin API, which are never limited.
 func (l *limits) of(route string) *limiter {
 	switch {
 	case l == nil, !strings.HasPrefix(route, "/metastore.v1."):
@@ -162,10 +160,9 @@ func (l *limits) of(route string) *limiter {
 	}
 }
 
-// limiter lets a bounded number of requests run and a bounded number wait;
-// more are refused at once: a queue that grows without bound only makes every
-// answer come too late. Of both no tenant gets more than three quarters, and a free
-// place goes to the tenant that has the fewest.
+// limiter limits the running and the queued requests. Further requests are refused at once, because an unbounded queue would make
+// every response late. One tenant may use at most three quarters of the running slots and of the queue. A freed slot goes to the
+// waiting tenant with the fewest running requests.
 type limiter struct {
 	places, queue int
 	refused       prometheus.Counter
@@ -173,10 +170,10 @@ type limiter struct {
 	mu      sync.Mutex
 	running held
 	queued  held
-	waiting []*waiter // in the order in which they came
+	waiting []*waiter // in order of arrival
 }
 
-// held counts places by tenant.
+// held counts the slots in use, in total and by tenant.
 type held struct {
 	all int
 	of  map[string]int
@@ -189,22 +186,21 @@ func (h *held) add(tenant string, n int) {
 	}
 }
 
-// free tells whether a tenant may have one more of so many places. What belongs to no
-// tenant, as adds of segments, may have all.
+// free reports whether a tenant may take one more slot. Requests without a tenant, such as segment adds, may use all slots.
 func (h *held) free(tenant string, places int) bool {
 	return h.all < places && (tenant == "" || h.of[tenant] < (3*places+3)/4)
 }
 
 type waiter struct {
 	tenant string
-	begin  chan struct{} // closed when it has a place
+	begin  chan struct{} // closed when the request gets a slot
 }
 
 func newLimiter(running, waiting int, refused prometheus.Counter) *limiter {
 	return &limiter{places: running, queue: waiting, refused: refused, running: held{of: map[string]int{}}, queued: held{of: map[string]int{}}}
 }
 
-// enter must be followed by leave if it returns nil.
+// enter waits for a slot. If it returns nil, the caller must call leave.
 func (l *limiter) enter(ctx context.Context, tenant string) error {
 	l.mu.Lock()
 	if l.running.free(tenant, l.places) {
@@ -230,7 +226,7 @@ func (l *limiter) enter(ctx context.Context, tenant string) error {
 	defer l.mu.Unlock()
 	if at := slices.Index(l.waiting, w); at >= 0 {
 		l.drop(at)
-	} else { // it has just got its place
+	} else { // the request got a slot just as its context ended
 		l.free(tenant)
 	}
 	return status.FromContextError(ctx.Err()).Err()
@@ -242,7 +238,7 @@ func (l *limiter) leave(tenant string) {
 	l.free(tenant)
 }
 
-// free gives a place of the tenant to who waits. It requires the lock.
+// free releases one of the tenant's slots and gives it to a waiting request. The caller holds the lock.
 func (l *limiter) free(tenant string) {
 	l.running.add(tenant, -1)
 	next := -1
@@ -259,13 +255,13 @@ func (l *limiter) free(tenant string) {
 	}
 }
 
-// drop takes one out of the queue. It requires the lock.
+// drop removes the request at the given index from the queue. The caller holds the lock.
 func (l *limiter) drop(at int) {
 	l.queued.add(l.waiting[at].tenant, -1)
 	l.waiting = slices.Delete(l.waiting, at, at+1)
 }
 
-// payer is the tenant that a request counts for: of several the first, of none "".
+// payer returns the tenant whose share a request uses: the first tenant that it names, or "" if it names none.
 func payer(request any) string {
 	switch r := request.(type) {
 	case interface{ GetTenantId() string }:

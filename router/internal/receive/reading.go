@@ -22,21 +22,21 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// gRPC reads and unpacks a whole request before any interceptor or codec sees it, under one limit for all RPCs. So this
-// file reads requests from gRPC's stream itself, and counts the memory of each step before it takes the step:
+// gRPC reads and decompresses a whole request before any interceptor or codec sees it, with one size limit for all RPCs. So this file
+// reads requests directly from gRPC's stream, and reserves the memory for each step before performing it:
 //
 //	prefix ──► within the limits? ──► read ──► unpack ──► estimate ──► decode ──► handler
 //	                                  length   as it      what decoding allocates
 //	                                           grows
 
-// wire is the stream that gRPC keeps in the context of a call. Its type is internal to gRPC, which does not promise these
-// methods. Without them gRPC receives requests as usual, outside of the budget, and the tests of this package fail.
+// wire is the stream that gRPC stores in a call's context. Its type is internal to gRPC, so these methods may disappear in a later
+// release. If they do, gRPC receives requests itself, outside the budget, and this package's tests fail.
 type wire interface {
 	// ReadMessageHeader fills a buffer of any length, as io.ReadFull does.
 	ReadMessageHeader([]byte) error
 	RecvCompress() string
 	HeaderWireLength() int
-	// WriteStatus ends the call, and a read that waits.
+	// WriteStatus ends the call and unblocks a pending read.
 	WriteStatus(*status.Status) error
 }
 
@@ -54,11 +54,11 @@ type call struct {
 	*method
 	ctx  context.Context
 	from wire
-	// held is the call's part of the budget.
+	// held is how many bytes of the budget the call has reserved.
 	held int64
 	// prefix precedes each message: whether it is compressed, and its length.
 	prefix [5]byte
-	// block is the block of an AddBlockRequest as it came, or nil if it must be encoded anew.
+	// block is the original encoding of an AddBlockRequest's block, or nil if the block must be re-encoded.
 	block []byte
 
 	receiveFunc func(any) error
@@ -69,7 +69,7 @@ type call struct {
 
 var spareCalls sync.Pool
 
-// start must be followed by end.
+// start returns the state for a new call. The caller must call end on it.
 func (m *method) start(ctx context.Context, from wire) *call {
 	c, ok := spareCalls.Get().(*call)
 	if !ok {
@@ -172,7 +172,7 @@ func incomplete(err error) error {
 	return err
 }
 
-// unpack stops as soon as the unpacked request is above a limit, or the budget has no room for it.
+// unpack decompresses a request. It stops as soon as the output exceeds a size limit or the memory budget.
 func (c *call) unpack(format byte, packed []byte) ([]byte, error) {
 	name := c.from.RecvCompress()
 	compressor := encoding.GetCompressor(name)
@@ -180,7 +180,7 @@ func (c *call) unpack(format byte, packed []byte) ([]byte, error) {
 		return nil, c.undecodable(fmt.Errorf("it has the format %d and the compression %q", format, name))
 	}
 	u := &unpacking{call: c, packed: int64(len(packed))}
-	// gzip ends with the unpacked size. A client may state too little, so the bytes are still counted as they come.
+	// A gzip stream ends with its uncompressed size. A client may understate it, so the output is still counted as it is produced.
 	if name == "gzip" && len(packed) > 4 {
 		u.stated = int64(binary.LittleEndian.Uint32(packed[len(packed)-4:]))
 	}
@@ -205,7 +205,7 @@ func (c *call) unpack(format byte, packed []byte) ([]byte, error) {
 	return pieces.Materialize(), nil
 }
 
-// unpacking counts what a decompressor returns.
+// unpacking wraps a decompressor and checks its output against the size limits and the budget.
 type unpacking struct {
 	call                 *call
 	from                 io.Reader
@@ -222,7 +222,7 @@ func (u *unpacking) Read(into []byte) (int, error) {
 	return n, err
 }
 
-// admit counts the unpacked bytes twice, because their pieces are copied into one buffer in the end.
+// admit reserves the decompressed size twice, because the pieces are finally copied into one buffer.
 func (u *unpacking) admit() error {
 	size := max(u.size, u.stated)
 	if err := u.call.checkSize(size, " or more when unpacked"); err != nil {
@@ -231,8 +231,8 @@ func (u *unpacking) admit() error {
 	return u.call.hold(u.packed + unpackerBytes + 2*size)
 }
 
-// checkSize answers with INVALID_ARGUMENT for the limit of an RPC, because clients do not repeat such a call.
-// The limit of the port has the code that gRPC gives it.
+// checkSize refuses a request that is too large. Above the RPC's own limit the code is INVALID_ARGUMENT, so that clients do not retry.
+// Above the port's limit it is RESOURCE_EXHAUSTED, as gRPC would return.
 func (c *call) checkSize(size int64, note string) error {
 	const text = "the request has %d bytes%s, at most %d are allowed"
 	if size > int64(c.port.MaxBytes) {
@@ -244,9 +244,9 @@ func (c *call) checkSize(size int64, note string) error {
 	return nil
 }
 
-// hold sets what the request takes of the budget, in addition to the call itself.
+// hold sets the call's reservation to the given request size plus the overhead of the call.
 func (c *call) hold(request int64) error {
-	// Only the first frame of the headers has a known length. It is at most a quarter of what headers may take.
+	// gRPC reports only the length of the first header frame. All headers together may be up to four times as large.
 	total := callBytes + 4*int64(c.from.HeaderWireLength()) + request
 	mark := c.mark(total)
 	if total <= c.held {
@@ -265,7 +265,7 @@ func (c *call) refuseMemory(needed, mark int64) error {
 		text = fmt.Sprintf("the request needs at least %d bytes of memory, and one request may take %d: send less, or raise -limits.max-requests-bytes",
 			needed, mark)
 	}
-	// Routers and nodes take this code for overload. They keep the work and try again, which they would not after the others.
+	// Routers and nodes treat RESOURCE_EXHAUSTED as overload, so they keep the work and retry later. They would not after the other codes.
 	if strings.HasPrefix(c.route, "/"+nodev1.NodeService_ServiceDesc.ServiceName+"/") {
 		code = codes.ResourceExhausted
 	}

@@ -1,5 +1,5 @@
-// Package receive stands between connections and services: it reads and decodes requests within a budget of memory,
-// measures calls, and bounds those in progress.
+// Package receive sits between gRPC connections and services. It reads and decodes requests within a memory budget, measures calls,
+// and limits their concurrency.
 package receive
 
 import (
@@ -15,9 +15,9 @@ import (
 
 // Port describes what a gRPC port accepts.
 type Port struct {
-	// Inner ports are those for nodes and operators. Their calls may use a part of the budget that clients cannot fill.
+	// Inner marks a port for nodes and operators. Its calls may use a part of the budget that clients cannot fill.
 	Inner bool
-	// MaxBytes bounds every request, packed and unpacked.
+	// MaxBytes limits every request, both compressed and decompressed.
 	MaxBytes int
 	// MaxBytesOf returns the limit of one RPC.
 	MaxBytesOf func(route string) int
@@ -25,8 +25,8 @@ type Port struct {
 	Timeout time.Duration
 }
 
-// Registrar returns a registrar whose services receive their requests within the budget and the port's limits.
-// Interceptors do not see the calls that it refuses. Streams from clients are registered as they are.
+// Registrar returns a registrar whose services receive their requests within the budget and the port's limits. Interceptors do not see
+// refused calls. Client-streaming RPCs are registered unchanged.
 func (b *Budget) Registrar(server grpc.ServiceRegistrar, port Port) grpc.ServiceRegistrar {
 	return registrar{server, b, port}
 }
@@ -45,7 +45,7 @@ type method struct {
 	maxBytes int
 }
 
-// RegisterService leaves the description unchanged, because it belongs to generated code.
+// RegisterService registers a copy of the description with wrapped handlers. The original belongs to generated code and must not change.
 func (r registrar) RegisterService(description *grpc.ServiceDesc, service any) {
 	methodOf := func(name string) *method {
 		route := "/" + description.ServiceName + "/" + name
@@ -111,7 +111,7 @@ func Block(ctx context.Context) []byte {
 	return nil
 }
 
-// HeaderSet tells whether a request's header is "1".
+// HeaderSet reports whether a request's header has the value "1".
 func HeaderSet(ctx context.Context, name string) bool {
 	values := metadata.ValueFromIncomingContext(ctx, name)
 	return len(values) == 1 && values[0] == "1"

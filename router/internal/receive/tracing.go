@@ -11,10 +11,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Tenants that one span names, and bytes of each name.
+// A span lists at most tracedTenants tenants, each truncated to tracedBytes.
 const tracedTenants, tracedBytes = 16, 150
 
-// describe names in the span of a call what the call is about. The request is not validated yet.
+// describe adds a request's tenants, block, shard or group to its tracing span. The request has not been validated yet.
 func describe(ctx context.Context, request any) {
 	span := trace.SpanFromContext(ctx)
 	if !span.IsRecording() {
@@ -59,5 +59,5 @@ func describe(ctx context.Context, request any) {
 	}
 }
 
-// text bounds what a client sent. One string that is not UTF-8 would cost a whole batch of spans.
+// text truncates a client's string and makes it valid UTF-8. One invalid string would make the export of a whole batch of spans fail.
 func text(s string) string { return strings.ToValidUTF8(s[:min(len(s), tracedBytes)], "?") }

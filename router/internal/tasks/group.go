@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// ErrClosed ends what would begin after the router has closed.
+// ErrClosed is returned for work that would start after the router has closed.
 var ErrClosed = errors.New("router is closed")
 
 // Group runs goroutines that end with the router.
@@ -28,7 +28,7 @@ type Group struct {
 	work   sync.WaitGroup
 }
 
-// New makes a group whose work ends with Close.
+// New returns a group whose goroutines run until Close.
 func New(log *zap.Logger) *Group {
 	g := &Group{log: log, panics: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "skerry_router_panics_total",
@@ -38,11 +38,10 @@ func New(log *zap.Logger) *Group {
 	return g
 }
 
-// Collectors count panics.
+// Collectors returns the panic counter.
 func (g *Group) Collectors() []prometheus.Collector { return []prometheus.Collector{g.panics} }
 
-// Start runs work on a goroutine, with a context that ends with the router; false if
-// that has closed.
+// Start runs work on a new goroutine, with a context that Close cancels. It returns false if the group is already closed.
 func (g *Group) Start(work func(context.Context)) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,8 +65,7 @@ func (g *Group) Run(work func(context.Context) error) error {
 	return work(g.life)
 }
 
-// Recover turns a panic in a call to a node into an error. It must be deferred itself, on
-// every goroutine that runs a node's code.
+// Recover turns a panic in a call to a node into an error. Every goroutine that runs a node's code must defer it directly.
 func (g *Group) Recover(text, call string, err *error) {
 	if r := recover(); r != nil {
 		g.Panicked(text, r, zap.String("call", call))
@@ -75,8 +73,7 @@ func (g *Group) Recover(text, call string, err *error) {
 	}
 }
 
-// Panicked counts and logs what recover returned: on a goroutine of ours a panic would
-// end the process instead of the request.
+// Panicked counts and logs a recovered panic. Goroutines that the router starts must recover, or a panic would end the whole process.
 func (g *Group) Panicked(text string, panicked any, fields ...zap.Field) {
 	g.panics.Inc()
 	g.log.Error(text, append(fields, zap.Any("panic", panicked), zap.ByteString("stack", debug.Stack()))...)
