@@ -23,12 +23,11 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// handler applies one command. A refusal is a result; an error stops the replica.
-// A handler changes nothing before it knows that it will not refuse.
+// handler applies one command. It refuses a command through the result, because an error stops the replica. A handler must finish
+// all its checks before it changes any row.
 type handler func(*update, *raftlogv1.Command) (*raftlogv1.Result, error)
 
-// since is a handler and the data format from which on its commands may be
-// proposed. Formats are the cluster's (cluster.v1, Cluster.active_version).
+// since pairs a handler with the first data format (Cluster.active_version) in which its commands may be proposed.
 type since struct {
 	format uint32
 	handle handler
@@ -72,7 +71,7 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), removeBlocks},
 	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), confirmDeletions},
 
-	// The first of these commands switches a group to the layout of their data format, also for later commands of older kinds.
+	// The first of these commands switches a group to the row layout of data format 9. Later commands of older kinds use it too.
 	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decidePackedCompaction},
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS: {clusterv1.FeatureUnindexedBlocks.Format(), acceptTransfers},
 	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
@@ -86,28 +85,27 @@ var directoryHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_MARK:                {clusterv1.FeatureComparisons.Format(), mark},
 }
 
-// update is one Update call in progress. Its methods are what several commands need; the rest is
-// beside the handler of its command.
+// update holds the state of one Update call. Helpers that only one command needs are next to that command's handler.
 type update struct {
 	tx       *kv.Tx
 	handlers map[raftlogv1.Kind]since
-	// See Machine.BeforeFormat.
+	// beforeFormat is the callback that was set by Machine.BeforeFormat.
 	beforeFormat func(uint32) error
 	*groupState
 	index *index.Writer
 	heads *heads.Writer
 	cache *index.GroupCache
-	// Decodes the blocks of commands; the index keeps nothing of one but strings.
+	// blocks decodes the blocks in commands. It can reuse its memory, because the index keeps only a block's strings.
 	blocks *metastorev1.BlockDecoder
-	// Opened when first needed; see openCompaction.
+	// tables is opened on first use; see openCompaction.
 	tables *compaction
-	// Of the command in its entry.
+	// position is the index of the current command in its Raft entry.
 	position int
-	// Tombstones that deletions of this command left.
+	// graves counts the tombstones that deletions in the current command have created.
 	graves int
-	// Unindexed blocks that this command has indexed.
+	// indexed counts the unindexed blocks that the current command has moved into the index.
 	indexed int
-	// The mark that somebody waits for, and whether it has come.
+	// mark is the request id of the MARK command that AwaitMark waits for. marked is set once that command is applied.
 	mark   []byte
 	marked bool
 }
@@ -148,7 +146,7 @@ func (u *update) entry(raw sm.Entry) ([]byte, error) {
 func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	known, ok := u.handlers[command.GetKind()]
 	if !ok {
-		// Skipping it would let replicas of different releases diverge.
+		// Skipping an unknown command would let replicas of different releases diverge.
 		return nil, fmt.Errorf("unknown kind of command: run a release that knows it")
 	}
 	if refusal, err := u.tooNew(known.format); refusal != nil || err != nil {
@@ -172,7 +170,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 	return known.handle(u, command)
 }
 
-// enter notes that something of a data format is about to be written.
+// enter records that rows of a data format are about to be written.
 func (u *update) enter(format uint32) error {
 	if format <= max(u.header.format, first) {
 		return nil
@@ -186,8 +184,8 @@ func (u *update) enter(format uint32) error {
 	return nil
 }
 
-// tooNew refuses a command of a format that is not in use yet. The directory
-// knows which one is; data groups do not, and rely on who proposes.
+// tooNew refuses a command whose data format is not active yet. Only the directory knows the active format, so data groups rely
+// on the proposer to check it.
 func (u *update) tooNew(format uint32) (*raftlogv1.Result, error) {
 	if format <= first || u.header.groupID != clusterv1.DirectoryGroup {
 		return nil, nil
@@ -202,7 +200,7 @@ func (u *update) tooNew(format uint32) (*raftlogv1.Result, error) {
 	return nil, nil
 }
 
-// finish writes what was collected over the entries.
+// finish writes the buffered changes and the header, after the last entry.
 func (u *update) finish() error {
 	if err := u.flush(); err != nil {
 		return err
@@ -210,7 +208,7 @@ func (u *update) finish() error {
 	return u.header.store(u.tx)
 }
 
-// flush writes what the tables collected.
+// flush writes the changes that the table writers have buffered.
 func (u *update) flush() error {
 	if err := errors.Join(u.index.Flush(), u.heads.Flush()); err != nil {
 		return err
@@ -234,7 +232,7 @@ func (u *update) owns(ref *clusterv1.RangeRef) *raftlogv1.Result {
 	return nil
 }
 
-// checkOwnership is the one check of ownership, for commands and for reads.
+// checkOwnership checks that the group owns a span. Commands and reads both use it.
 func checkOwnership(h *header, table ranges.Table, under []*raftlogv1.Move, ref *clusterv1.RangeRef, reads bool) *clusterv1.RouteError {
 	if h.groupID == 0 {
 		return &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_NOT_READY}
@@ -246,13 +244,12 @@ func checkOwnership(h *header, table ranges.Table, under []*raftlogv1.Move, ref 
 	return refusal
 }
 
-// compaction is the tables that compaction changes, opened when a command first
-// needs them.
+// compaction holds the writers of the tables that compaction changes.
 type compaction struct {
 	queue      *queue.Writer
 	tombstones *tombstones.Writer
 	replaced   replaced.Writer
-	// nil as long as only blocks were added; see openWaiting.
+	// jobs and outbox are nil as long as the update has only added blocks; see openWaiting.
 	jobs   *jobs.Writer
 	outbox *outbox.Writer
 }
@@ -270,8 +267,8 @@ func (u *update) openCompaction() (*compaction, error) {
 	return c, err
 }
 
-// openWaiting opens what an added block needs: most updates do nothing else. The first
-// of all makes all tables.
+// openWaiting opens only the tables that adding a block needs, because most updates do nothing else. The first call after the
+// group state was loaded opens all tables, so that missing ones are created.
 func (u *update) openWaiting() (*compaction, error) {
 	if u.tables != nil {
 		return u.tables, nil

@@ -15,12 +15,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// ErrWrongSpan means that a request names a span that does not hold the point
-// of what it concerns.
+// ErrWrongSpan means that the span in a request does not contain the point of the block that the request is about.
 var ErrWrongSpan = errors.New("the span does not hold the block's point")
 
-// addBlock indexes a block, and queues it for compaction. A block that is there
-// already stays as it is; one that was compacted does not come back.
+// addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
 func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	block, err := u.blocks.Decode(command.GetPayload())
 	if err != nil {
@@ -46,15 +44,15 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	}
 	tenant, shard, level := block.TenantName(), block.GetShard(), block.GetCompactionLevel()
 	if tables.tombstones.Compacted(tenant, shard, id) {
-		return results.Already(), nil // its data is in another block
+		return results.Already(), nil // the block was compacted, so its data is in another block
 	}
-	// Only commands of format 8 fill this table, so logs of earlier formats give the same results as ever.
+	// Only commands of data format 8 or later fill the replaced table, so this check does not change the results of older logs.
 	owner := replaced.Owner{Tenant: tenant, Shard: shard}
 	if known, err := tables.replaced.Has(owner, id); known || err != nil {
 		return results.Already(), err
 	}
 	if u.deletedBefore(keyspace, tenant, id) {
-		return results.Already(), nil // it comes too late; segments stay, their datasets are hidden
+		return results.Already(), nil // the block is older than its tenant's deletion
 	}
 	if command.GetKind() == raftlogv1.Kind_KIND_ADD_TENANT_BLOCK {
 		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {
@@ -77,7 +75,7 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	return results.OK(), u.enqueue(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
 }
 
-// headOf returns the head whose blocks belong to an index shard, or nil.
+// headOf returns the head row of the index shard's tenant and data shard, or nil if they cannot have unindexed blocks.
 func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
 	if key.Keyspace != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return nil, nil
@@ -85,7 +83,7 @@ func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
 	return u.startedHead(key.Tenant, key.Shard)
 }
 
-// removeBlock takes a block out of its head or the index, and out of the sums.
+// removeBlock removes a block from its head row or from the index, and updates the group's totals.
 func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 	head, err := u.headOf(key)
 	if err != nil {
@@ -105,8 +103,7 @@ func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 	return existed, err
 }
 
-// fileBlock puts a block into the index and the sums. It reports false if it is
-// there already.
+// fileBlock adds a block to the index and to the group's totals. It returns false if the group already has the block.
 func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
 	head, err := u.headOf(key)
 	if err != nil || head != nil && head.Has(id) {
@@ -128,9 +125,9 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 	return added, err
 }
 
-// deletedBefore tells whether a block that is added is of a tenant that was
-// deleted after the block was made. It is not for results of compaction, whose
-// ids carry the time of their first source.
+// deletedBefore reports whether an added block was created before its tenant was deleted. It never applies to segments, which are
+// kept with the tenant's datasets hidden. Do not use it for results of compaction, because their ids carry the time of their
+// first source.
 func (u *update) deletedBefore(keyspace clusterv1.Keyspace, tenant string, id ulid.ULID) bool {
 	until, deleted := u.deleted.Until(keyspace, tenant)
 	return deleted && id.Time() <= until

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// stale refuses what another leader than the present one decided.
+// stale refuses a decision that was not made by the current leader.
 func (u *update) stale(epoch uint64) *raftlogv1.Result {
 	if epoch == u.header.leaderEpoch {
 		return nil
@@ -26,8 +26,8 @@ func (u *update) stale(epoch uint64) *raftlogv1.Result {
 	}
 }
 
-// decidePackedCompaction applies what one poll of a worker does: as a whole, or, if the state is not
-// that which the decision saw, not at all. What jobs make of segments waits in the transfers themselves.
+// decidePackedCompaction applies the leader's decision on one poll of a worker. The decision is applied as a whole, or refused if
+// the state has changed since it was made. Blocks that jobs make from segments are stored inside their transfers.
 func decidePackedCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.decideCompaction(command, true)
 }
@@ -68,28 +68,28 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredEach*(1+len(decision.GetComplete())))
 }
 
-// expiredEach bounds the rows of replaced blocks that expire with a decision, and with each of its completions. A
+// expiredEach is how many expired rows of replaced blocks a decision may delete, plus this many for each job that it completes. A
 // completion usually adds one row, so expiry keeps up.
 const expiredEach = 16
 
-// decided applies one decision.
+// decided applies one compaction decision.
 type decided struct {
 	*update
 	*compaction
-	// Whether transfers hold their blocks.
+	// packs is true if blocks are stored inside their transfers, and not in the index.
 	packs bool
-	// Whether streams store the transfers of a job together.
+	// bundles is true if streams store the transfers of a job together.
 	bundles bool
-	// Whether the ids of replaced blocks are remembered beyond their tombstone.
+	// remembers is true if the ids of replaced blocks are kept after their tombstone is gone.
 	remembers bool
-	// Whether tombstones of deleted tenants outlast their jobs.
+	// awaitsConfirmation is true if tombstones of deleted tenants are kept after their job has completed.
 	awaitsConfirmation bool
-	// Jobs that the decision names, as they were before.
+	// seen holds the jobs that the decision names, in their state before the decision.
 	seen map[string]*raftlogv1.JobState
 }
 
-// check looks at every precondition before anything changes. Its refusals are
-// results: a decision that was right when it was made may come too late.
+// check verifies all preconditions before anything changes. A failed precondition is a result and not an error, because a correct
+// decision can be outdated by the time it is applied.
 func (d *decided) check(decision *raftlogv1.CompactionDecision) (*raftlogv1.Result, error) {
 	for _, ref := range refs(decision) {
 		if d.seen[ref.GetName()] != nil {
@@ -140,8 +140,8 @@ func refs(decision *raftlogv1.CompactionDecision) []*raftlogv1.JobRef {
 	return all
 }
 
-// checkTokens demands that tokens only grow: one that is renewed is the job's
-// own, and one that is new is above all that were handed out.
+// checkTokens checks that fencing tokens only grow. A renewed lease must keep the job's token, and a new lease must have a higher
+// token than any before.
 func checkTokens(decision *raftlogv1.CompactionDecision, jobs map[string]*raftlogv1.JobState) error {
 	for _, lease := range decision.GetRenew() {
 		if state := jobs[lease.GetJob().GetName()]; !state.GetInProgress() || state.GetToken() != lease.GetToken() {
@@ -158,8 +158,7 @@ func checkTokens(decision *raftlogv1.CompactionDecision, jobs map[string]*raftlo
 	return nil
 }
 
-// checkCompletion demands that what is replaced belongs to the job, and that
-// results are blocks that can be stored.
+// checkCompletion checks that the replaced blocks are sources of the job, and that the results are valid blocks.
 func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobCompletion) error {
 	job := state.GetJob()
 	if !state.GetInProgress() || state.GetToken() != completion.GetToken() {
@@ -185,7 +184,7 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 			return fmt.Errorf("job %q: block %s of tenant %q, shard %d, level %d", job.GetName(), block.GetId(),
 				block.TenantName(), block.GetShard(), block.GetCompactionLevel())
 		}
-		// Objects lie under their tenants: only there an id must be of one block.
+		// Object paths include the tenant, so a block id has to be unique only within its tenant.
 		name := block.TenantName() + "/" + block.GetId()
 		if results[name] || block.TenantName() == job.GetTenant() && slices.Contains(job.GetSources(), block.GetId()) {
 			return fmt.Errorf("job %q: block %s is a source, or comes twice", job.GetName(), block.GetId())
@@ -195,7 +194,7 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 	return left.giveBack(completion.GetReturn())
 }
 
-// unclaimed is the sources of a job that no part of a decision names yet.
+// unclaimed holds the sources of a job that the decision has not accounted for yet.
 type unclaimed struct {
 	job  string
 	left map[string]bool
@@ -219,8 +218,8 @@ func (u unclaimed) take(ids []string) error {
 	return nil
 }
 
-// giveBack takes the sources of batches. Attempts tell a batch from queued
-// blocks: there must be some.
+// giveBack accounts for the sources that the job returns in batches. A batch must have at least one attempt, because the attempt
+// count distinguishes it from normally queued blocks.
 func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 	for _, batch := range batches {
 		if batch.GetAttempts() == 0 || len(batch.GetBlocks()) == 0 {
@@ -233,8 +232,7 @@ func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 	return nil
 }
 
-// checkCreate demands that the sources of new jobs wait, that their tombstones
-// are on no job, and that nothing is in two of them.
+// checkCreate checks that the sources and tombstones of new jobs are still waiting for a job, and that no two new jobs share one.
 func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Result, error) {
 	type source struct {
 		tenant string
@@ -292,8 +290,7 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 	return nil, nil
 }
 
-// waiting tells whether a job's sources wait: each in the queue, or all as the
-// batch that they are.
+// waiting reports whether a new job's sources are still queued, either one by one or as a batch that a failed job returned.
 func (d *decided) waiting(key queue.Key, ids []ulid.ULID, job *raftlogv1.CompactionJob) (bool, error) {
 	if job.GetAttempts() > 0 {
 		if len(ids) == 0 {
@@ -393,7 +390,7 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 			return err
 		}
 		if held == nil {
-			continue // it yielded to a result of this decision
+			continue // the tombstone was dropped because it named a result of this decision
 		}
 		if err := d.tombstones.Carry(held, job.GetName()); err != nil {
 			return err

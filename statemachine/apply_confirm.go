@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant: they were created before
-// the deletion of their tenant or, if they are segments, of any tenant.
+// ofDeletedTenant reports whether a tombstone's objects may hold data of a deleted tenant. That is so if they were created before
+// their tenant was deleted. For segments, the deletion of any tenant counts.
 //
 // The tombstone of a partition counts only if the deletion covers the whole partition. Otherwise blocks could be added
 // to it again, and a repeated tombstone would delete their objects.
@@ -44,8 +44,8 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 	return false
 }
 
-// confirmDeletions takes objects that the bucket no longer has off their tombstones, and drops tombstones that have
-// none left. It skips tombstones that no worker has reported, and those of ranges that are moving.
+// confirmDeletions removes objects that are gone from the bucket from their tombstones, and drops tombstones that become empty.
+// It skips tombstones that no worker has reported yet, and tombstones of ranges that are moving.
 func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ConfirmDeletions{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -73,7 +73,8 @@ func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		case len(rest.GetBlocks()) == 0:
 			err = tables.tombstones.Delete(held)
 		case held.GetJob() == "":
-			// A worker has limited time for a tombstone, so the next one must not start with what is gone.
+			// A worker has limited time for a tombstone, so the next worker must not spend it on objects that are already
+			// deleted.
 			err = tables.tombstones.Add(rest)
 		}
 		if err != nil {

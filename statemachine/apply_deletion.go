@@ -20,16 +20,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// deletionShards bounds the index shards that one command changes, so that an
-// apply stays short.
+// deletionShards limits the index shards that one command changes, so that applying the command is quick.
 const deletionShards = 500
 
 var errNoTenant = errors.New("a deletion needs a tenant")
 
-// deleteTenant removes what a tenant has in a range, as far as it was created up
-// to a moment: its own blocks at once, with tombstones for their objects; its
-// datasets in segments are hidden, and left behind when the segments are
-// compacted. Repeating it changes nothing.
+// deleteTenant deletes a tenant's data in a range, if the data was created up to a given time. The tenant's own blocks are
+// removed at once, and their objects get tombstones. Its datasets in segments are hidden, and dropped when the segments are
+// compacted. Repeating the command changes nothing.
 func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.DeleteTenant{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -52,13 +50,13 @@ func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	return result, err
 }
 
-// delete carries out a deletion in a span, as far as the budget of index shards goes.
+// delete applies a tenant's deletion to a span. It stops when the budget of index shards is used up.
 func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenant, budget *int) (*raftlogv1.DeletionOutcome, error) {
 	err := deletions.Put(u.tx, span.GetKeyspace(), request.GetTenant(), &raftlogv1.Deletion{Until: request.GetUntil(), At: u.header.logTime})
 	if err != nil {
 		return nil, err
 	}
-	// What is decided from now on is later.
+	// Advance log time, so that jobs created from now on are strictly later than the deletion.
 	u.header.logTime++
 	if u.deleted, err = deletions.Load(u.tx); err != nil {
 		return nil, err
@@ -71,7 +69,7 @@ func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenan
 	return &d.outcome, d.run(span)
 }
 
-// deletion returns what is remembered of a tenant, nil for nothing, as of most.
+// deletion returns the record of a tenant's deletion, or nil if the tenant was never deleted.
 func (u *update) deletion(keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Deletion, error) {
 	if _, deleted := u.deleted.Until(keyspace, tenant); !deleted {
 		return nil, nil
@@ -79,17 +77,19 @@ func (u *update) deletion(keyspace clusterv1.Keyspace, tenant string) (*raftlogv
 	return deletions.Get(u.tx, keyspace, tenant)
 }
 
-// deleteFirst carries out, at the point of a stream and tenant, a deletion that the
-// stream knew of when it made a transfer, should it not have come here yet. From then
-// on nothing older is here nor comes, and the mark says so: what the transfer brings,
-// and what becomes of it, is not taken for older when the deletion comes, or comes
-// again. It reports whether all is done; if not, the transfer must wait.
+// deleteFirst applies a tenant's deletion before a transfer is accepted, if the stream knew of the deletion and this group has
+// not applied it yet. It deletes only at the point of this stream and tenant, and records that in the mark. A late or repeated
+// DELETE_TENANT then skips the point. Otherwise it would delete the transfer's blocks, whose ids can look older than the
+// deletion.
+//
+// deleteFirst reports whether the deletion is complete. If not, the transfer must wait. Waiting for the DELETE_TENANT instead
+// would fill the outbox if its client has died, and a flag on each block would be lost in compaction.
 func (u *update) deleteFirst(stream uint32, tenant string, mark *accepted.Mark, until uint64, budget *int) (bool, error) {
 	if until <= mark.DeletedUntil {
 		return true, nil
 	}
 	keyspace, point := clusterv1.BlockPoint(tenant, stream)
-	span := &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1} // the last point ends at 0, which is the end
+	span := &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1} // Hi wraps to 0, which means the end of the keyspace
 	outcome, err := u.delete(span, &raftlogv1.DeleteTenant{Tenant: tenant, Until: until}, budget)
 	if err != nil || outcome.GetMore() {
 		return false, err
@@ -98,20 +98,20 @@ func (u *update) deleteFirst(stream uint32, tenant string, mark *accepted.Mark, 
 	return true, nil
 }
 
-// deletion is one command under way.
+// deletion holds the state of one tenant's deletion while it is applied.
 type deletion struct {
 	*update
 	tenant  string
 	until   uint64 // Unix milliseconds
-	budget  *int   // index shards that may still be changed
+	budget  *int   // how many more index shards may be changed
 	outcome raftlogv1.DeletionOutcome
-	// By data shard: what leaves the queue.
+	// gone holds the blocks to remove from the compaction queue, by data shard.
 	gone map[uint32]*forgotten
-	// By data shard: blocks in the outbox that jobs made which knew of the deletion.
+	// younger holds the outbox blocks to keep because their jobs already knew of the deletion, by data shard.
 	younger map[uint32]map[ulid.ULID]bool
-	// By data shard: blocks to take out of the outbox.
+	// withheld holds the blocks to remove from the outbox, by data shard.
 	withheld map[uint32]map[ulid.ULID]bool
-	// By data shard: whether what is older went already, whatever ids say (deleteFirst).
+	// settled is true for data shards in which deleteFirst has already applied this deletion.
 	settled map[uint32]bool
 }
 
@@ -130,7 +130,7 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 	}
 	err = d.index.Owned(span, d.tenant, func(key index.ShardKey) (bool, error) {
 		if key.Partition*1000 > d.until {
-			return true, nil // all of it is younger
+			return true, nil // the whole partition is newer than the deletion
 		}
 		if settled, err := d.isSettled(key); settled || err != nil {
 			return err == nil, err
@@ -172,10 +172,10 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 	return nil
 }
 
-// blocksPerShard is the number of blocks that take as long to index as an index shard takes to delete.
+// blocksPerShard converts blocks to deletion budget: indexing this many blocks takes as long as deleting one index shard.
 const blocksPerShard = 8
 
-// indexOld indexes the blocks of the tenant's heads that have something to delete, as far as the budget goes.
+// indexOld indexes the blocks of each head row that lists a block to delete. It stops when the budget is used up.
 func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
 	if !d.usesHeads() {
 		return nil
@@ -211,7 +211,7 @@ func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
 	return nil
 }
 
-// unpack deletes from the tenant's packed transfers in a span of streams.
+// unpack removes the deleted tenant's blocks from the packed transfers of the streams in a span.
 func (d *deletion) unpack(span *clusterv1.RangeRef) error {
 	if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -246,7 +246,7 @@ func (d *deletion) unpack(span *clusterv1.RangeRef) error {
 	return nil
 }
 
-// isSettled tells of one of the tenant's own index shards that the deletion is done.
+// isSettled reports whether deleteFirst has already applied this deletion to an index shard of the tenant.
 func (d *deletion) isSettled(key index.ShardKey) (bool, error) {
 	if key.Keyspace != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return false, nil
@@ -263,8 +263,7 @@ func (d *deletion) isSettled(key index.ShardKey) (bool, error) {
 	return settled, nil
 }
 
-// shard deletes from one of the tenant's own index shards: all of it, or what is
-// old enough. It reports whether there was anything.
+// shard deletes the blocks that the deletion covers from one of the tenant's index shards. It reports whether anything changed.
 func (d *deletion) shard(key index.ShardKey) (bool, error) {
 	listed, err := d.index.List(key)
 	if err != nil {
@@ -302,7 +301,7 @@ func (d *deletion) shard(key index.ShardKey) (bool, error) {
 	return len(old) > 0, d.bury(key, old)
 }
 
-// spared returns the blocks of an outbox that are younger than they look.
+// spared returns the outbox blocks that hold only data from after the deletion, even if their ids are older.
 func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
 	if !key.Outbox() {
 		return nil, nil
@@ -318,8 +317,8 @@ func (d *deletion) spared(key index.ShardKey) (map[ulid.ULID]bool, error) {
 	return younger, nil
 }
 
-// forgotten is where to note what leaves the queue with an index shard. What is in an
-// outbox is in no queue; that of the same tenant and shard here has other blocks.
+// forgotten returns the set that collects the index shard's blocks for removal from the compaction queue. Outbox blocks are not
+// queued, so they get a throwaway set. The queue of the same tenant and shard holds other blocks, which must stay.
 func (d *deletion) forgotten(key index.ShardKey) *forgotten {
 	if key.Outbox() {
 		return &forgotten{map[uint64]bool{}, map[ulid.ULID]bool{}}
@@ -332,7 +331,7 @@ func (d *deletion) forgotten(key index.ShardKey) *forgotten {
 	return gone
 }
 
-// withhold notes that blocks which are gone must leave the transfers that they are in.
+// withhold records deleted outbox blocks, so that they are also removed from their transfers.
 func (d *deletion) withhold(key index.ShardKey, old []index.Listed) {
 	if !key.Outbox() || len(old) == 0 {
 		return
@@ -345,12 +344,11 @@ func (d *deletion) withhold(key index.ShardKey, old []index.Listed) {
 	}
 }
 
-// tombstoneBlocks bounds the blocks of one tombstone.
+// tombstoneBlocks is the maximum number of blocks in one tombstone.
 const tombstoneBlocks = 1000
 
-// bury leaves tombstones for the objects of blocks, and of these only, however old
-// they are: one for a whole partition would take what comes into it, too, and that may
-// be younger than the deletion (see deleteFirst).
+// bury creates tombstones that name the blocks one by one. It never creates a tombstone for a whole partition, however old: that
+// would also delete later blocks in the partition, which may hold data from after the deletion (see deleteFirst).
 func (d *deletion) bury(key index.ShardKey, blocks []index.Listed) error {
 	byLevel := map[uint32][]string{}
 	for _, block := range blocks {
@@ -366,8 +364,8 @@ func (d *deletion) bury(key index.ShardKey, blocks []index.Listed) error {
 	return nil
 }
 
-// tombstone adds one with a name that no other has: by the command, and its
-// number within the command, which may carry out several deletions.
+// tombstone adds a tombstone under a unique name. The name identifies the command, and has a counter because one command can
+// apply several deletions.
 func (d *deletion) tombstone(t *raftlogv1.Tombstone) error {
 	t.Name = fmt.Sprintf(tombstones.Deleted+"%d.%d.%d: T%s-S%d", d.header.applied, d.position, d.graves, t.GetTenant(), t.GetShard())
 	t.Since = d.header.logTime

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/ranges"
 )
 
-// initGroup gives a new group its identity and its ranges. A second init with
-// the same identity is a repeat; another identity is refused for ever.
+// initGroup gives a new group its identity and its ranges. A repeat with the same identity changes nothing, and a different
+// identity is always refused.
 func initGroup(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	init := &raftlogv1.InitGroup{}
 	if err := init.UnmarshalVT(command.GetPayload()); err != nil {
@@ -41,9 +41,8 @@ func initGroup(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error)
 	return results.OK(), err
 }
 
-// claimLeadership bumps the leader epoch. Terms decide between claimants: the
-// claim of a leader that was deposed meanwhile, and so has an older term, is
-// refused, in whatever order the claims come.
+// claimLeadership increments the leader epoch. A claim needs a higher Raft term than the last claim, so a deposed leader cannot
+// take the group back with a late claim.
 func claimLeadership(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	claim := &raftlogv1.ClaimLeadership{}
 	if err := claim.UnmarshalVT(command.GetPayload()); err != nil {
@@ -71,7 +70,7 @@ func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Resul
 	if err := bootstrap.UnmarshalVT(command.GetPayload()); err != nil {
 		return results.Invalid(err), nil
 	}
-	// The founders are not demanded: logs of the first releases have none.
+	// Founders are not required, because logs of the first releases have none.
 	if err := clusterv1.CheckRangeIDs(bootstrap.GetMap()); err != nil {
 		return results.Invalid(err), nil
 	}
@@ -95,8 +94,9 @@ func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Resul
 	return results.OK(), u.header.identify(u.tx, clusterID, clusterv1.DirectoryGroup)
 }
 
-// replaceRanges splits or merges ranges of the group. Data lies by points, so
-// none of it moves; who believes in the old ranges is refused from here on.
+// replaceRanges splits or merges ranges of the group. No data moves, because rows are keyed by point. From this entry on,
+// requests that name the old ranges are refused. A repeat returns ALREADY, or CONFLICT with the current ranges if they have
+// changed again.
 func replaceRanges(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	replace := &raftlogv1.ReplaceRanges{}
 	if err := replace.UnmarshalVT(command.GetPayload()); err != nil {
@@ -107,7 +107,7 @@ func replaceRanges(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 		return results.Invalid(err), nil
 	}
 	if u.header.groupID == 0 {
-		// It is known again once the group has its ranges: no conflict.
+		// The group has no ranges yet. Return NOT_READY instead of a conflict, so that the caller retries.
 		return u.owns(r.Span()), nil
 	}
 	own := r.Group() == u.header.groupID
@@ -135,20 +135,20 @@ func replaceRanges(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	return results.OK(), err
 }
 
-// changeDirectory changes one thing in the directory.
+// changeDirectory applies one change to the directory's records.
 func changeDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	result, format, err := directory.Change(u.tx, command, u.header.logTime)
 	if err != nil {
 		return nil, err
 	}
-	// Changes that came with a format are refused while another one is in use.
+	// The directory refuses changes of a newer data format, so the active format covers all rows that were written.
 	return result, u.enter(format)
 }
 
-// CheckFormat says which node keeps a data format from being activated, or returns nil.
+// CheckFormat returns an error that names a node which does not support the data format, or nil if all nodes support it.
 func CheckFormat(nodes []*clusterv1.Node, format uint32) error {
 	return directory.CheckFormat(nodes, format)
 }
 
-// SharedAddress returns an address that both nodes have, "" if there is none.
+// SharedAddress returns an address that both nodes have, or "" if there is none.
 func SharedAddress(a, b *clusterv1.Node) string { return directory.SharedAddress(a, b) }

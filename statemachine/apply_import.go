@@ -15,10 +15,12 @@ import (
 
 var errTombstone = errors.New("malformed tombstone")
 
-// importYieldingTombstones holds tombstones that another metastore had. One that is held already stays
-// as it is. One for objects of blocks in the index would take what queries find: it is left out, whatever
-// the other metastore thought. Blocks may be on their way from their stream while a tombstone for their
-// objects comes: it yields to them.
+// importYieldingTombstones stores tombstones from another metastore. It skips tombstones that the group already has, and
+// tombstones that would delete the object of an indexed block. A block can still be in transit from its stream, so the imported
+// tombstones yield: a block that arrives later is taken off them.
+//
+// The proposer chooses the names. Names for blocks contain a space, so they cannot collide with job names. Names for partitions
+// are the same as retention's, so that a partition has only one tombstone.
 func importYieldingTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.importTombstones(command, true)
 }
@@ -58,8 +60,7 @@ func (u *update) importTombstones(command *raftlogv1.Command, yield bool) (*raft
 	return result, err
 }
 
-// checkTombstone demands that a tombstone lies in the command's span, and stands
-// for something that can be deleted.
+// checkTombstone checks that a tombstone is in the command's span, and names either blocks or a partition.
 func checkTombstone(t *raftlogv1.Tombstone, span *clusterv1.RangeRef) error {
 	if n := len(t.GetName()); n == 0 || n > maxNameBytes {
 		return fmt.Errorf("%w: its name has %d bytes", errTombstone, n)
@@ -98,8 +99,8 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 	})
 }
 
-// standsForLive tells whether carrying a tombstone out would delete the object of a
-// block in the index. One of a partition takes all that is older, too.
+// standsForLive reports whether a tombstone would delete the object of a block that the group still has. The tombstone of a
+// partition also covers all older partitions.
 func standsForLive(u *update, t *raftlogv1.Tombstone) (bool, error) {
 	if len(t.GetBlocks()) == 0 {
 		head, err := u.startedHead(t.GetTenant(), t.GetShard())

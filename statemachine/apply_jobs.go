@@ -19,10 +19,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// complete replaces a job's sources by its results, in one step for all who
-// read. If a source was removed since the job began, by retention, the results
-// hold data that must not come back: their objects get a tombstone, and what is
-// left of the sources waits again.
+// complete atomically replaces a job's sources with its results. If a source was removed while the job ran, for example by
+// retention, the results contain data that must stay deleted. The results then get a tombstone, and the remaining sources are
+// queued again.
 func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	state := d.seen[completion.GetJob().GetName()]
 	job := state.GetJob()
@@ -67,8 +66,8 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	return d.removeJob(state, completion.GetReturn())
 }
 
-// replace files the results in the place of the sources. Packed decisions file them first:
-// results are often all that an index shard has left, and one that is emptied begins anew.
+// replace stores a job's results and removes its sources. Packed decisions store the results first. Otherwise the index shard
+// would often become empty in between, which restarts its numbering.
 func (d *decided) replace(completion *raftlogv1.JobCompletion, state *raftlogv1.JobState, sources []ulid.ULID) error {
 	if d.packs {
 		if err := d.addResults(state, completion.GetBlocks()); err != nil {
@@ -82,7 +81,7 @@ func (d *decided) replace(completion *raftlogv1.JobCompletion, state *raftlogv1.
 	return d.addResults(state, completion.GetBlocks())
 }
 
-// retire removes the sources, and remembers them by a tombstone with the job's name.
+// retire removes a job's sources, and adds a tombstone for them under the job's name.
 func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.CompactionJob, sources []ulid.ULID) error {
 	for _, id := range sources {
 		if _, err := d.removeBlock(index.KeyOf(id, job.GetTenant(), job.GetShard()), id); err != nil {
@@ -103,11 +102,11 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 	})
 }
 
-// addResults files new blocks: those of tenants that segments were compacted for
-// go to the outbox, all others where they belong, and into the queue. What a job
-// made of a tenant that was deleted since it began is from before the deletion;
-// and so is what it made of nothing but older segments, as workers do that read
-// the objects' own metadata.
+// addResults stores a job's results. Tenant blocks made from segments go to the outbox. All other results are indexed and queued
+// for the next level.
+//
+// A tenant block made from segments is discarded if the tenant was deleted after the job was created, or if all sources are older
+// than the deletion. The second case covers workers that read the objects' own metadata, in which datasets are not hidden.
 func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	job := state.GetJob()
 	transfers := map[string]*raftlogv1.Transfer{}
@@ -155,15 +154,15 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 	return d.issue(job.GetShard(), transfers)
 }
 
-// keep puts a block into a transfer, with the block itself or with its place in the index.
-// It reports false if the index has it already.
+// keep adds a block to a transfer. A packed transfer holds the block itself. Otherwise the block is indexed and the transfer
+// holds its id, and keep returns false if the block was already indexed.
 func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metastorev1.BlockMeta) (bool, error) {
 	if d.packs {
 		encoded, err := d.blocks.Encode(block)
 		outbox.PackEncoded(transfer, block, encoded)
 		return true, err
 	}
-	size := block.SizeVT() // filing uses it up
+	size := block.SizeVT() // measure first, because indexing consumes the block
 	added, err := d.fileBlock(index.OutboxKey(id, block.TenantName(), block.GetShard()), id, block)
 	if added {
 		transfer.Blocks = append(transfer.Blocks, id.String())
@@ -172,8 +171,7 @@ func (d *decided) keep(transfer *raftlogv1.Transfer, id ulid.ULID, block *metast
 	return added, err
 }
 
-// newest returns when the youngest source of a job was created, Unix
-// milliseconds.
+// newest returns the creation time of a job's newest source, in Unix milliseconds.
 func newest(job *raftlogv1.CompactionJob) (at uint64) {
 	for _, text := range job.GetSources() {
 		if id, err := ulid.ParseStrict(text); err == nil {
@@ -183,8 +181,7 @@ func newest(job *raftlogv1.CompactionJob) (at uint64) {
 	return at
 }
 
-// issue numbers the transfers of one job: one for each tenant, all with the
-// stream's next number.
+// issue adds a job's transfers to the outbox, one for each tenant. They all get the stream's next transfer number.
 func (d *decided) issue(shard uint32, transfers map[string]*raftlogv1.Transfer) error {
 	if len(transfers) == 0 {
 		return nil
@@ -207,9 +204,8 @@ func (d *decided) issue(shard uint32, transfers map[string]*raftlogv1.Transfer) 
 	return nil
 }
 
-// discard puts the sources that are left back into the queue, and leaves
-// tombstones for the results, one for each tenant: a tombstone names objects of
-// one.
+// discard drops a job's results, and queues its remaining sources again. The results get one tombstone for each tenant, because a
+// tombstone covers only one tenant.
 func (d *decided) discard(job *raftlogv1.CompactionJob, left []ulid.ULID, blocks []*metastorev1.BlockMeta) error {
 	for _, id := range left {
 		if err := d.enqueue(keyOf(job), id, d.header.logTime); err != nil {
@@ -228,7 +224,7 @@ func (d *decided) discard(job *raftlogv1.CompactionJob, left []ulid.ULID, blocks
 	return nil
 }
 
-// tooLate leaves a tombstone for the objects of blocks that are not filed.
+// tooLate adds a tombstone for the objects of blocks that arrived too late to be indexed.
 func (u *update) tooLate(tenant string, shard, level uint32, ids []string) error {
 	ids = slices.Sorted(slices.Values(ids))
 	return u.addTombstone(&raftlogv1.Tombstone{
@@ -237,8 +233,8 @@ func (u *update) tooLate(tenant string, shard, level uint32, ids []string) error
 	})
 }
 
-// dropTombstones forgets those that a job carried out. Workers report success before they delete, so the tombstones of
-// deleted tenants wait again until the bucket confirms it (see confirmDeletions).
+// dropTombstones removes the tombstones of a completed job. Workers report success before they delete the objects. So tombstones
+// of deleted tenants are queued again until the bucket confirms the deletion (see confirmDeletions).
 func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 	for _, name := range job.GetTombstones() {
 		held, err := d.tombstones.Get(name)
@@ -261,8 +257,8 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 	return nil
 }
 
-// removeJob deletes a job. The tombstones that are on it wait again, and so do
-// the batches, without the blocks that are not in the index any more.
+// removeJob deletes a job, and queues its tombstones and the given batches of sources again. Blocks that the group no longer has
+// are left out of the batches.
 func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.BlockBatch) error {
 	tables, err := u.openCompaction()
 	if err != nil {
@@ -312,7 +308,7 @@ func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.Block
 	return tables.jobs.Delete(state)
 }
 
-// controlCompaction does what an operator says.
+// controlCompaction pauses or resumes compaction, or retries or cancels a job, at an operator's request.
 func controlCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	control := &raftlogv1.ControlCompaction{}
 	if err := control.UnmarshalVT(command.GetPayload()); err != nil {

@@ -20,10 +20,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// purgedRows bounds the rows that one command removes, so that an apply stays short.
+// purgedRows limits the rows that one command removes, so that applying the command is quick.
 const purgedRows = 2000
 
-// moveRange takes a step of a range's move.
+// moveRange applies one step of moving a range to another group.
 func moveRange(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	step := &raftlogv1.MoveStep{}
 	if err := step.UnmarshalVT(command.GetPayload()); err != nil {
@@ -59,14 +59,14 @@ func moveRange(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error)
 	return result, err
 }
 
-// move carries a step out that was not refused.
+// move applies a step that the move rules have allowed.
 func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *raftlogv1.MoveOutcome) error {
 	switch step.GetStep() {
 	case raftlogv1.MoveStep_STEP_RECEIVE:
 		if err := moves.Receive(u.tx, step.GetCopy()); err != nil {
 			return err
 		}
-		if !outcome.GetMove().GetAgain() { // what came with an earlier copy counts
+		if !outcome.GetMove().GetAgain() { // jobs that came with an earlier copy must stay
 			if err := u.clear(step.GetAfter()); err != nil {
 				return err
 			}
@@ -74,7 +74,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 	case raftlogv1.MoveStep_STEP_ROWS:
 		whole := step.GetWhole()
 		if !outcome.GetMove().GetAgain() {
-			whole = nil // nothing was there: looking would take longer than writing
+			whole = nil // the first copy has no old rows to remove, and searching is slow
 		}
 		if err := u.changeRows(step, func(w *moves.Writer) (err error) {
 			outcome.More, err = w.Take(step.GetRows(), whole, purgedRows)
@@ -82,7 +82,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 		}); err != nil {
 			return err
 		}
-		if outcome.More { // the step was not taken yet
+		if outcome.More { // the same step must be sent again
 			outcome.Move = proto.CloneOf(outcome.GetMove())
 			outcome.Move.Number--
 		}
@@ -121,7 +121,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 	return err
 }
 
-// marks are what another group must know that takes over a range.
+// marks returns the counters and times that the target group needs when it takes over a range.
 func (u *update) marks(keyspace clusterv1.Keyspace) (*raftlogv1.MoveMarks, error) {
 	record, err := loadRetention(u.tx)
 	if err != nil {
@@ -134,9 +134,9 @@ func (u *update) marks(keyspace clusterv1.Keyspace) (*raftlogv1.MoveMarks, error
 	return marks, err
 }
 
-// adoptJobs takes over jobs of segments. Whether a job knows of a deletion is told by when both came
-// to their group, and deletions come to each group at another time. So a job that knows of all
-// goes on as if it had begun here and now, and others are taken apart: their sources wait again.
+// adoptJobs takes over the segment jobs of a range that has moved here. A group decides whether a job knew of a tenant's deletion
+// by comparing their log times, but each group applies a deletion at a different log time. So a job that knew of all deletions
+// gets the current log time as its creation time. Other jobs are cancelled, and their sources are queued again.
 func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) error {
 	if of.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -146,13 +146,13 @@ func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) erro
 		return err
 	}
 	if known == nil {
-		return nil // there are none on either side
+		return nil // neither group has any deletions
 	}
 	came, err := u.jobsOf(of)
 	if err != nil {
 		return err
 	}
-	u.header.logTime++ // later than all deletions
+	u.header.logTime++ // make the jobs later than all deletions
 	for _, was := range came {
 		if was.GetCreatedAt() <= marks.GetDeletedAt() || !bytes.Equal(known, marks.GetDeletions()) {
 			if err := u.takeApart(was); err != nil {
@@ -169,8 +169,8 @@ func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) erro
 	return nil
 }
 
-// clear ends the jobs that the group has of a range which is about to come. It does not own the range,
-// so they only carry tombstones, which wait again. They would be taken for jobs that came.
+// clear ends the group's own jobs at the points of an incoming range, so that they are not mistaken for copied jobs. The group
+// does not own the range yet, so these jobs have only tombstones, which are queued again.
 func (u *update) clear(of *clusterv1.Range) error {
 	here, err := u.jobsOf(of)
 	if err != nil {
@@ -184,7 +184,7 @@ func (u *update) clear(of *clusterv1.Range) error {
 	return nil
 }
 
-// jobsOf returns the jobs of a range, by name.
+// jobsOf returns the jobs of a range, sorted by name.
 func (u *update) jobsOf(of *clusterv1.Range) ([]*raftlogv1.JobState, error) {
 	tables, err := u.openCompaction()
 	if err != nil {
@@ -201,7 +201,7 @@ func (u *update) jobsOf(of *clusterv1.Range) ([]*raftlogv1.JobState, error) {
 	return found, err
 }
 
-// takeApart ends a job, and has its sources wait again.
+// takeApart cancels a job and queues its sources again.
 func (u *update) takeApart(state *raftlogv1.JobState) error {
 	job := state.GetJob()
 	ids, err := parseIDs(job.GetSources())
@@ -220,9 +220,8 @@ func (u *update) takeApart(state *raftlogv1.JobState) error {
 	return u.removeJob(state, nil)
 }
 
-// retainMoved has retention take data that moved here for what it has seen before. Otherwise it
-// would remove that data without asking if a period has become shorter meanwhile, or if an operator
-// had brought it back.
+// retainMoved updates the retention record so that moved data counts as data that retention has already seen. Otherwise retention
+// would remove it without an approval if its period was shortened in the meantime, or if an operator had undone its removal.
 func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	record, err := loadRetention(u.tx)
 	if err != nil {
@@ -237,7 +236,7 @@ func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	case at != 0:
 		record.Mark = &raftlogv1.RetentionMark{At: at, Seen: u.header.applied, Standing: record.GetMark().GetStanding()}
 	case record.GetUndone() == 0:
-		return nil // it has not begun on either side
+		return nil // retention has not run in either group
 	}
 	return storeRetention(u, record)
 }
@@ -251,8 +250,8 @@ func (u *update) marksOf(operation uint64) *raftlogv1.MoveMarks {
 	return nil
 }
 
-// exchange takes a range from the group, and gives it another one. What is remembered of their
-// points is void: rows come and go there without those who remember.
+// exchange removes one range from the group and adds another; either may be nil. It drops the caches, because a move writes and
+// deletes rows without updating them.
 func (u *update) exchange(lost, gained *clusterv1.Range) error {
 	if err := u.settle(); err != nil {
 		return err
@@ -276,7 +275,7 @@ func (u *update) exchange(lost, gained *clusterv1.Range) error {
 	return err
 }
 
-// settle writes all that was collected so far, and begins anew.
+// settle flushes all buffered changes, and starts new writers.
 func (u *update) settle() error {
 	if err := u.flush(); err != nil {
 		return err
@@ -286,7 +285,7 @@ func (u *update) settle() error {
 	return nil
 }
 
-// changeRows changes rows of a range that is not the group's: it comes, or goes.
+// changeRows changes rows of a range that the group does not own, because the range is being copied in or purged.
 func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer) error) error {
 	if err := u.settle(); err != nil {
 		return err
@@ -311,7 +310,7 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 	if !w.Deletions {
 		return nil
 	}
-	u.header.logTime++ // what is decided from now on is later
+	u.header.logTime++ // jobs created from now on must be later than the deletions
 	if u.deleted, err = deletions.Load(u.tx); err != nil {
 		return err
 	}
@@ -321,8 +320,8 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 
 var errMoving = errors.New("its range is moving to another group, or has left this one")
 
-// decides refuses what would change something of a range that comes, goes or is fenced. Commands that
-// name no range ask, of all that they touch.
+// decides returns an error if the data shard's range is being copied in, is fenced, or is being purged. Commands that name no
+// range must call it for each data shard that they change.
 func (u *update) decides(tenant string, shard uint32) error {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	if moves.Settled(u.moves, keyspace, point) {

@@ -16,23 +16,21 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// RemovalMax bounds the blocks of one removal, so that an apply stays short.
+// RemovalMax limits the blocks in one removal, so that applying the command is quick.
 const RemovalMax = 1000
 
 var errRemoval = errors.New("malformed removal")
 
-// removeBlocks takes blocks out of the index and the queue, and leaves tombstones for
-// their objects, in one step for all who read. While these are held, the blocks are not
-// added again. What is not indexed is passed over: a repeat changes nothing, and no
-// object goes that belongs to something else.
+// removeBlocks atomically removes blocks from the index and the queue, and adds tombstones for their objects. The blocks cannot
+// be added again while the tombstones exist. Blocks that are not indexed are skipped, including blocks in an outbox. So a repeat
+// changes nothing, and no unrelated object is deleted.
 //
-// Sources of jobs stay. A job that lost one would have its results deleted (see complete):
-// but their ids follow from the sources, and another metastore's job may have made the
-// same blocks before, under the same names, which are indexed and all that is left.
+// Sources of jobs are not removed, because a job that loses a source has its results deleted (see complete). Result ids are
+// derived from the sources. Another metastore may have made the same results before, and those may be the only copy of the data.
 //
-// FORGET_BLOCKS leaves no tombstones, so the blocks can be added again from their objects. Jobs that
-// have one end: while compaction is paused, that of a dead worker would stay for ever. FORGET_REPLACED_BLOCKS
-// also remembers the ids as compaction does, including those that were not indexed.
+// FORGET_BLOCKS adds no tombstones, so the blocks can be added again from their objects. It cancels the jobs that have one of the
+// blocks, because a dead worker's job never ends while compaction is paused. FORGET_REPLACED_BLOCKS also records all the ids as
+// replaced, even those that were not indexed.
 func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.RemoveBlocks{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -80,7 +78,7 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	return result, err
 }
 
-// endJobsWith takes the jobs apart that have one of some blocks, which ascend.
+// endJobsWith cancels the jobs that have one of the blocks as a source. The ids must be sorted.
 func (u *update) endJobsWith(r *raftlogv1.RemoveBlocks, ids []ulid.ULID) error {
 	named := func(source string) bool {
 		id, err := ulid.ParseStrict(source)
@@ -97,8 +95,7 @@ func (u *update) endJobsWith(r *raftlogv1.RemoveBlocks, ids []ulid.ULID) error {
 	return err
 }
 
-// checkRemoval demands blocks of one point, which the command's span holds. It returns
-// them ascending, each once.
+// checkRemoval checks that the blocks' point is in the command's span. It returns the ids sorted and without duplicates.
 func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.ULID, error) {
 	if n := len(r.GetBlocks()); n == 0 || n > RemovalMax {
 		return nil, fmt.Errorf("%w: %d blocks, want 1 to %d", errRemoval, n, RemovalMax)
@@ -121,7 +118,7 @@ func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.U
 func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, buries bool) (*raftlogv1.RemovalOutcome, error) {
 	outcome, removed := &raftlogv1.RemovalOutcome{}, map[ulid.ULID]bool{}
 	d := &deletion{update: u, tenant: tenant}
-	// Ascending ids come partition by partition.
+	// The ids are sorted, so the ids of each partition are adjacent.
 	for len(ids) > 0 {
 		key := index.KeyOf(ids[0], tenant, shard)
 		n := slices.IndexFunc(ids, func(id ulid.ULID) bool { return index.KeyOf(id, tenant, shard) != key })
@@ -163,7 +160,7 @@ func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, buries boo
 	return outcome, u.tables.queue.Forget(tenant, shard, func(id ulid.ULID) bool { return removed[id] })
 }
 
-// listedBlocks returns those of some blocks that an index shard has, ascending.
+// listedBlocks returns the blocks of an index shard that have one of the ids, sorted by id.
 func listedBlocks(u *update, key index.ShardKey, ids []ulid.ULID) ([]index.Listed, error) {
 	if !slices.ContainsFunc(ids, func(id ulid.ULID) bool { return u.index.Has(key, id) }) {
 		return nil, nil
@@ -177,8 +174,7 @@ func listedBlocks(u *update, key index.ShardKey, ids []ulid.ULID) ([]index.Liste
 	return found, err
 }
 
-// isBusy tells whether an indexed block is in a job: of the levels that are compacted it is
-// there, or it waits.
+// isBusy reports whether an indexed block is the source of a job. Below the last level, a block that is not queued is in a job.
 func isBusy(u *update, key queue.Key, id ulid.ULID) (bool, error) {
 	if key.Level >= queue.Levels {
 		return false, nil

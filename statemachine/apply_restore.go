@@ -20,7 +20,7 @@ import (
 
 var restoreKey = []byte("restore")
 
-// loadRestore returns how far the group is filled from a backup; it is empty if it never was.
+// loadRestore returns the progress of the group's restore from a backup. It is empty if the group was never restored.
 func loadRestore(tx *kv.Tx) (*raftlogv1.RestoreProgress, error) {
 	progress := &raftlogv1.RestoreProgress{}
 	if bucket := tx.Bucket(headerBucket); bucket != nil {
@@ -29,7 +29,7 @@ func loadRestore(tx *kv.Tx) (*raftlogv1.RestoreProgress, error) {
 	return progress, nil
 }
 
-// halfRestored refuses commands about data while only a part of it is there.
+// halfRestored refuses commands that touch data while a restore is in progress.
 func (u *update) halfRestored(kind raftlogv1.Kind) *raftlogv1.Result {
 	switch kind {
 	case raftlogv1.Kind_KIND_INIT_GROUP, raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, raftlogv1.Kind_KIND_RESTORE, raftlogv1.Kind_KIND_MARK:
@@ -44,7 +44,7 @@ func (u *update) halfRestored(kind raftlogv1.Kind) *raftlogv1.Result {
 	}
 }
 
-// restore takes a step of filling a new group from a backup.
+// restore applies one step of loading a backup into a new group.
 func restore(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	step := &raftlogv1.RestoreStep{}
 	if err := step.UnmarshalVT(command.GetPayload()); err != nil {
@@ -95,7 +95,7 @@ func checkRestore(step *raftlogv1.RestoreStep, group uint64) error {
 
 var errSaved = errors.New("malformed, or of a newer release")
 
-// checkSaved refuses what could not be put in place: that would stop all replicas.
+// checkSaved rejects a backup item that could not be stored, because failing to store it would stop all replicas.
 func checkSaved(item *raftlogv1.Saved) (err error) {
 	tenant := string(item.GetTenant())
 	fits := len(tenant) <= metastorev1.MaxTenantBytes && (item.GetKeyspace() == ofStreams || item.GetKeyspace() == ofTenants)
@@ -137,7 +137,7 @@ func (u *update) restoreStep(step *raftlogv1.RestoreStep) error {
 	if _, err := u.openCompaction(); err != nil {
 		return err
 	}
-	u.header.paused = true // sources may have been compacted and deleted after the backup
+	u.header.paused = true // the queued blocks may have been compacted and deleted after the backup
 	for _, item := range step.GetItems() {
 		if err := u.restoreItem(item); err != nil {
 			return err
@@ -171,7 +171,7 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 		if err := u.enter(clusterv1.FeatureReplacedBlocks.Format()); err != nil {
 			return err
 		}
-		// The row's day starts again, because the time since the backup was no running time.
+		// Restart the row's expiry, because the time since the backup does not count as running time.
 		owner := replaced.Owner{Tenant: tenant, Shard: shard}
 		return u.tables.replaced.Put(replaced.Row{Owner: owner, IDs: is.Replaced.GetIds(), ChangedAt: u.header.logTime})
 	case *raftlogv1.Saved_Mark:
@@ -195,7 +195,7 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 	return err
 }
 
-// restoreUnindexed indexes a block. The pair's index shards and timeline rows come before it in a backup.
+// restoreUnindexed indexes a block that was unindexed in the backup. The index rows of its tenant and shard are already restored.
 func (u *update) restoreUnindexed(block *metastorev1.BlockMeta) error {
 	err := u.enter(clusterv1.FeatureUnindexedBlocks.Format())
 	if err != nil {
@@ -212,14 +212,14 @@ func (u *update) restoreUnindexed(block *metastorev1.BlockMeta) error {
 func (u *update) restoreQueue(key queue.Key, saved *raftlogv1.SavedQueue) error {
 	ids, err := parseIDs(saved.GetBlocks())
 	for i, id := range ids {
-		if err == nil && u.index.Has(index.KeyOf(id, key.Tenant, key.Shard), id) { // a job may have lost a source
+		if err == nil && u.index.Has(index.KeyOf(id, key.Tenant, key.Shard), id) { // a job's source may have been removed
 			err = u.tables.queue.Push(key, id, saved.GetSince()[i])
 		}
 	}
 	return err
 }
 
-// reissue puts a transfer into the outbox, under the stream's next number.
+// reissue puts a transfer from a backup into the outbox, under the stream's next number.
 func (u *update) reissue(saved *raftlogv1.OutgoingTransfer) error {
 	transfer := &raftlogv1.Transfer{MadeAt: u.header.logTime, DeletedUntil: saved.GetDeletedUntil()}
 	for _, block := range saved.GetBlocks() {
@@ -236,7 +236,7 @@ func (u *update) reissue(saved *raftlogv1.OutgoingTransfer) error {
 
 func (u *update) endRestore(end *raftlogv1.RestoreEnd) (err error) {
 	u.header.lastToken = max(u.header.lastToken, end.GetMarks().GetLastToken())
-	u.header.logTime = max(u.header.logTime, end.GetMarks().GetLogTime()) + 1 // jobs begin later than all deletions came
+	u.header.logTime = max(u.header.logTime, end.GetMarks().GetLogTime()) + 1 // new jobs must be later than all deletions
 	if u.deleted, err = deletions.Load(u.tx); err != nil {
 		return err
 	}

@@ -20,10 +20,10 @@ import (
 
 var errNoTombstone = errors.New("an index shard would go without a tombstone of its own")
 
-// maxNameBytes bounds the names of jobs and tombstones, which are keys.
+// maxNameBytes limits the names of jobs and tombstones, because they are used as keys.
 const maxNameBytes = 16 << 10
 
-// dataShard is what has one queue for each level.
+// dataShard identifies a tenant's data shard, or a stream if the tenant is empty.
 type dataShard struct {
 	tenant string
 	shard  uint32
@@ -51,10 +51,9 @@ func refuseRetention(u *update, decision *raftlogv1.RetentionDecision) *raftlogv
 	return nil
 }
 
-// applyRetention removes index shards whose data is past its period, with what waits for their blocks,
-// and leaves a tombstone for each. The tombstones begin to wait after a time. An index shard that has
-// changed since the decision stays: the next sweep judges it again. Jobs keep sources that are gone;
-// their results are dropped (see complete).
+// applyRetention removes expired index shards and takes their blocks out of the compaction queue. Each index shard gets a
+// tombstone, which is delayed by kept. An index shard that has changed since the decision stays until the next sweep. Jobs whose
+// sources are removed keep running, but their results are dropped (see complete).
 func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.Duration, spared *sparing) (*raftlogv1.RetentionOutcome, error) {
 	if _, err := u.openCompaction(); err != nil {
 		return nil, err
@@ -97,8 +96,8 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 	return outcome, nil
 }
 
-// indexUpTo indexes a pair's blocks if the tombstone of an index shard would delete the object of an unindexed one. It
-// reports whether it did, in which case the sweep has not seen all blocks.
+// indexUpTo indexes the unindexed blocks of a tenant and shard, if the index shard's tombstone would delete one of their objects.
+// It returns true in that case, which means that the sweep did not see all blocks.
 func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	head, err := u.headOf(key)
 	if head == nil || !head.HasUpTo(endOfPartition(key.Partition)) {
@@ -107,8 +106,8 @@ func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	return true, u.indexBlocksOf(head)
 }
 
-// expireShard removes one index shard. A tombstone that is kept for long yields: what comes back
-// meanwhile, by an import or a rebuild, needs its object.
+// expireShard removes one index shard. A delayed tombstone yields to new blocks, because a block that an import or a rebuild
+// brings back in the meantime needs its object.
 func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, kept time.Duration, outcome *raftlogv1.RetentionOutcome) error {
 	blocks, objectBytes, err := u.index.Drop(key)
 	if err != nil {
@@ -124,7 +123,7 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 	})
 }
 
-// ApprovalsMax bounds the approvals of retention that are in force at a time.
+// ApprovalsMax is the maximum number of retention approvals that can be active at once.
 const ApprovalsMax = 100
 
 var (
@@ -132,13 +131,12 @@ var (
 	errApproval = errors.New("malformed approval")
 )
 
-// The record of retention is a row beside the header: like that it tells of time, and
-// not of data.
+// The retention record is stored in the header's bucket. Like the header, it tracks time and not data.
 var retentionKey = []byte("retention")
 
-// sweepRetention removes index shards with applyRetention, and notes how far
-// retention has come. It is refused if the record says something else than the sweep
-// was decided on: what was allowed then may not be now.
+// sweepRetention removes expired index shards, and records the progress of retention. It is refused if the retention record has
+// changed since the sweep was planned, because an approval may have ended. The sweep's mark is stored, which ends all approvals,
+// only if no index shard was skipped.
 func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	sweep := &raftlogv1.RetentionSweep{}
 	if err := sweep.UnmarshalVT(command.GetPayload()); err != nil {
@@ -173,7 +171,7 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 	return retained(outcome)
 }
 
-// approveRetention lets retention go further than by itself, until its next mark.
+// approveRetention lets retention remove more than it would without an approval. The approval ends when a sweep stores its mark.
 func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	approval := &raftlogv1.RetentionApproval{}
 	if err := approval.UnmarshalVT(command.GetPayload()); err != nil {
@@ -196,7 +194,7 @@ func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 	return results.OK(), storeRetention(u, record)
 }
 
-// loadRetention returns how far retention has come; an empty record if it has not begun.
+// loadRetention returns the progress of retention. The record is empty if retention has never run.
 func loadRetention(tx *kv.Tx) (*raftlogv1.RetentionRecord, error) {
 	record := &raftlogv1.RetentionRecord{}
 	bucket := tx.Bucket(headerBucket)
@@ -223,15 +221,14 @@ func storeRetention(u *update, record *raftlogv1.RetentionRecord) error {
 }
 
 const (
-	// RetentionKept is how long objects of what a sweep removed stay, before their
-	// tombstones begin to wait as others do.
+	// RetentionKept is the extra delay of a sweep's tombstones. During this time the objects stay, and the sweep can be undone.
 	RetentionKept = 24 * time.Hour
-	// undoneMax bounds the tombstones that one command withdraws.
+	// undoneMax limits the tombstones that one command withdraws.
 	undoneMax = 1000
 )
 
-// undoRetention withdraws the tombstones that sweeps have left since a moment, and lets
-// nothing more go without an approval: what is added again is past its period, still.
+// undoRetention withdraws the tombstones that sweeps have created since a given time. Retention then needs an approval to
+// continue, because blocks that are added again are still expired.
 func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	undo := &raftlogv1.RetentionUndo{}
 	if err := undo.UnmarshalVT(command.GetPayload()); err != nil {
@@ -268,8 +265,8 @@ func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	return result, err
 }
 
-// Undoable returns the tombstones that an undo withdraws at a log time, and what it answers.
-// Only sweeps leave tombstones that begin to wait in the future: no job has one.
+// Undoable returns the tombstones that an undo would withdraw at a log time, and the undo's response. It looks only at tombstones
+// whose waiting time starts in the future. Only sweeps create those, and no job has them yet.
 func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
 	kept := int64(RetentionKept)
 	first := max(logTime+1, min(since, logTime)+kept)
@@ -283,7 +280,8 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 			outcome.More = true
 			break
 		}
-		// A tombstone takes all partitions up to its own.
+		// A tombstone also covers all earlier partitions. So t can be withdrawn only if the tombstones of later partitions can
+		// too.
 		late := false
 		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), t.GetPartition()) {
 			if err != nil {
@@ -303,13 +301,13 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 	return withdrawn, outcome, nil
 }
 
-// sparing tells which index shards a sweep leaves, though they have not changed. The
-// decisions of the first data format spare none: nil.
+// sparing decides which unchanged index shards a sweep must keep. It is nil for sweeps of data format 1, which keep none.
 type sparing struct {
-	// Partitions of segments that a worker compacts. Would they go, the results would have to
-	// go, too; but of a tenant's blocks only its own group knows whether they are in use.
+	// compacted holds the partitions with segments that a worker is compacting. Removing those segments would mean deleting the
+	// job's results, but only a tenant's own group knows whether blocks with those ids are in use.
 	compacted map[dataShard]map[uint64]bool
-	// Of which one stays. The tombstone of a later partition would take its objects.
+	// stuck is true for data shards in which a partition is kept. Later partitions must stay too, because their tombstones would
+	// also delete the objects of the kept partition.
 	stuck map[dataShard]bool
 }
 
@@ -320,7 +318,7 @@ func newSparing(u *update) (*sparing, error) {
 			return nil, err
 		}
 		if state.GetLeaseExpiresAt() <= u.header.logTime {
-			continue // nobody may be at it any more
+			continue // the lease has expired, so the worker may be gone
 		}
 		sources, err := parseIDs(state.GetJob().GetSources())
 		if err != nil {
@@ -337,8 +335,7 @@ func newSparing(u *update) (*sparing, error) {
 	return s, nil
 }
 
-// spares is asked about index shards in the order of their partitions; changed ones stay
-// anyway.
+// spares reports whether an index shard must be kept. A changed one always is. Call it in the order of partitions.
 func (s *sparing) spares(expired *raftlogv1.ExpiredShard, changed bool) bool {
 	if s == nil {
 		return changed

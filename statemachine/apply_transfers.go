@@ -22,9 +22,9 @@ import (
 
 var errTransfer = errors.New("malformed transfer")
 
-// acceptTransfers takes over blocks that streams made of tenants: those of each
-// stream and tenant in order, and once. What comes too early or again changes
-// nothing. The result tells of each how far its stream and tenant are.
+// acceptTransfers stores the blocks that streams have transferred to tenants of this group. Each transfer is accepted once, in
+// the order of its stream and tenant. Early and repeated transfers change nothing. For each transfer, the result has the last
+// accepted number of its stream and tenant.
 func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request, err := raftlogv1.DecodeTransfers(command.GetPayload(), u.blocks)
 	if err != nil {
@@ -56,8 +56,7 @@ func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 	return result, err
 }
 
-// checkTransfer demands that a transfer lies in the command's span, and that its
-// blocks can be stored and are the tenant's.
+// checkTransfer checks that a transfer is in the command's span, and that its blocks are valid and belong to its tenant.
 func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRef) error {
 	stream, tenant := transfer.GetStream(), transfer.GetTenant()
 	if tenant == "" || len(tenant) > metastorev1.MaxTenantBytes {
@@ -82,9 +81,9 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 	return nil
 }
 
-// acceptTransfer files the blocks of a transfer if it is the next one, and
-// returns the last one that is accepted. A deletion that comes before it is carried out
-// first, as far as the budget goes; a transfer that is left for that will be sent again.
+// acceptTransfer stores the blocks of a transfer if it is next in order, and returns the mark of the last accepted transfer. A
+// deletion that precedes the transfer is applied first. If that exceeds the budget, the transfer is not accepted and will be
+// resent.
 func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int) (accepted.Mark, error) {
 	stream, tenant, incarnation := transfer.GetStream(), transfer.GetTenant(), transfer.GetIncarnation()
 	head, err := u.heads.Open(heads.Pair{Tenant: tenant, Shard: stream})
@@ -94,11 +93,11 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 	mark := head.Mark
 	next := accepted.Mark{Incarnation: incarnation, Number: transfer.GetNumber()}
 	if next.Compare(mark) <= 0 {
-		return mark, nil // again
+		return mark, nil // already accepted
 	}
 	previous := accepted.Mark{Incarnation: incarnation, Number: transfer.GetPrevious()}
 	if previous.Number > 0 && previous.Compare(mark) > 0 {
-		return mark, nil // too early
+		return mark, nil // the previous transfer has not been accepted yet
 	}
 	if done, err := u.deleteFirst(stream, tenant, &mark, transfer.GetDeletedUntil(), budget); err != nil || !done {
 		return mark, err
@@ -120,10 +119,10 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 		if err != nil {
 			return mark, err
 		}
-		// What the stream's group knew to be deleted is not in the block.
+		// If the stream already knew of the deletion, the block holds no deleted data, even if its id is older.
 		deleted := deletion.GetUntil() > transfer.GetDeletedUntil() && id.Time() <= deletion.GetUntil()
 		if !deleted && head.Started && id.Compare(head.Floor) > 0 {
-			// No other table knows a block above the floor.
+			// A block above the head's floor cannot be indexed, replaced or in a tombstone, so those lookups are skipped.
 			err = takeBlock(u, head, id, block)
 			if err != nil {
 				return mark, err
@@ -140,7 +139,7 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 			return mark, err
 		}
 		if remembered || u.tables.tombstones.Compacted(tenant, stream, id) {
-			continue // its object goes already, or its data is in another block
+			continue // the block's object is being deleted, or the block was already compacted
 		}
 		if deleted || u.tables.tombstones.Buried(tenant, stream, index.PartitionOf(id)) {
 			late[block.GetCompactionLevel()] = append(late[block.GetCompactionLevel()], block.GetId())
@@ -166,8 +165,7 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 	return next, nil
 }
 
-// spare keeps the object of a new block from tombstones that yield: those of another
-// metastore, which did not know the block.
+// spare keeps yielding tombstones from deleting a new block's object. Imports and sweeps create those without knowing the block.
 func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	if err := u.tables.tombstones.SpareBlock(tenant, shard, id); err != nil {
 		return err
@@ -175,11 +173,11 @@ func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	return u.tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id))
 }
 
-// indexedPerAccept is the number of blocks after which a command leaves further long heads to later commands. Under a
-// backlog thousands of heads fill up together, and indexing all of them at once would stall the group for seconds.
+// indexedPerAccept limits the blocks that one command indexes because their head rows are long. Under a backlog thousands of
+// heads fill up together, and indexing all of them at once would stall the group for seconds.
 const indexedPerAccept = 2048
 
-// takeBlock stores a tenant's block, and queues it for compaction. It indexes the block only if the head cannot take it.
+// takeBlock stores a tenant's block and queues it for compaction. It indexes the block only if the head row cannot hold it.
 func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.BlockMeta) error {
 	if head.Has(id) {
 		return nil
@@ -200,9 +198,8 @@ func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.Blo
 	return u.enqueue(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
 }
 
-// ackTransfers forgets transfers that were accepted, with their blocks: these are
-// in the tenants' groups now, so there are no tombstones. It forgets all that it
-// names or, if one is not of this state, none.
+// ackTransfers removes accepted transfers and their blocks from the outbox. It adds no tombstones, because the tenants' groups
+// now have the blocks. If any acknowledgement does not match the outbox, the whole command is refused.
 func ackTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.AckTransfers{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
@@ -261,7 +258,7 @@ func forgetTransfers(u *update, ack *raftlogv1.TransferAck) error {
 			return err
 		}
 	}
-	// Where the tenant's blocks are now, its bounds are, too.
+	// Drop index shards that are now empty. The tenant's group keeps the time bounds from here on.
 	for _, id := range ids {
 		if err := u.index.Tidy(index.OutboxKey(id, tenant, stream)); err != nil {
 			return err

@@ -17,17 +17,17 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// Accepted blocks of level 1 stay outside the index (package heads). Accepting and compacting work on them directly.
-// Every other command indexes a pair's blocks before it changes any of them.
+// Accepted blocks of level 1 stay outside the index (see package heads). Accepting and compacting work on them directly. Every
+// other command first indexes all blocks of the pair (a tenant and a data shard) that it changes.
 
-// IndexPairsMax bounds the pairs of one INDEX_BLOCKS command, so that an apply stays short.
+// IndexPairsMax limits the pairs of tenant and shard in one INDEX_BLOCKS command, so that applying the command is quick.
 const IndexPairsMax = 8
 
 // usesHeads reports whether the group has applied a command of the data format that has head rows.
 func (u *update) usesHeads() bool { return clusterv1.FeatureUnindexedBlocks.In(u.header.format) }
 
-// startedHead returns the head of a pair, or nil if the pair cannot have unindexed blocks. Heads of a range that is
-// moving are left alone, because their rows are being compared.
+// startedHead returns the head row of a tenant and shard, or nil if they cannot have unindexed blocks. It also returns nil while
+// their range is moving, because the rows must not change while source and target are compared.
 func (u *update) startedHead(tenant string, shard uint32) (*heads.Open, error) {
 	if tenant == "" || !u.usesHeads() || u.decides(tenant, shard) != nil {
 		return nil, nil
@@ -39,7 +39,8 @@ func (u *update) startedHead(tenant string, shard uint32) (*heads.Open, error) {
 	return head, nil
 }
 
-// prepareHead gets a head ready for new blocks. The first call for a pair migrates its row.
+// prepareHead prepares a head row for new blocks. The first call converts the row to data format 9, which takes three seeks for
+// the floor and one read of the queue.
 func (u *update) prepareHead(head *heads.Open) error {
 	if !head.Started {
 		indexed, err := u.index.Newest(head.Tenant, head.Shard)
@@ -66,7 +67,7 @@ func (u *update) prepareHead(head *heads.Open) error {
 // lastOfPartition returns the greatest id in a partition.
 func lastOfPartition(partition uint64) ulid.ULID {
 	last := ulid.ULID(slices.Repeat([]byte{0xff}, len(ulid.ULID{})))
-	_ = last.SetTime(endOfPartition(partition)) // a time that is too large leaves the greatest id
+	_ = last.SetTime(endOfPartition(partition)) // if the time is too large, last stays the greatest possible id
 	return last
 }
 
@@ -75,7 +76,7 @@ func endOfPartition(partition uint64) uint64 {
 	return (min(partition, ulid.MaxTime())+index.PartitionSeconds)*1000 - 1
 }
 
-// addTombstone holds a tombstone, and raises the floor of its pair.
+// addTombstone stores a tombstone, and raises the floor in the head row of its tenant and shard to cover it.
 func (u *update) addTombstone(t *raftlogv1.Tombstone) error {
 	err := u.tables.tombstones.Add(t)
 	if err != nil {
@@ -98,7 +99,7 @@ func (u *update) addTombstone(t *raftlogv1.Tombstone) error {
 	return nil
 }
 
-// holder returns the head that lists a block, or nil if the block is not an unindexed one.
+// holder returns the head row that lists an unindexed block, or nil if there is none.
 func (u *update) holder(tenant string, shard uint32, id ulid.ULID) (*heads.Open, error) {
 	head, err := u.startedHead(tenant, shard)
 	if head == nil || !head.Has(id) {
@@ -116,11 +117,10 @@ func (u *update) hasBlock(tenant string, shard uint32, id ulid.ULID) (bool, erro
 	return u.index.Has(index.KeyOf(id, tenant, shard), id), nil
 }
 
-// indexBlocksOf moves a head's blocks into the index, and the queued ones into the queue table, where they keep
-// their places.
+// indexBlocksOf moves a head row's blocks into the index. Queued blocks also move to the queue table, and keep their order.
 func (u *update) indexBlocksOf(head *heads.Open) error {
 	u.indexed += len(head.Blocks)
-	var decoder metastorev1.BlockDecoder // the update's own may hold the block that is being added
+	var decoder metastorev1.BlockDecoder // u.blocks may still hold the block that is being added
 	for _, entry := range slices.Clone(head.Blocks) {
 		encoded, err := head.Read(entry.ID)
 		if err != nil {
@@ -150,7 +150,7 @@ func (u *update) indexBlocksOf(head *heads.Open) error {
 	return nil
 }
 
-// queueHead returns the head that may hold the queue of a key, or nil.
+// queueHead returns the head row that may hold the compaction queue of a key, or nil.
 func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 	if key.Level != heads.Level {
 		return nil, nil
@@ -158,8 +158,8 @@ func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 	return u.startedHead(key.Tenant, key.Shard)
 }
 
-// enqueue puts a block that the group has into the queue table. The pair's unindexed blocks go there first, so that its
-// queue is in one place.
+// enqueue adds a block to the queue table. It first indexes the unindexed blocks of the same tenant and shard, so that their
+// queue is never split between the head row and the table.
 func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
 	head, err := u.queueHead(key)
 	if err != nil {
@@ -176,7 +176,7 @@ func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
 	return u.tables.queue.Push(key, id, at)
 }
 
-// allQueued reports whether all of some blocks are in the queue of a key.
+// allQueued reports whether all the given blocks are in the queue of a key.
 func (u *update) allQueued(key queue.Key, ids []ulid.ULID) (bool, error) {
 	head, err := u.queueHead(key)
 	if err != nil {
@@ -203,8 +203,7 @@ func (u *update) dequeue(key queue.Key, ids []ulid.ULID) error {
 
 var errPairs = errors.New("malformed list of tenants and shards")
 
-// indexBlocks indexes the unindexed blocks of some pairs, so that retention sees them. It skips pairs that have none, and
-// pairs of ranges that are moving.
+// indexBlocks indexes the unindexed blocks of the given tenants and shards, so that retention sees them. It skips moving ranges.
 func indexBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.IndexBlocks{}
 	err := request.UnmarshalVT(command.GetPayload())

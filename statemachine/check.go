@@ -17,9 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Check compares a group's derived rows with what they are derived from, and
-// calls report for each fault. It returns an error only if the context ends.
-// What the rows are on disk is the store's own check.
+// Check verifies that a group's tables are consistent with each other, and calls report for each inconsistency. It returns an
+// error if the context ends or the table of moves is unreadable. The store has its own check for corruption on disk.
 func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	under, _, err := moves.Load(tx)
 	if err != nil {
@@ -54,7 +53,7 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	return heads.Check(ctx, tx, func(head *heads.Head) error { return checkHead(reader, queue.NewView(tx), head) }, report)
 }
 
-// checkHead compares a head with the index and the queue table.
+// checkHead checks a head row against the index and the queue table.
 func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
 	newest, err := reader.Newest(head.Tenant, head.Shard)
 	if err != nil {

@@ -10,9 +10,11 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Culprit returns the first command with which the next entry fails or panics, and nil if no command is to blame.
-// It changes nothing. Tables write part of their rows only at the end of a transaction, so the command that was running
-// at the time of an error may be innocent: Culprit tries prefixes of the entry instead.
+// Culprit returns the first command that makes the next entry fail or panic, or nil if no command is to blame. It changes
+// nothing.
+//
+// Tables write some rows only at the end of a transaction, so the command that was running when an error occurred may not be the
+// cause. Culprit therefore tries prefixes of the entry.
 func (m *Machine) Culprit(next sm.Entry) *raftlogv1.Command {
 	m.applying.Lock()
 	defer m.applying.Unlock()
@@ -33,13 +35,13 @@ func (m *Machine) Culprit(next sm.Entry) *raftlogv1.Command {
 
 var errRollBack = errors.New("the transaction was only a trial")
 
-// wouldApply applies an entry in a transaction that is rolled back.
+// wouldApply reports whether an entry applies without an error. It rolls the transaction back.
 func (m *Machine) wouldApply(index uint64, entry *raftlogv1.Entry) (applies bool) {
 	encoded, err := entry.MarshalVT()
 	if err != nil {
 		return false
 	}
-	defer func() { _ = recover() }() // a panic is a failure like any other here
+	defer func() { _ = recover() }() // a panic counts as a failure
 	err = m.memory.update(func(tx *kv.Tx, known *groupState) error {
 		u := m.newUpdate(tx, known)
 		if _, err := u.entry(sm.Entry{Index: index, Cmd: encoded}); err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// DescribeBucket words a bucket's name for people; path leads to the bucket
-// from the root, its own name last. Names that say enough come back empty.
+// DescribeBucket returns a readable form of a bucket's name, or "" if the name is already readable. path lists the bucket names
+// from the root, with the bucket's own name last.
 func DescribeBucket(path [][]byte) string {
 	if len(path) == 2 {
 		if text, known := index.DescribeShard(path[0], path[1]); known {
@@ -26,8 +26,7 @@ func DescribeBucket(path [][]byte) string {
 	return ""
 }
 
-// DescribeRow words a row for people, its key and its value; path leads to its
-// bucket. It reports false for rows that are not of the state machine's layout.
+// DescribeRow returns readable forms of a row's key and value. path names the row's bucket. It returns false for unknown rows.
 func DescribeRow(path [][]byte, key, value []byte) (keyText, valueText string, known bool) {
 	if keyText, valueText, known := index.DescribeRow(path, key, value); known {
 		return keyText, valueText, true

@@ -1,30 +1,32 @@
-// Package statemachine is what a group replicates: it turns committed commands
-// into changes of the group's store, and answers reads from it.
+// Package statemachine is the replicated state of a group. It applies committed commands to the group's store, and serves
+// reads from that store.
 //
 //	Raft entry ──► Update ──► one storage transaction ──► results
 //	                │ log time, leader epoch, ownership
-//	                ├── ranges     which points the group owns, and their splits
-//	                ├── index      block metadata
-//	                └── directory  the cluster's records and their changes (directory
-//	                               group only)
+//	                ├── ranges, moves     the points that the group owns, and ranges that are moving
+//	                ├── index, heads      block metadata
+//	                ├── queue, jobs       compaction
+//	                ├── tombstones        objects to delete
+//	                ├── replaced          ids of blocks that were compacted
+//	                ├── deletions         deleted tenants
+//	                ├── outbox, accepted  blocks on their way from streams to tenants
+//	                └── directory         the cluster's records (directory group only)
 //
-// Rules, each asserted and tested by the name given:
+// These invariants are tested under the given names:
 //
-//   - deterministic: the log entry is the only input, the transaction the only
-//     output. No clock, no randomness, no goroutines, no map order. Replicas
-//     that applied the same entries hold equal contents, however the entries
-//     were split into batches, and through restarts and snapshots (Hash).
-//   - applied-with-changes: the applied index is part of the same transaction
-//     as the changes, so a crash leaves a state after some entry, and says
-//     after which.
-//   - log-time-monotone: log time is the maximum of the proposers' clocks seen.
-//   - ownership-at-apply, ownership-in-read: a command or a read that names a
-//     span is checked against the range rows of the very state it touches.
-//   - refusals-are-results: a command that cannot be applied changes nothing and
-//     says why in its result. An error stops the node: it means that the store
-//     failed, or that the log holds what this release does not understand.
-//   - idempotent: a command that was applied before has no further effect.
+//   - deterministic: the log entry is the only input, and the transaction is the only output. Nothing depends on a clock,
+//     randomness, goroutines or map order. Replicas that have applied the same entries have the same Hash, regardless of
+//     batching, restarts and snapshots.
+//   - applied-with-changes: the applied index is written in the same transaction as the changes. So a crash leaves the state
+//     after some entry, together with that entry's index.
+//   - log-time-monotone: log time is the latest proposer's clock seen in any entry.
+//   - ownership-at-apply, ownership-in-read: a command or a read that names a span is checked against the ranges in the same
+//     state that it touches.
+//   - refusals-are-results: a command that cannot be applied changes nothing, and its result gives the reason. An error stops
+//     the node. It means that the store has failed, or that this release does not understand the log.
+//   - idempotent: repeating a command has no further effect.
 //
-// The package never does I/O but through the store it is given, never logs and
-// never starts goroutines.
+// The package does I/O only through the store that it is given. It never logs, and never starts goroutines.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package statemachine

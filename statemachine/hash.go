@@ -9,9 +9,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Hash is a digest of a replica's whole logical content: buckets, keys, values
-// and sequences, in order. Replicas that applied the same entries have equal
-// hashes, whatever the way they got there.
+// Hash is a checksum of a replica's whole logical content: buckets, keys, values and sequences, in order. Replicas that have
+// applied the same entries have equal hashes, regardless of batching, restarts and snapshots.
 type Hash [sha256.Size]byte
 
 func hashState(tx *kv.Tx) (Hash, error) {
@@ -29,18 +28,17 @@ func hashBuckets(tx *kv.Tx, of func(name []byte) bool) (Hash, error) {
 	return Hash(digest.Sum(nil)), err
 }
 
-// Digest is what two replicas of a group are compared by.
+// Digest holds the checksums that are used to compare two replicas of a group.
 type Digest struct {
-	// Of the last entry.
+	// Applied is the index of the last applied entry.
 	Applied uint64
-	// Of everything. Equal wherever Applied is.
+	// State covers all rows. Replicas with the same Applied have the same State.
 	State Hash
-	// Of everything but the header, which each entry changes: that tells of the log,
-	// of time and of leaders.
+	// Data covers all rows except the header's bucket, which changes with every entry.
 	Data Hash
 }
 
-// DigestOf reads all of a group's state.
+// DigestOf computes a group's Digest. It reads all rows.
 func DigestOf(tx *kv.Tx) (Digest, error) {
 	var d Digest
 	h, err := loadHeader(tx)
@@ -70,7 +68,7 @@ func hashBucket(digest hash.Hash, name []byte, bucket *kv.Bucket) error {
 	return err
 }
 
-// hashField frames a field, so that no two contents hash the same bytes.
+// hashField writes a field with a tag and its length, so that different contents never give the same input to the hash.
 func hashField(digest hash.Hash, tag byte, field []byte) {
 	var frame [9]byte
 	frame[0] = tag

@@ -14,35 +14,34 @@ var (
 	stateKey   = []byte("state")
 )
 
-// header is what a group knows of itself. It is written once in each Update,
-// in the transaction of the changes.
+// header holds a group's identity, log position and counters. Each Update writes it once, in the same transaction as its changes.
 type header struct {
-	// Index of the last entry applied.
+	// applied is the index of the last applied entry.
 	applied uint64
-	// Maximum of the proposers' clocks seen, Unix nanoseconds.
+	// logTime is the latest proposer's clock seen in any entry, in Unix nanoseconds.
 	logTime int64
-	// Bumped by each new leader's claim.
+	// leaderEpoch is incremented when a new leader claims the group.
 	leaderEpoch uint64
-	// Raft term of that claim.
+	// leaderTerm is the Raft term of the last leader that claimed the group.
 	leaderTerm uint64
-	// Set by InitGroup (or, in the directory, Bootstrap); 0 before.
+	// groupID is 0 until INIT_GROUP or BOOTSTRAP_DIRECTORY sets it.
 	groupID uint64
-	// Blocks indexed, and bytes of their objects.
+	// blocks and objectBytes are the number of blocks and the total size of their objects. Blocks inside transfers do not count.
 	blocks, objectBytes uint64
-	// The highest fencing token handed out. It never goes back.
+	// lastToken is the highest fencing token that was given to a job. It never decreases.
 	lastToken uint64
-	// Compaction jobs that exist.
+	// jobs is the number of compaction jobs.
 	jobs uint64
-	// No compaction job is created or assigned.
+	// paused is true while no compaction job may be created or assigned.
 	paused bool
-	// Node whose claim made leaderEpoch.
+	// leader is the id of the node that last claimed the group.
 	leader string
-	// The newest data format of which a command was applied; 0 for the first.
+	// format is the newest data format of any applied command. It is 0 for format 1.
 	format uint32
 }
 
-// A header names its own format first. The newer one, which has a word more, is written
-// once a command of a later data format than the first was applied.
+// The first byte of a stored header is its encoding version. headerFormatData has 8 more bytes for the data format, and is used
+// once the group has applied a command of data format 2 or later.
 const (
 	headerFormat     = 2
 	headerFormatData = 3
@@ -59,7 +58,7 @@ func loadHeader(tx *kv.Tx) (header, error) {
 	return decodeHeader(bucket.Get(stateKey))
 }
 
-// clusterOf returns the id of the cluster that the group is of, "" before it was told.
+// clusterOf returns the id of the group's cluster, or "" before the group is initialised.
 func clusterOf(tx *kv.Tx) string {
 	if bucket := tx.Bucket(headerBucket); bucket != nil {
 		return string(bucket.Get(clusterKey))
@@ -108,7 +107,7 @@ func (h *header) store(tx *kv.Tx) error {
 	return bucket.Put(stateKey, append(b, h.leader...))
 }
 
-// identify makes the group a member of a cluster, once.
+// identify stores the group's id and its cluster's id. It is called once in a group's life.
 func (h *header) identify(tx *kv.Tx, clusterID string, groupID uint64) error {
 	h.groupID = groupID
 	bucket, err := tx.CreateBucketIfNotExists(headerBucket)

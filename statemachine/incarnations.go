@@ -7,9 +7,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// incarnations caches the incarnations of streams. Without it, each query reads one row for each stream that has ever
-// held data of its tenant. An incarnation is set only by a restore, before any group owns the stream, and it moves with
-// the stream. So it is the same in all states in which a query may read it.
+// incarnations caches the incarnation numbers of streams. Without it, each query would read one row for each stream that ever
+// held data of its tenant. Entries never go stale: only a restore sets an incarnation, before any group owns the stream, and a
+// move copies it unchanged.
 //
 // A slot holds a stream's number in its upper half and the incarnation, which is never 0, in its lower half.
 type incarnations [1024]atomic.Uint64

@@ -5,9 +5,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// Leaders propose these commands only in old data formats. Logs that hold them must give the same results as ever.
+// Leaders propose these commands only in old data formats. Replaying an old log must always give the same results.
 
-// decideCompaction is decidePackedCompaction before data format 3: what jobs make of segments waits in the index.
+// decideCompaction is decidePackedCompaction before data format 3. Blocks that jobs make from segments wait in the index.
 func decideCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return u.decideCompaction(command, false)
 }

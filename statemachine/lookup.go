@@ -26,15 +26,13 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Query is a read that Machine.Lookup answers, from one state. Each kind says
-// what it returns.
+// Query is a read that Machine.Lookup runs on one consistent state. Each query type documents the type of its result.
 type Query interface{ read(*view) (any, error) }
 
-// ErrTooLarge is returned for answers above the size that the query allows.
+// ErrTooLarge is returned if a response exceeds the query's size limit.
 var ErrTooLarge = index.ErrTooLarge
 
-// RouteRefusal is the error of a read whose spans the group does not own as
-// the request believes.
+// RouteRefusal is the error of a read if the group does not own one of its spans at the requested epoch.
 type RouteRefusal struct{ Detail *clusterv1.RouteError }
 
 func (e *RouteRefusal) Error() string { return "routing: " + e.Detail.GetReason().String() }
@@ -45,7 +43,7 @@ type view struct {
 	ranges ranges.Table
 	moves  []*raftlogv1.Move
 	index  index.Reader
-	// Nil if nothing is remembered.
+	// incarnations is nil if caching is turned off.
 	incarnations *incarnations
 	outbox       outbox.View
 }
@@ -72,9 +70,8 @@ func (v *view) owns(refs ...*clusterv1.RangeRef) error {
 	return nil
 }
 
-// GetBlocks reads entries by id: [][]byte, encoded metastore.v1.BlockMeta in
-// the order of IDs, without those that do not exist. A range of streams stands
-// for those of the tenant's blocks that wait in the outbox of the shard's stream.
+// GetBlocks reads blocks by id. It returns a [][]byte of encoded metastore.v1.BlockMeta in the order of IDs, and skips missing
+// blocks. With a tenant and a Range in the stream keyspace, it reads the tenant's blocks in the stream's outbox.
 type GetBlocks struct {
 	Context  context.Context
 	Range    *clusterv1.RangeRef
@@ -82,8 +79,8 @@ type GetBlocks struct {
 	Shard    uint32
 	IDs      []ulid.ULID
 	MaxBytes uint64
-	Grown    func(bytes uint64) error // as of BlockQuery
-	// Segments are read as they were added, with the datasets of tenants that were deleted.
+	Grown    func(bytes uint64) error // see BlockQuery.Grown
+	// Deleted returns segments as they were added, including the datasets of deleted tenants.
 	Deleted bool
 }
 
@@ -139,13 +136,13 @@ type BlockQuery struct {
 	Matchers   []*labels.Matcher
 	Labels     []string
 	MaxBytes   uint64
-	// Hears of the answer's size as it grows; its error ends the query. May be nil.
+	// Grown is called with the size of the response as it grows. An error from it ends the query. It may be nil.
 	Grown func(bytes uint64) error
-	// Hears how the work is divided between the keyspaces. May be nil.
+	// Worked is called with the amount of work that the query did in a keyspace. It may be nil.
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
 }
 
-// index returns the query, and how far transfers to its tenants are.
+// index converts q to an index query. It also returns the transfer watermarks of the queried tenants.
 func (q BlockQuery) index(v *view) (index.Query, *nodev1.Watermarks, error) {
 	var hidden map[string]uint64
 	if len(q.Tenants) > 0 {
@@ -209,7 +206,7 @@ func (q QueryLabels) read(v *view) (any, error) {
 	return answer, nil
 }
 
-// ListTenants returns []string, sorted.
+// ListTenants returns the sorted tenant names as a []string.
 type ListTenants struct {
 	Context context.Context
 	Ranges  []*clusterv1.RangeRef
@@ -230,8 +227,7 @@ func (q ListTenants) read(v *view) (any, error) {
 	return v.withWaiting(q.Context, found, points.Of(q.Ranges))
 }
 
-// TenantStats returns a *nodev1.TenantStatsResponse; the empty tenant stands for
-// the anonymous segments as such.
+// TenantStats returns a *nodev1.TenantStatsResponse. The empty tenant selects the segments themselves.
 type TenantStats struct {
 	Context context.Context
 	Ranges  []*clusterv1.RangeRef
@@ -264,7 +260,7 @@ func tenantStats(bounds index.Bounds, found bool) *metastorev1.TenantStats {
 	return &metastorev1.TenantStats{DataIngested: true, OldestProfileTime: bounds.Min, NewestProfileTime: bounds.Max}
 }
 
-// ListTenantStats is TenantStats of many tenants: a *nodev1.ListTenantStatsResponse.
+// ListTenantStats is TenantStats for many tenants. It returns a *nodev1.ListTenantStatsResponse.
 type ListTenantStats struct {
 	Context context.Context
 	Ranges  []*clusterv1.RangeRef
@@ -298,12 +294,12 @@ func (ReadMap) read(v *view) (any, error) { return directory.Load(v.tx) }
 // ReadDirectory returns a Directory.
 type ReadDirectory struct{}
 
-// Directory is all that the directory group knows, of one state.
+// Directory is a consistent view of all records of the directory group.
 type Directory struct {
 	Map *clusterv1.RangeMap // nil before bootstrap
-	// Those that run, and the last ones that ended; the youngest first.
+	// Operations lists the running and the recently ended operations, newest first.
 	Operations []*clusterv1.Operation
-	// The last one; nil if there never was any.
+	// Rebalance is the last rebalance, or nil if there never was one.
 	Rebalance *clusterv1.Rebalance
 }
 
@@ -334,13 +330,13 @@ type Status struct {
 	Blocks, ObjectBytes uint64
 	Ranges              []*clusterv1.Range
 	Moves               []*raftlogv1.Move
-	// The group has no ranges, and holds tombstones; see ReadStrays.
+	// Strays is true if the group has no ranges but still holds tombstones; see ReadStrays.
 	Strays bool
 }
 
 func (ReadStatus) read(v *view) (any, error) {
 	h := v.header
-	table, err := ranges.Load(v.tx) // the caller keeps them
+	table, err := ranges.Load(v.tx) // load a fresh copy, because the caller keeps the ranges
 	if err != nil {
 		return nil, err
 	}
@@ -358,34 +354,33 @@ type ReadHash struct{}
 
 func (ReadHash) read(v *view) (any, error) { return hashState(v.tx) }
 
-// Inspect runs a function over one state, for those who plan; it returns nil.
-// The view must not be used after the function returns.
+// Inspect calls Fn with a consistent view of the state, for planners. Its result is nil. The view is invalid after Fn returns.
 type Inspect struct{ Fn func(View) error }
 
-// View is what planning reads.
+// View is the read-only state that planners work on.
 type View struct {
 	Queue      queue.View
 	Jobs       jobs.View
 	Tombstones tombstones.View
 	Index      index.Reader
 	Outbox     outbox.View
-	// Log time of the state, Unix nanoseconds.
+	// LogTime is the state's log time, in Unix nanoseconds.
 	LogTime int64
-	// Of the last leader that claimed the group.
+	// LeaderEpoch is the epoch of the last leader that claimed the group.
 	LeaderEpoch uint64
-	// The highest fencing token handed out.
+	// LastToken is the highest fencing token that was given to a job.
 	LastToken uint64
-	// Compaction jobs that exist.
+	// JobsCount is the number of compaction jobs.
 	JobsCount int
-	// Compaction is paused by an operator.
+	// Paused is true if an operator has paused compaction.
 	Paused bool
-	// Ranges that the group owns. They must not be changed.
+	// Ranges lists the ranges that the group owns. The caller must not change them.
 	Ranges []*clusterv1.Range
-	// Moves of ranges that the group takes part in.
+	// Moves lists the range moves in which the group is the source or the target.
 	Moves []*raftlogv1.Move
-	// Index of the last entry applied.
+	// Applied is the index of the last applied entry.
 	Applied uint64
-	// How far retention has come; empty if it has not begun.
+	// Retention is the progress of retention. It is empty if retention has never run.
 	Retention *raftlogv1.RetentionRecord
 
 	group uint64
@@ -393,7 +388,7 @@ type View struct {
 	heads heads.View
 }
 
-// Owns refuses a point that the group does not own, or takes no writes for; nil if it does.
+// Owns returns nil if the group owns a point and accepts writes for it, and a routing error otherwise.
 func (v View) Owns(keyspace clusterv1.Keyspace, point uint64) *clusterv1.RouteError {
 	ref := &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1}
 	refusal := &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_NOT_OWNER}
@@ -403,8 +398,8 @@ func (v View) Owns(keyspace clusterv1.Keyspace, point uint64) *clusterv1.RouteEr
 	return moves.Route(v.group, v.Moves, ref, refusal, false)
 }
 
-// Decides tells whether the group may decide about what a tenant, or with an empty name the
-// segments, have in a data shard.
+// Decides reports whether the group may make decisions about a tenant's data shard, which a range move can forbid. The empty
+// tenant selects the shard's segments.
 func (v View) Decides(tenant string, shard uint32) bool {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	return moves.Settled(v.Moves, keyspace, point)

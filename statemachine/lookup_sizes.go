@@ -12,8 +12,8 @@ import (
 // recentPartitions is how long ago a partition may have started to count as recent.
 const recentPartitions = 24 * time.Hour
 
-// TenantSizes sums the blocks of tenants at the points from lo up to hi, where hi 0 is the end of the space. It stops at the
-// first point after a number of index shards, and returns that point. It returns 0 after the last point.
+// TenantSizes sums the blocks of each tenant at the points from lo up to hi. A hi of 0 means the end of the keyspace. After
+// reading the given number of index shards it stops at the next point, and returns that point as next. next is 0 at the end.
 func (v View) TenantSizes(ctx context.Context, lo, hi uint64, shards int, now time.Time) (sizes []*nodev1.TenantSize, next uint64, err error) {
 	byName := map[string]*nodev1.TenantSize{}
 	count := func(point uint64, tenant string, partition, blocks, bytes uint64) {

@@ -15,43 +15,40 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// transfersPerLook is the number of transfers between two looks at the context.
+// transfersPerLook is the number of transfers that a read handles between two checks of its context.
 const transfersPerLook = 256
 
-// TransferPosition is that of a transfer in the order of a group: stream by
-// stream, as they were made. The zero position is before all.
+// TransferPosition identifies a transfer. Positions are ordered by stream, then by creation. The zero value sorts first.
 type TransferPosition = outbox.Position
 
-// PendingTransfers reads what waits in the outboxes of the group's streams: a
-// *Pending.
+// PendingTransfers reads the transfers in the outboxes of the group's streams. It returns a *Pending.
 type PendingTransfers struct {
 	Context context.Context
-	// What is returned lies behind it.
+	// After is the position after which the read starts.
 	After TransferPosition
-	// Bounds of the blocks' encoded size and of the number of transfers; 0 for
-	// none. A transfer that is larger comes alone.
+	// MaxBytes and MaxTransfers limit the encoded size of the blocks and the number of transfers. 0 means no limit. A transfer
+	// larger than MaxBytes is returned alone.
 	MaxBytes     int
 	MaxTransfers int
-	// Passes over transfers whose destination is not to be served; nil for none.
-	// It must give one answer for a stream and tenant: their chain must not break.
+	// Skip reports whether to leave out a stream's transfers to a tenant. It may be nil. It must always return the same value for
+	// the same arguments, or the returned transfers would have gaps.
 	Skip func(stream uint32, tenant string) bool
 }
 
-// Pending is transfers, ready to be sent. Those of a stream and tenant are in
-// order, without gaps.
+// Pending holds transfers that are ready to be sent. The transfers of each stream and tenant are in order, without gaps.
 type Pending struct {
 	Transfers []PendingTransfer
-	// There may be more, behind the last one.
+	// More is true if more transfers may follow the last one.
 	More bool
 }
 
-// PendingTransfer is a transfer that waits.
+// PendingTransfer is a transfer in an outbox.
 type PendingTransfer struct {
 	At       TransferPosition
 	Transfer *raftlogv1.OutgoingTransfer
-	// Log time at which it was made, Unix nanoseconds.
+	// MadeAt is the log time at which the transfer was created, in Unix nanoseconds.
 	MadeAt int64
-	// Encoded size of the blocks.
+	// Bytes is the encoded size of the blocks.
 	Bytes int
 }
 
@@ -120,17 +117,16 @@ func (q PendingTransfers) one(v *view, table outbox.View, at TransferPosition) (
 	return one, err
 }
 
-// OutboxTotals returns []OutboxTotal: the group's streams that have made
-// transfers, by their points.
+// OutboxTotals returns an []OutboxTotal with an element for each stream that ever created a transfer, sorted by point.
 type OutboxTotals struct{}
 
-// OutboxTotal sums up what waits in the outbox of a stream.
+// OutboxTotal summarises the transfers in a stream's outbox.
 type OutboxTotal struct {
 	Stream      uint32
 	Incarnation uint64
-	// Transfers, their blocks, and the bytes of the blocks' metadata.
+	// Transfers and Blocks are counts. Bytes is the size of the blocks' metadata.
 	Transfers, Blocks, Bytes uint64
-	// Log time at which the one was made that waits longest; 0 for none.
+	// Oldest is the log time at which the oldest transfer was created, or 0 if there is none.
 	Oldest int64
 }
 
@@ -165,15 +161,15 @@ func oldestOf(table outbox.View, stream uint32) (int64, error) {
 	return 0, nil
 }
 
-// OutboxChains returns []OutboxChain, the ones that wait longest first.
+// OutboxChains returns an []OutboxChain, sorted by the age of each chain's oldest transfer, oldest first.
 type OutboxChains struct{ Context context.Context }
 
-// OutboxChain is what waits for one tenant in the outbox of one stream.
+// OutboxChain summarises the transfers to one tenant in the outbox of one stream.
 type OutboxChain struct {
 	Stream            uint32
 	Tenant            string
 	Transfers, Blocks uint64
-	// Log time at which the first one was made, Unix nanoseconds.
+	// Oldest is the log time at which the chain's first transfer was created, in Unix nanoseconds.
 	Oldest int64
 }
 
@@ -206,9 +202,10 @@ func (q OutboxChains) read(v *view) (any, error) {
 	return chains, nil
 }
 
-// watermarks tell how far transfers to tenants are, at the points of a request. It takes
-// no spans: there may be as many as tenants, and each mark would be compared with each.
-// The marks of tenants are in their head rows, so it also returns the heads that have blocks.
+// watermarks returns the issued, finished and accepted transfer numbers of the tenants at the given points. Accepted numbers are
+// stored in head rows, so it also returns the heads that list unindexed blocks.
+//
+// It takes a point set because a request can have a span for each tenant, and comparing each row with each span would be slow.
 func (v *view) watermarks(in points.Set, tenants ...string) (marks *nodev1.Watermarks, unindexed []*heads.Head, err error) {
 	marks = &nodev1.Watermarks{}
 	table := v.outbox
@@ -248,8 +245,7 @@ func (v *view) watermarks(in points.Set, tenants ...string) (marks *nodev1.Water
 	return marks, unindexed, nil
 }
 
-// transferNumbers finds the transfers that blocks wait in. What was read of a
-// chain is kept.
+// transferNumbers looks up which transfer an outbox block belongs to. It caches each chain of transfers that it reads.
 type transferNumbers struct {
 	table outbox.View
 	known map[chainOf]map[string]uint64

@@ -17,7 +17,7 @@ import (
 // headsPerLook is the number of head rows between two checks of the context.
 const headsPerLook = 1024
 
-// searchHeads shows a query the unindexed blocks that overlap its time.
+// searchHeads calls search for each unindexed block that overlaps the time range.
 func (v *view) searchHeads(of []*heads.Head, time index.Bounds, search func(index.Encoded) error) error {
 	var ids []ulid.ULID
 	for _, head := range of {
@@ -38,7 +38,7 @@ func (v *view) searchHeads(of []*heads.Head, time index.Bounds, search func(inde
 	return nil
 }
 
-// tenantEntries is index.Entries for a tenant, whose blocks may be unindexed. Those are returned as they came.
+// tenantEntries is index.Entries for a tenant whose blocks may be unindexed. Unindexed blocks are returned exactly as received.
 func (v *view) tenantEntries(q GetBlocks, take func([]byte) error) error {
 	table := heads.NewView(v.tx)
 	head, err := table.Get(heads.Pair{Tenant: q.Tenant, Shard: q.Shard})
@@ -65,7 +65,7 @@ func (v *view) tenantEntries(q GetBlocks, take func([]byte) error) error {
 	return err
 }
 
-// headsWithBlocks lists the heads that have blocks, by their points, from a point on.
+// headsWithBlocks lists the head rows that have unindexed blocks, in point order, starting at from.
 func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Seq2[*heads.Head, error] {
 	return func(yield func(*heads.Head, error) bool) {
 		looked := 0
@@ -84,7 +84,7 @@ func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Se
 	}
 }
 
-// withUnindexed adds the tenants that have unindexed blocks at some points.
+// withUnindexed appends the tenants that have unindexed blocks at the given points.
 func (v *view) withUnindexed(ctx context.Context, tenants []string, in points.Set) ([]string, error) {
 	first, found := in.First(clusterv1.Keyspace_KEYSPACE_TENANT)
 	if !found {
@@ -113,7 +113,7 @@ type Unindexed struct {
 	Partition uint64
 }
 
-// Unindexed lists the tenants and shards that have unindexed blocks, by their points, from a point on.
+// Unindexed lists the tenants and shards that have unindexed blocks, in point order, starting at from.
 func (v View) Unindexed(ctx context.Context, from uint64) iter.Seq2[Unindexed, error] {
 	return func(yield func(Unindexed, error) bool) {
 		for head, err := range headsWithBlocks(ctx, v.heads, from) {

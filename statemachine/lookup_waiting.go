@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// packed lists the packed transfers of chains that something waits in, until the context ends.
+// packed lists the packed transfers that are still waiting in the streams and tenants of marks. It stops when the context ends.
 func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[outbox.Entry, error] {
 	return func(yield func(outbox.Entry, error) bool) {
 		table, looked := v.outbox, 0
@@ -36,7 +36,7 @@ func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[o
 	}
 }
 
-// searchTransfers shows a query the blocks of the packed transfers that overlap its time.
+// searchTransfers calls search for each block of the packed transfers that overlap the time range.
 func (v *view) searchTransfers(ctx context.Context, marks *nodev1.Watermarks, time index.Bounds, search func(index.Encoded) error) error {
 	for entry, err := range v.packed(ctx, marks) {
 		if err != nil {
@@ -59,7 +59,7 @@ func boundsOf(entry outbox.Entry) index.Bounds {
 	return index.Bounds{Min: entry.GetMinTime(), Max: entry.GetMaxTime()}
 }
 
-// waitingEntries is index.Entries for a tenant's blocks that wait with a stream.
+// waitingEntries is index.Entries for a tenant's blocks in the outbox of a stream.
 func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 	packed, looked := map[string][]byte{}, 0
 	for entry, err := range v.outbox.Packed(q.Shard, q.Tenant) {
@@ -90,7 +90,7 @@ func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 	return nil
 }
 
-// withWaiting adds the tenants that something waits for, and sorts.
+// withWaiting adds the tenants that have packed transfers in an outbox. It sorts the list and removes duplicates.
 func (v *view) withWaiting(ctx context.Context, tenants []string, in points.Set) ([]string, error) {
 	looked := 0
 	for tenant, err := range v.outbox.Tenants(in) {
@@ -106,7 +106,7 @@ func (v *view) withWaiting(ctx context.Context, tenants []string, in points.Set)
 	return slices.Compact(tenants), nil
 }
 
-// waitingBounds is the data time of blocks that are in packed transfers or unindexed, by tenant.
+// waitingBounds maps a tenant to the time range of its blocks outside the index: in packed transfers, or unindexed.
 type waitingBounds map[string]index.Bounds
 
 func (v *view) waitingBounds(ctx context.Context, marks *nodev1.Watermarks, unindexed []*heads.Head) (waitingBounds, error) {
@@ -128,7 +128,7 @@ func (v *view) waitingBounds(ctx context.Context, marks *nodev1.Watermarks, unin
 	return w, nil
 }
 
-// join widens the bounds of what a tenant has in the index, if it has anything there.
+// join merges a tenant's time range in the index, which is valid if found is true, with its time range in w.
 func (w waitingBounds) join(tenant string, bounds index.Bounds, found bool) (index.Bounds, bool) {
 	waiting, waits := w[tenant]
 	switch {

@@ -13,24 +13,23 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Machine is a group's replica: dragonboat's on-disk state machine over one
-// namespace of the node's store. Dragonboat calls Update from one goroutine at
-// a time; Lookup, PrepareSnapshot and SaveSnapshot may run beside it.
+// Machine is a replica of a group. It implements dragonboat's on-disk state machine on one namespace of the node's store.
+// Dragonboat calls Update from one goroutine at a time. Lookup, PrepareSnapshot and SaveSnapshot may run concurrently with
+// Update.
 type Machine struct {
 	db       *kv.DB
 	handlers map[raftlogv1.Kind]since
 	memory   *memory
-	// See BeforeFormat; may be nil.
+	// beforeFormat is the callback that was set by BeforeFormat, or nil.
 	beforeFormat func(uint32) error
 
-	// Held while entries are applied.
+	// applying is locked while entries are applied.
 	applying sync.Mutex
 	watches  []*Watch
 	awaited  awaited
 
 	mu sync.Mutex
-	// Read transactions that PrepareSnapshot opened and SaveSnapshot has not
-	// closed yet.
+	// prepared holds the read transactions that PrepareSnapshot has opened and SaveSnapshot has not closed yet.
 	prepared map[*kv.Tx]struct{}
 }
 
@@ -51,21 +50,19 @@ func newMachine(db *kv.DB, cache *Cache, handlers map[raftlogv1.Kind]since) *Mac
 	return &Machine{db: db, handlers: handlers, memory: newMemory(db, cache), prepared: map[*kv.Tx]struct{}{}}
 }
 
-// NoMemory lets the machine, and its store, remember nothing from one transaction to the
-// next. That changes no row and no answer, as tests can show; it only takes longer. Call it
-// before the machine is used.
+// NoMemory turns off all caching between transactions, in the machine and in its store. Tests use it to show that caches change
+// no row and no response. Call it before the machine is used.
 func (m *Machine) NoMemory() { m.memory.turnOff() }
 
-// BeforeFormat has a function called before anything of a later data format than the first
-// is written, by a command or by a snapshot. It may be called again for the same format. An
-// error of it stops the replica. Set it before the machine is used.
+// BeforeFormat sets a callback that runs before a command or a snapshot writes rows of data format 2 or later. The callback may
+// run more than once for a format, and an error from it stops the replica. Call BeforeFormat before the machine is used.
 func (m *Machine) BeforeFormat(do func(format uint32) error) { m.beforeFormat = do }
 
-// Cache keeps what the machines of a node read again and again: the strings and
-// label sets of index shards. It is bounded in bytes; safe for concurrent use.
+// Cache holds the strings and label sets of index shards for all machines of a node. Its size in bytes is limited. It is safe for
+// concurrent use.
 type Cache = index.Cache
 
-// NewCache returns a cache of about so many bytes.
+// NewCache returns a cache with an approximate size limit in bytes.
 func NewCache(bytes int) *Cache { return index.NewCache(bytes) }
 
 // Open returns the index of the last entry whose changes the store holds.
@@ -79,8 +76,8 @@ func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 	return applied, err
 }
 
-// Update applies entries in one transaction, or in two if they have a mark that is awaited. Each entry's result
-// holds encoded raftlog.v1.Results.
+// Update applies entries in one transaction, or in two if they include the MARK that AwaitMark waits for. Each entry's result
+// holds an encoded raftlog.v1.Results.
 func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
@@ -98,7 +95,7 @@ func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	return entries, err
 }
 
-// apply is one transaction. If it ends with the awaited mark, it returns how many entries it took.
+// apply applies entries in one transaction. If it reaches the awaited MARK, it stops and returns the number of entries applied.
 func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
 	err = m.memory.update(func(tx *kv.Tx, known *groupState) error {
 		m.follow(tx)
@@ -118,8 +115,7 @@ func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
 	return marked, err
 }
 
-// LogTime returns log time as it was applied, in Unix nanoseconds. It must not run
-// beside Update.
+// LogTime returns the log time of the applied state, in Unix nanoseconds. It must not run concurrently with Update.
 func (m *Machine) LogTime() (int64, error) {
 	if known := m.memory.group; known != nil {
 		return known.header.logTime, nil
@@ -133,7 +129,7 @@ func (m *Machine) LogTime() (int64, error) {
 	return at, err
 }
 
-// Lookup answers a Query of this package.
+// Lookup runs a Query and returns its result.
 func (m *Machine) Lookup(query any) (any, error) {
 	q, ok := query.(Query)
 	if !ok {
@@ -176,8 +172,7 @@ func (m *Machine) SaveSnapshot(prepared any, w io.Writer, stop <-chan struct{}) 
 	return errors.Join(err, tx.Rollback())
 }
 
-// RecoverFromSnapshot replaces the state by a saved one: completely, or not at
-// all.
+// RecoverFromSnapshot atomically replaces the state with a snapshot.
 func (m *Machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	return m.memory.replace(func() error {
 		return m.db.RestoreAfter(stoppableReader{r, stop}, headerBucket, stateKey, func(state []byte) error {
@@ -190,7 +185,7 @@ func (m *Machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	})
 }
 
-// Close gives up snapshots that were prepared and never saved.
+// Close releases snapshots that were prepared but never saved.
 func (m *Machine) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -11,33 +11,34 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// awaited is a mark that somebody waits for. Other marks cost nothing, so a replay of the log reads no state.
+// awaited is the MARK command that AwaitMark waits for. All other MARK commands do nothing, so replaying them is cheap.
 type awaited struct {
 	mark    []byte
 	reached func(index uint64, state *kv.Tx)
 }
 
-// AwaitMark has a function called with the state right after the entry that has a mark, a command with this request
-// id. The function must not wait, and owns the transaction. Only the last call counts.
+// AwaitMark calls reached with the state right after the MARK command whose request id is mark. This lets replicas be compared at
+// the same index, however they batch entries. reached must not block, and must close the transaction. A later call to AwaitMark
+// replaces an earlier one.
 func (m *Machine) AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	m.awaited = awaited{mark, reached}
 }
 
-// mark ends the transaction after its entry, if somebody waits for it.
+// mark ends the transaction after the current entry, if AwaitMark is waiting for this command.
 func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	u.marked = u.marked || u.mark != nil && bytes.Equal(u.mark, command.GetRequestId())
 	return results.OK(), nil
 }
 
-// DigestTables returns the additive digest of each table that has rows; an empty one if the disk fails to read it.
-// It tells the size of each row, and ends with the error that it is answered.
+// DigestTables returns an order-independent checksum of each table that has rows. A table that the disk fails to read gets an
+// empty checksum. DigestTables calls read with the size of each row, and stops if read returns an error.
 func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, error) {
 	return DigestReadable(tx, read, func(error) {})
 }
 
-// DigestReadable is DigestTables, and also tells unreadable the error of each read that fails.
+// DigestReadable is like DigestTables, but also calls unreadable with the error of each failed disk read.
 func DigestReadable(tx *kv.Tx, read func(bytes int) error, unreadable func(error)) (map[string][]byte, error) {
 	digests := map[string][]byte{}
 	err := readable(func() error {
@@ -57,7 +58,7 @@ func DigestReadable(tx *kv.Tx, read func(bytes int) error, unreadable func(error
 	})
 	if errors.Is(err, kv.ErrRead) {
 		unreadable(err)
-		return digests, nil // the tables that follow are missing, which is a difference
+		return digests, nil // the remaining tables have no checksum, so the comparison shows a difference
 	}
 	return digests, err
 }
@@ -77,7 +78,7 @@ func digestBucket(sum *moves.Digest, path []byte, bucket *kv.Bucket, read func(i
 	return err
 }
 
-// readable makes an error of the store's panic over a disk that cannot be read.
+// readable calls read, and converts the store's panic on a disk read error into an error.
 func readable(read func() error) (err error) {
 	defer kv.Unreadable(&err)
 	return read()

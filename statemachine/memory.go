@@ -17,51 +17,48 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// memory owns all that a replica remembers of its store from one transaction to the next,
-// so that it need not be read again. What it remembers changes no row and no answer.
+// memory owns all caches that a replica keeps between transactions. The caches never change a row or a response.
 //
-//	what                                  valid for                 bounded by
-//	what the last update left (group)     the next update           some thousand keys of each table
-//	its ranges (left)                     readers of that state     all of them
-//	incarnations of streams               all states                1,024 streams
-//	finished transfers of streams         that state and later ones 1,024 streams
-//	what was read of index shards         all states, by version    the node's Cache
-//	the store's own: where queues begin,  all states, by version    the store
-//	buckets that are there
+//	cache                            valid for                     size limit
+//	group state                      the next update               8,192 to 16,384 keys a table; see also outbox.Issued
+//	ranges after the last update     readers of that state         all ranges
+//	incarnations of streams          all states                    1,024 streams
+//	finished transfers of streams    that state and later ones     1,024 streams
+//	contents of index shards         all states, by version        the node's Cache
 //
-// The store looks after its own. All else goes when an update fails, and when the store's
-// contents are replaced.
+// The group state stays valid because Update is the only writer, and each update starts where the last one ended. All these
+// caches are dropped when an update fails or a snapshot is installed. The store manages its own caches (see package kv).
 type memory struct {
 	db     *kv.DB
 	index  *index.GroupCache
-	group  *groupState // nil: to be read from the store
+	group  *groupState // nil if it must be loaded from the store
 	blocks *metastorev1.BlockDecoder
 	off    bool
-	// What readers need of it.
+	// Readers use the following fields concurrently with updates.
 	left         atomic.Pointer[leftRanges]
 	incarnations atomic.Pointer[incarnations]
 	settled      atomic.Pointer[outbox.Settled]
 }
 
-// leftRanges are the ranges that an update left. Updates replace a table, and never change one.
+// leftRanges holds the ranges as of the last update. Readers can share the table, because updates replace it and never modify it.
 type leftRanges struct {
 	applied uint64
 	table   ranges.Table
-	// The group takes part in a move.
+	// moving is true if the group is the source or target of a range move.
 	moving bool
 }
 
-// groupState is what every update begins with.
+// groupState is the cached state that each update starts with.
 type groupState struct {
 	header header
 	ranges ranges.Table
-	// That the group takes part in.
+	// moves lists the range moves in which the group is the source or the target.
 	moves []*raftlogv1.Move
-	// The highest copy of a range that ever began here.
+	// received is the highest copy number that any move into this group has used.
 	received uint64
 	deleted  deletions.Known
 	restored *raftlogv1.RestoreProgress
-	// All tables of compaction are there.
+	// made is true once all compaction tables are known to exist.
 	made            bool
 	knownQueue      *queue.Known
 	knownTombstones *tombstones.Known
@@ -76,7 +73,7 @@ func newMemory(db *kv.DB, cache *Cache) *memory {
 	return m
 }
 
-// turnOff lets nothing be remembered from here on.
+// turnOff disables all caching.
 func (m *memory) turnOff() {
 	m.incarnations.Store(nil)
 	m.settled.Store(nil)
@@ -94,7 +91,7 @@ func (m *memory) forget() {
 	m.index.Clear()
 }
 
-// ranges returns the ranges and the moves of a reader's state. The reader must not change them.
+// ranges returns the ranges and moves in a reader's state. The caller must not change them.
 func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, []*raftlogv1.Move, error) {
 	if left := m.left.Load(); left != nil && left.applied == h.applied && !left.moving {
 		return left.table, nil, nil
@@ -107,14 +104,13 @@ func (m *memory) ranges(tx *kv.Tx, h *header) (ranges.Table, []*raftlogv1.Move, 
 	return table, under, err
 }
 
-// update runs fn in a transaction that changes the state that it is given, and the store with
-// it.
+// update runs fn in a write transaction. fn must keep the group state that it is given in step with the store.
 func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 	known := m.group
 	m.group = nil
 	committed := false
 	defer func() {
-		if !committed { // also after a panic
+		if !committed { // this also runs after a panic
 			m.forget()
 		}
 	}()
@@ -139,9 +135,9 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 	return err
 }
 
-// replace runs fn, which replaces all that the store holds.
+// replace runs fn, which replaces the whole contents of the store.
 func (m *memory) replace(fn func() error) error {
-	// Readers run beside it: what they leave until its end is of the state before.
+	// Drop the caches afterwards, because concurrent readers can still fill them from the old state while fn runs.
 	defer m.forget()
 	return fn()
 }
@@ -165,7 +161,7 @@ func loadGroupState(tx *kv.Tx) (*groupState, error) {
 	return s, err
 }
 
-// loadMoves reads the moves of a group that ever took part in one.
+// loadMoves reads the group's moves. It skips the read if the group's data format is too old to have moves.
 func loadMoves(tx *kv.Tx, h *header) ([]*raftlogv1.Move, uint64, error) {
 	if !clusterv1.FeatureMoves.In(h.format) {
 		return nil, 0, nil

@@ -31,16 +31,16 @@ const (
 	ofStreams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// Pinned is one state of a group, read for a backup. It is for one goroutine at a time.
+// Pinned reads one state of a group for a backup. It is not safe for concurrent use.
 type Pinned struct{ *view }
 
-// Pin reads the state of a transaction, which must outlive it and all that it yields.
+// Pin returns a reader for the state of tx. The transaction must stay open while the reader or any of its items is in use.
 func Pin(tx *kv.Tx) (Pinned, error) {
 	v, err := newView(tx, &memory{index: index.NewCache(0).Group()})
 	return Pinned{v}, err
 }
 
-// Describe tells which state it is.
+// Describe returns the group's id, applied index, ranges and counters in this state.
 func (p Pinned) Describe() (*nodev1.PinnedGroup, error) {
 	h := p.header
 	record, err := loadRetention(p.tx)
@@ -50,12 +50,12 @@ func (p Pinned) Describe() (*nodev1.PinnedGroup, error) {
 	}, err
 }
 
-// Marks yields how far transfers are, on the sides that lie in the spans.
+// Marks yields the transfer watermarks of the streams and tenants in the spans.
 func (p Pinned) Marks(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
 	return p.save(spans, (*saving).issued, (*saving).accepted)
 }
 
-// Items yields all else that the group has in the spans, in the order in which it is restored.
+// Items yields the group's data in the spans, except for the watermarks, in the order in which it must be restored.
 func (p Pinned) Items(spans []*clusterv1.RangeRef) iter.Seq2[*raftlogv1.Saved, error] {
 	return p.save(spans, (*saving).shards, (*saving).unindexed, (*saving).deletions, (*saving).queue, (*saving).jobs,
 		(*saving).tombstones, (*saving).transfers, (*saving).replaced)
@@ -75,7 +75,7 @@ func (p Pinned) save(spans []*clusterv1.RangeRef, tables ...func(*saving) error)
 	}
 }
 
-// saving is one walk through a state.
+// saving holds the state of one pass over a group's tables for a backup.
 type saving struct {
 	*view
 	in      points.Set
@@ -83,13 +83,13 @@ type saving struct {
 	stopped bool
 }
 
-// give yields an item, and reports whether more are wanted.
+// give yields an item, and reports whether the caller wants more.
 func (s *saving) give(item *raftlogv1.Saved) bool {
 	s.stopped = s.stopped || !s.yield(item, nil)
 	return !s.stopped
 }
 
-// offer gives an item an owner, and gives it if that lies in the spans.
+// offer sets the item's keyspace, tenant and shard, and yields the item if its point is in the spans.
 func (s *saving) offer(keyspace clusterv1.Keyspace, tenant string, shard uint32, item *raftlogv1.Saved) bool {
 	item.Keyspace, item.Tenant, item.Shard = keyspace, []byte(tenant), shard
 	return !s.in.Has(keyspace, item.Point()) || s.give(item)
@@ -131,7 +131,7 @@ func (s *saving) unindexed() error {
 			return err
 		}
 		if !s.in.Has(ofTenants, head.Point()) {
-			continue // it may be a part of a move
+			continue // rows outside the spans may belong to an incomplete move
 		}
 		err = table.Read(head, head.IDs(), func(_ ulid.ULID, encoded []byte) error {
 			block := &metastorev1.BlockMeta{}
@@ -158,7 +158,7 @@ func (s *saving) deletions() error {
 	return err
 }
 
-// savedQueue bounds the blocks of one item.
+// savedQueue limits the queued blocks in one backup item.
 const savedQueue = 1000
 
 func (s *saving) waiting(key queue.Key, blocks []string, since []int64) bool {
@@ -203,7 +203,8 @@ func (s *saving) queued(table queue.View, key queue.Key) error {
 	return nil
 }
 
-// jobs are taken apart: what their workers report is of another life.
+// jobs saves the sources of jobs as queued blocks. The jobs are not saved, because their workers cannot report to a restored
+// group.
 func (s *saving) jobs() error {
 	return jobs.NewView(s.tx).All(func(state *raftlogv1.JobState) error {
 		job := state.GetJob()
@@ -212,15 +213,16 @@ func (s *saving) jobs() error {
 	})
 }
 
-// tombstones leaves out those that yield: after the backup they may give way to a block, whose object they would
-// delete after a restore.
+// tombstones saves all tombstones except yielding ones. A block that arrives after the backup can cancel a yielding tombstone,
+// and restoring the tombstone would then delete that block's object.
 func (s *saving) tombstones() error {
 	return tombstones.NewView(s.tx).All(func(t *raftlogv1.Tombstone) bool {
 		keyspace, point := tombstones.Of(t)
 		if !s.in.Has(keyspace, point) && tombstones.MadeAnywhere(t.GetName()) {
-			keyspace = ofStreams // a job of the stream left it
+			keyspace = ofStreams // a stream's job created the tombstone, so it is saved with the stream
 		}
-		// Such names may hold numbers of entries and operations, which begin anew.
+		// These names can contain entry indexes and operation ids, which start over after a restore. The suffix avoids
+		// collisions.
 		if strings.HasPrefix(t.GetName(), tombstones.Deleted) || strings.HasPrefix(t.GetName(), tombstones.Late) {
 			t.Name += " restored"
 		}
@@ -235,7 +237,7 @@ func (s *saving) transfers() error {
 			return err
 		}
 		if stream.Transfers == 0 || !s.in.Has(ofStreams, clusterv1.StreamPoint(stream.Shard)) {
-			continue // a stream at another point may be a part of a move
+			continue // a stream outside the spans may belong to an incomplete move
 		}
 		for at, err := range s.outbox.Of(outbox.Position{Stream: stream.Shard}) {
 			if err != nil {

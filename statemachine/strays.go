@@ -9,19 +9,19 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// A stray is a tombstone of a point that the group does not own. Streams make such for tenants, and moves leave
-// them behind. Workers report to the owner of a point, so it is the owner that has to hold it.
+// A stray is a tombstone at a point that the group does not own. Streams create strays for tenants of other groups, and moves
+// leave them behind. Workers report to the owner of a point, so strays must be handed over to that group.
 
-// stray is false while the point moves: its rows are being copied.
+// stray reports whether a tombstone is a stray. It returns false while the tombstone's point is moving to or from the group.
 func stray(t *raftlogv1.Tombstone, owned ranges.Table, under []*raftlogv1.Move) bool {
 	keyspace, point := tombstones.Of(t)
 	return tombstones.MadeAnywhere(t.GetName()) && moves.Settled(under, keyspace, point) &&
 		len(owned.Overlapping(&clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1})) == 0
 }
 
-// ReadStrays returns []*raftlogv1.Tombstone: tombstones of points that the group does not own, by name.
+// ReadStrays returns the tombstones at points that the group does not own, as a []*raftlogv1.Tombstone sorted by name.
 type ReadStrays struct {
-	// The name behind which they begin, and how many at most.
+	// After is the name after which the list starts, and Max limits its length.
 	After string
 	Max   int
 }
@@ -40,8 +40,8 @@ func (q ReadStrays) list(v *view) (found []*raftlogv1.Tombstone, err error) {
 	return found, nil
 }
 
-// forgetStrays drops tombstones that their owners hold. One that is no stray any more stays: to delete an object twice
-// does no harm.
+// forgetStrays drops strays that the owning group has imported. It keeps a tombstone that is no longer a stray, because deleting
+// an object twice is harmless.
 func forgetStrays(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ForgetStrays{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {

@@ -15,24 +15,24 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// watchedMax bounds the names that a watch keeps, some 100 MB of them.
+// watchedMax limits the row names that a watch keeps, to about 100 MB of memory.
 const watchedMax = 1 << 20
 
-// ErrWatchLost means that more has changed than a watch can keep: the copy must begin anew.
+// ErrWatchLost means that too many rows have changed for a watch to track. The copy must start over.
 var ErrWatchLost = errors.New("more has changed than can be kept in memory")
 
-// Watch notes what changes in a range, so that a copy of it can be brought up to date. It lives
-// in memory: who copies begins anew after a restart. It is for one goroutine.
+// Watch tracks the rows that change in a range, so that a copy of the range can be brought up to date. It is kept only in memory,
+// so a copy starts over after a restart. It is not safe for concurrent use.
 type Watch struct {
 	machine   *Machine
 	of        *clusterv1.Range
 	operation uint64
-	// Under the machine's applying.
+	// Machine.applying guards the following fields.
 	names map[string]struct{}
 	fault error
 }
 
-// Watch begins to watch a range that an operation moves. End must follow.
+// Watch starts to watch a range that an operation is moving. The caller must call End.
 func (m *Machine) Watch(of *clusterv1.Range, operation uint64) *Watch {
 	w := &Watch{machine: m, of: of, operation: operation, names: map[string]struct{}{}}
 	m.applying.Lock()
@@ -48,7 +48,7 @@ func (w *Watch) End() {
 	w.machine.watches = slices.DeleteFunc(w.machine.watches, func(other *Watch) bool { return other == w })
 }
 
-// follow tells the watches of what a transaction writes.
+// follow reports each write of a transaction to the watches.
 func (m *Machine) follow(tx *kv.Tx) {
 	if len(m.watches) == 0 {
 		return
@@ -73,18 +73,17 @@ func (w *Watch) note(tx *kv.Tx, change kv.Change) {
 	}
 }
 
-// RangeState is one state of a range that is copied.
+// RangeState is a consistent view of a range that is being copied.
 type RangeState struct {
 	tx   *kv.Tx
 	rows moves.Rows
-	// Names of rows that have changed after the state before, in order.
+	// changed holds the sorted names of the rows that have changed since the previous state.
 	changed []string
-	// See SentUpTo; nil for all.
+	// last is the name that was passed to SentUpTo, or nil.
 	last []byte
 }
 
-// Next returns the present state of the range, with what has changed since the last call. Close
-// must follow.
+// Next returns the current state of the range, with the rows that have changed since the last call. The caller must close it.
 func (w *Watch) Next() (*RangeState, error) {
 	w.machine.applying.Lock()
 	defer w.machine.applying.Unlock()
@@ -100,10 +99,10 @@ func (w *Watch) Next() (*RangeState, error) {
 	return state, nil
 }
 
-// Close ends the use of the state.
+// Close releases the state.
 func (s *RangeState) Close() error { return s.tx.Rollback() }
 
-// SentUpTo leaves out the changes of rows behind a name: they were not sent yet, and Whole reads them as they are.
+// SentUpTo drops the changes of rows after the name last. Those rows were not sent yet, so Whole will read their current values.
 func (s *RangeState) SentUpTo(last []byte) {
 	behind, _ := slices.BinarySearch(s.changed, string(last)+"\x00")
 	s.changed, s.last = s.changed[:behind], last
@@ -112,17 +111,17 @@ func (s *RangeState) SentUpTo(last []byte) {
 // Changes returns how many rows have changed.
 func (s *RangeState) Changes() int { return len(s.changed) }
 
-// rowCost is what a row costs beside its bytes, counted as bytes: one command could have ten times as
-// many small rows as large ones otherwise, and the other group would do nothing else for that long.
+// rowCost is a fixed cost in bytes that is added for each row. Without it, a command could hold ten times as many small rows as
+// large ones, and would block the target group for that much longer.
 const rowCost = 256
 
-// digestCost is the same for a row that is only read.
+// digestCost is the fixed cost in bytes of a row that is only checksummed.
 const digestCost = 64
 
 func costOf(name, value []byte) int { return len(name) + len(value) + rowCost }
 
-// Whole returns rows behind a name, of about so many bytes, and the span that they are all of: its end
-// is empty with the last ones.
+// Whole returns about size bytes of rows that follow the name after, and the span of names that these rows cover completely. The
+// span's end is empty if no rows are left.
 func (s *RangeState) Whole(after []byte, size int) ([]*raftlogv1.MovedRow, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	var rows []*raftlogv1.MovedRow
@@ -140,13 +139,12 @@ func (s *RangeState) Whole(after []byte, size int) ([]*raftlogv1.MovedRow, *raft
 	return rows, span, nil
 }
 
-// Changed returns rows that have changed, of about so many bytes, and goes on behind them with the
-// next call. There are no more if it returns none.
+// Changed returns the next changed rows, about size bytes of them. It returns none when all changes have been returned.
 func (s *RangeState) Changed(size int) ([]*raftlogv1.MovedRow, error) {
 	var rows []*raftlogv1.MovedRow
 	for size > 0 && len(s.changed) > 0 {
 		name := []byte(s.changed[0])
-		if moves.IsShard(name) { // it went, and may have been made again
+		if moves.IsShard(name) { // the index shard was dropped, and may have been created again
 			rows = append(rows, &raftlogv1.MovedRow{Name: name, Gone: true})
 			for row, err := range s.rows.Shard(name) {
 				if err != nil {
@@ -174,15 +172,15 @@ func (s *RangeState) Changed(size int) ([]*raftlogv1.MovedRow, error) {
 	return rows, nil
 }
 
-// Digest sums up rows behind a name, of about so many bytes, and returns the span that they are all of: its
-// end is empty with the last ones.
+// Digest checksums about size bytes of rows that follow the name after. It also returns the span of names that the checksum
+// covers. The span's end is empty if no rows are left.
 func (s *RangeState) Digest(ctx context.Context, after []byte, size int) (*nodev1.DigestMoveResponse, *raftlogv1.MovedSpan, error) {
 	span := &raftlogv1.MovedSpan{After: after}
 	answer, err := digestRows(ctx, s.rows, span, size)
 	return answer, span, err
 }
 
-// digestRows sums up the rows of a span, which ends early if they take more than so many bytes.
+// digestRows checksums the rows in a span. It shortens the span if the rows exceed size bytes.
 func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan, size int) (*nodev1.DigestMoveResponse, error) {
 	answer, digest := &nodev1.DigestMoveResponse{}, moves.Digest{}
 	var last []byte
@@ -205,14 +203,14 @@ func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan,
 	return answer, nil
 }
 
-// DigestMove sums up what the group has of a range that moves: a *nodev1.DigestMoveResponse.
+// DigestMove checksums the group's rows in a span of a moving range. It returns a *nodev1.DigestMoveResponse.
 type DigestMove struct {
 	Context   context.Context
 	Operation uint64
 	Span      *raftlogv1.MovedSpan
 }
 
-// ErrNoMove means that a group takes no part in a move, or not any more.
+// ErrNoMove means that the group is not, or no longer, the source or target of the move.
 var ErrNoMove = errors.New("the group takes no part in the move")
 
 func (q DigestMove) read(v *view) (any, error) {
@@ -224,5 +222,5 @@ func (q DigestMove) read(v *view) (any, error) {
 	return nil, ErrNoMove
 }
 
-// ShareCopied estimates which part of a range lies before a row, by its name.
+// ShareCopied estimates the fraction of a range that comes before the named row.
 func ShareCopied(of *clusterv1.Range, name []byte) float64 { return moves.Share(of, name) }

@@ -1,11 +1,11 @@
-// Package accepted is the table of what a group has taken over from streams: for
-// each tenant and stream, the last transfer that was accepted. Rows lie at the
-// tenant's point, so that they go where the tenant's blocks go; they stay for
-// ever, since a transfer may be repeated at any time.
+// Package accepted stores the last accepted transfer for each tenant and stream. The rows are at the tenant's point, so they move
+// with the tenant's blocks. They are never deleted, because a transfer can be repeated at any time.
 //
 //	"accepted"  point (8) shard (4) tenant → incarnation (8), number (8), and, if any, deleted until (8)
 //
-// From data format 9 on a row continues after its mark, with a list of the blocks that are not indexed.
+// From data format 9 on, the mark is followed by a list of unindexed blocks.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package accepted
 
 import (
@@ -26,14 +26,13 @@ var (
 	errRow = errors.New("accepted: malformed row")
 )
 
-// Mark is the last transfer of a stream to a tenant that was accepted; the zero
-// mark is before all.
+// Mark identifies the last accepted transfer from a stream to a tenant. The zero mark sorts first.
 type Mark struct {
-	// Of the stream; numbers of a later one are later.
+	// Incarnation is the stream's incarnation. Transfer numbers start over in each incarnation.
 	Incarnation uint64
 	Number      uint64
-	// All that the tenant's group has of the stream is younger than deletions up to this
-	// moment, Unix milliseconds, whatever the blocks' ids say. It only grows.
+	// DeletedUntil is the time, in Unix milliseconds, up to which the tenant's deletions have been applied to this stream's
+	// blocks. The remaining blocks hold only newer data, even if their ids are older. DeletedUntil never decreases.
 	DeletedUntil uint64
 }
 
@@ -42,7 +41,7 @@ func (m Mark) Compare(other Mark) int {
 	return cmp.Or(cmp.Compare(m.Incarnation, other.Incarnation), cmp.Compare(m.Number, other.Number))
 }
 
-// Stream is a mark, and of which stream and tenant it is.
+// Stream is a mark together with its stream and tenant.
 type Stream struct {
 	Stream uint32
 	Tenant string
@@ -114,7 +113,7 @@ func Of(tx *kv.Tx, spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Stream,
 	return At(tx, points.Of(spans), tenant)
 }
 
-// At is Of for who asks about many tenants.
+// At is like Of, but takes a point set, which a caller can reuse for many tenants.
 func At(tx *kv.Tx, in points.Set, tenant string) iter.Seq2[Stream, error] {
 	return func(yield func(Stream, error) bool) {
 		rows := tx.Bucket(rowsName)
@@ -142,7 +141,7 @@ func At(tx *kv.Tx, in points.Set, tenant string) iter.Seq2[Stream, error] {
 	}
 }
 
-// All lists all rows, by their points.
+// All lists all rows in point order.
 func All(tx *kv.Tx) iter.Seq2[Stream, error] {
 	return func(yield func(Stream, error) bool) {
 		rows := tx.Bucket(rowsName)
@@ -158,7 +157,7 @@ func All(tx *kv.Tx) iter.Seq2[Stream, error] {
 	}
 }
 
-// Describe words a row for people.
+// Describe returns readable forms of a row's key and value.
 func Describe(k, stored []byte) (keyText, valueText string, err error) {
 	s, err := decode(k, stored)
 	valueText = fmt.Sprintf("accepted up to %d of incarnation %d", s.Number, s.Incarnation)
@@ -168,5 +167,5 @@ func Describe(k, stored []byte) (keyText, valueText string, err error) {
 	return fmt.Sprintf("stream %d to tenant %q", s.Stream, s.Tenant), valueText, err
 }
 
-// Name is the table's bucket, whose keys begin with the tenant's point.
+// Name returns the name of the table's bucket. Its keys start with the tenant's point.
 func Name() []byte { return rowsName }

@@ -1,7 +1,9 @@
-// Package deletions is the table of tenants whose data was deleted, and until
-// when. It hides what cannot be removed at once, and keeps out what comes late.
+// Package deletions records which tenants were deleted, and up to what time. The records hide data that cannot be removed at
+// once, and reject blocks that arrive late.
 //
 //	"deletions"  keyspace (1) | tenant → raftlog.v1.Deletion
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package deletions
 
 import (
@@ -24,9 +26,8 @@ func key(keyspace clusterv1.Keyspace, tenant string) []byte {
 	return append([]byte{byte(keyspace)}, tenant...)
 }
 
-// Put remembers a deletion, unless one up to the same moment, or a later one, is
-// remembered: then nothing changes, so repeating a deletion does not reach what
-// came since.
+// Put records a deletion. It does nothing if a deletion up to the same or a later time is already recorded, so a repeated
+// deletion does not affect data that arrived in between.
 func Put(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, deletion *raftlogv1.Deletion) error {
 	rows, err := tx.CreateBucketIfNotExists(rowsName)
 	if err != nil {
@@ -43,7 +44,7 @@ func Put(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, deletion *raftlo
 	return rows.Put(key(keyspace, tenant), encoded)
 }
 
-// Get returns what is remembered of a tenant in a keyspace, nil for nothing.
+// Get returns the deletion record of a tenant in a keyspace, or nil if there is none.
 func Get(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Deletion, error) {
 	rows := tx.Bucket(rowsName)
 	if rows == nil {
@@ -60,7 +61,7 @@ func Get(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.Dele
 	return deletion, nil
 }
 
-// Known is the whole table in memory; deletions are rare.
+// Known is the whole table in memory. It is small, because deletions are rare.
 type Known map[clusterv1.Keyspace]map[string]uint64
 
 // Load reads the table.
@@ -85,18 +86,17 @@ func Load(tx *kv.Tx) (Known, error) {
 	return known, nil
 }
 
-// Until returns up to when a tenant was deleted in a keyspace, Unix milliseconds; false
-// if it was not.
+// Until returns the time, in Unix milliseconds, up to which a tenant was deleted in a keyspace. It returns false if it never was.
 func (k Known) Until(keyspace clusterv1.Keyspace, tenant string) (uint64, bool) {
 	until, deleted := k[keyspace][tenant]
 	return until, deleted
 }
 
-// Hidden returns what the function Hidden does, of all tenants.
+// Hidden is like the package's function Hidden, for all tenants.
 func (k Known) Hidden() map[string]uint64 { return k[clusterv1.Keyspace_KEYSPACE_STREAM] }
 
-// Hidden returns the moments up to which segments' datasets are hidden, by
-// tenant, Unix milliseconds; of all tenants, or of those asked for.
+// Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden. If
+// tenants are given, it looks only at those.
 func Hidden(tx *kv.Tx, tenants ...string) (map[string]uint64, error) {
 	rows := tx.Bucket(rowsName)
 	if rows == nil {
@@ -127,9 +127,8 @@ func Hidden(tx *kv.Tx, tenants ...string) (map[string]uint64, error) {
 	return hidden, nil
 }
 
-// Summary tells what a group knows of deletions in a keyspace: the log time of the last one that it
-// applied, 0 for none, and a digest of tenants and moments. Groups of which that is equal hide the
-// same.
+// Summary returns the log time of the last deletion in a keyspace (0 if there is none), and a checksum of the deleted tenants and
+// their cutoff times. Two groups with the same checksum hide the same data.
 func Summary(tx *kv.Tx, keyspace clusterv1.Keyspace) (last int64, digest []byte, err error) {
 	rows := tx.Bucket(rowsName)
 	if rows == nil {
@@ -151,11 +150,11 @@ func Summary(tx *kv.Tx, keyspace clusterv1.Keyspace) (last int64, digest []byte,
 	return last, hash.Sum(nil), nil
 }
 
-// Name is the table's bucket, whose keys begin with the keyspace.
+// Name returns the name of the table's bucket. Its keys start with the keyspace.
 func Name() []byte { return rowsName }
 
-// Install remembers a deletion of another group, by its row there, unless this one knows of a
-// later one. Here it comes at the log time at, as if a command had brought it.
+// Install stores a deletion row that was copied from another group, unless this group has a later deletion of the tenant. The
+// deletion counts as applied at the log time at.
 func Install(tx *kv.Tx, key, value []byte, at int64) error {
 	deletion := &raftlogv1.Deletion{}
 	if err := deletion.UnmarshalVT(value); err != nil || len(key) < 2 {

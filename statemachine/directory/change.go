@@ -15,35 +15,35 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Bounds of the directory: its map is sent to every router.
+// These limits keep the map small, because it is sent to every router.
 const (
-	maxNodes = 1_000 // that are not REMOVED
-	// REMOVED nodes stay known, so that none is let in again.
+	maxNodes = 1_000 // not counting REMOVED nodes
+	// maxNodeRecords includes REMOVED nodes, whose records are kept so that they cannot rejoin.
 	maxNodeRecords = 10_000
 	maxGroups      = 4_096
 	maxRanges      = 10_000
-	// Operations that ended and are still known.
+	// maxEnded is the number of ended operations that are kept.
 	maxEnded = 256
-	// Of a change, and of the texts in it, bytes.
+	// maxChange limits an encoded change, and maxText each text in it, in bytes.
 	maxChange = 64 << 10
 	maxText   = 1 << 10
 )
 
-// change is one DirectoryChange in progress. Its methods decide first,
-// from records of their own, and change the directory in the step they return.
+// change holds the state of one DirectoryChange while it is applied. Its methods only check the change, on their own copies of
+// the records. The step that they return does the writing.
 type change struct {
 	*raftlogv1.DirectoryChange
 	w         *Writer
 	cluster   *clusterv1.Cluster
 	requestID []byte
-	// Log time, Unix nanoseconds.
+	// now is the log time, in Unix nanoseconds.
 	now int64
-	// Filled in by the step, or with what a repeat finds.
+	// outcome holds the ids that the change created. For a repeated change it holds the ids from the first time.
 	outcome *raftlogv1.DirectoryOutcome
 }
 
-// step is what a change comes to: a refusal (or ALREADY), or an action, which
-// bumps the map's version. Neither stands for ALREADY.
+// step is the result of checking a change: a refusal, or a function that applies the change. If both are nil, the change was
+// already applied.
 type step struct {
 	refusal *raftlogv1.Result
 	apply   func() error
@@ -57,8 +57,8 @@ func badChange(text string) (step, error) {
 	return step{refusal: results.Invalid(errors.New(text))}, nil
 }
 
-// Change applies a command with a DirectoryChange at a log time. It returns the data format
-// that is in use from then on; 0 if nothing was decided.
+// Change applies a command with a DirectoryChange at a log time. It returns the data format that is active afterwards, or 0 if
+// the command could not be decoded or there is no cluster yet.
 func Change(tx *kv.Tx, command *raftlogv1.Command, logTime int64) (*raftlogv1.Result, uint32, error) {
 	if len(command.GetPayload()) > maxChange {
 		return results.Invalid(errors.New("the change of the directory is too large")), 0, nil
@@ -90,8 +90,8 @@ func Change(tx *kv.Tx, command *raftlogv1.Command, logTime int64) (*raftlogv1.Re
 	return result, c.cluster.FormatOrFirst(), err
 }
 
-// take carries a step out. A repeat is one whatever version it was decided on,
-// since its own first application has changed the version.
+// take runs a step, and increments the map version if the step changes anything. A repeated change returns ALREADY even if it
+// expects an older map version, because its own first application has changed the version.
 func (c *change) take(s step) (*raftlogv1.Result, error) {
 	if s.refusal.GetStatus() == raftlogv1.Result_STATUS_INVALID {
 		return s.refusal, nil
@@ -175,7 +175,7 @@ func (c *change) decide() (step, error) {
 	return badChange("no change of the directory that this release knows")
 }
 
-// of decides on a change that came with a data format, and refuses it before that is in use.
+// of calls decide if the feature's data format is active, and refuses the change otherwise.
 func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (step, error) {
 	if !c.cluster.Supports(feature) {
 		return refuse("the change needs data format %d, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
@@ -184,12 +184,12 @@ func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (ste
 	return decide()
 }
 
-// repeatable demands the id by which a repeat of the command is known.
+// repeatable reports whether the command has a request id, which is needed to recognise a repeat.
 func (c *change) repeatable() bool { return len(c.requestID) == 16 }
 
 const noRequestID = "the change needs a request id of 16 bytes, by which a repeat is known"
 
-// why words who wanted the change.
+// why returns the actor and the reason of the change as one text.
 func (c *change) why() string {
 	actor, reason := text(c.GetActor()), text(c.GetReason())
 	switch {
@@ -201,7 +201,7 @@ func (c *change) why() string {
 	return actor + ": " + reason
 }
 
-// text makes a text for people fit to be kept.
+// text truncates s and removes invalid UTF-8, so that it can be stored.
 func text(s string) string {
 	if len(s) > maxText {
 		s = s[:maxText]
@@ -218,8 +218,7 @@ func fits(texts ...string) bool {
 	return true
 }
 
-// allocate hands out an id. A counter of 0 is one that the cluster's first
-// release did not have.
+// allocate returns the next id from a counter. It treats 0 as 1, because clusters of the first releases lack some counters.
 func allocate(counter *uint64) uint64 {
 	*counter = max(*counter, 1)
 	id := *counter
@@ -227,7 +226,7 @@ func allocate(counter *uint64) uint64 {
 	return id
 }
 
-// minRepairAfter keeps a restart from looking like a death.
+// minRepairAfter is long enough that a restarting node is not mistaken for a dead one.
 const minRepairAfter = int64(10 * time.Second)
 
 // changeSettings replaces the settings as a whole.
@@ -251,9 +250,10 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 	}}, nil
 }
 
-// activateFormat raises the data format, once all nodes work with it. Builds do
-// not ask themselves: replicas of different releases must decide alike. A cluster that
-// has taken over its bucket before that was recorded has done so for ever.
+// activateFormat raises the data format if all nodes support it. It checks only the nodes' records and never the running build,
+// because replicas of different releases must reach the same result.
+//
+// takenOver records the takeover of the bucket for clusters that took it over in data format 1, which had no such record.
 func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 	if format == 0 {
 		return badChange("no data format")
@@ -280,7 +280,7 @@ func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 	}}, nil
 }
 
-// CheckFormat says which node keeps a data format from being activated, or returns nil.
+// CheckFormat returns an error that names a node which does not support the data format, or nil if all nodes support it.
 func CheckFormat(nodes []*clusterv1.Node, format uint32) error {
 	for _, node := range nodes {
 		if !node.Gone() && !node.WorksWith(format) {
@@ -291,7 +291,7 @@ func CheckFormat(nodes []*clusterv1.Node, format uint32) error {
 	return nil
 }
 
-// takeOver makes what is in the bucket the cluster's.
+// takeOver records that the cluster now owns the objects in the bucket. This cannot be undone.
 func (c *change) takeOver() (step, error) {
 	if c.cluster.GetTakenOverAt() != 0 {
 		return step{}, nil

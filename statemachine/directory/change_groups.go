@@ -18,7 +18,7 @@ const (
 	leaving = clusterv1.ReplicaRole_REPLICA_ROLE_LEAVING
 )
 
-// createGroup makes an empty group with a voter on each node.
+// createGroup creates an empty group with a voter on each of the given nodes.
 func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 	if !c.repeatable() {
 		return badChange(noRequestID)
@@ -58,7 +58,7 @@ func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 	}}, nil
 }
 
-// takesReplicas refuses nodes that must not get replicas.
+// takesReplicas returns a refusal if a node may not get new replicas.
 func (c *change) takesReplicas(id string) (*raftlogv1.Result, error) {
 	node, err := c.w.Node(id)
 	if err != nil {
@@ -73,8 +73,8 @@ func (c *change) takesReplicas(id string) (*raftlogv1.Result, error) {
 	return nil, nil
 }
 
-// group reads a group to change it. A group of the first releases gets its
-// founders recorded with its first change: they are the replicas that it has.
+// group reads a group that is about to be changed. Groups of the first releases have no founders recorded, so their current
+// replicas are filled in as founders.
 func (c *change) group(id uint64) (*clusterv1.Group, error) {
 	group, err := c.w.Group(id)
 	if group == nil || len(group.GetFounders()) > 0 {
@@ -104,7 +104,7 @@ func (c *change) activateGroup(p *raftlogv1.ActivateGroup) (step, error) {
 	}}, nil
 }
 
-// addReplica gives a node a learner of a group.
+// addReplica adds a learner of a group on a node.
 func (c *change) addReplica(p *raftlogv1.AddReplica) (step, error) {
 	group, err := c.group(p.GetGroupId())
 	if err != nil {
@@ -134,8 +134,7 @@ func (c *change) addReplica(p *raftlogv1.AddReplica) (step, error) {
 	}}, nil
 }
 
-// setReplicaRole leads a replica on: a learner becomes a voter, and either of
-// them leaves.
+// setReplicaRole promotes a learner to a voter, or marks a learner or a voter as leaving.
 func (c *change) setReplicaRole(p *raftlogv1.SetReplicaRole) (step, error) {
 	if role := p.GetRole(); role != voter && role != learner && role != leaving {
 		return badChange("no such role of a replica")
@@ -166,7 +165,7 @@ func (c *change) setReplicaRole(p *raftlogv1.SetReplicaRole) (step, error) {
 	}}, nil
 }
 
-// removeReplica forgets a replica that has left.
+// removeReplica deletes the record of a replica that has left its group.
 func (c *change) removeReplica(p *raftlogv1.RemoveReplica) (step, error) {
 	group, err := c.group(p.GetGroupId())
 	if err != nil {
@@ -195,7 +194,7 @@ func (c *change) removeReplica(p *raftlogv1.RemoveReplica) (step, error) {
 	}}, nil
 }
 
-// groupOf finds the group that has a replica, 0 for none.
+// groupOf returns the id of a replica's group, or 0 if no group has the replica.
 func (c *change) groupOf(replica uint64) (uint64, error) {
 	groups, err := c.w.Groups()
 	if err != nil {

@@ -17,7 +17,7 @@ func groupStateName(group *clusterv1.Group) string {
 	return strings.ToLower(strings.TrimPrefix(group.GetState().String(), "GROUP_STATE_"))
 }
 
-// leaveGroup has the ranges of a group go to others, or lets it stay.
+// leaveGroup marks a group as LEAVING, so that the controller moves its ranges to other groups. With Stays it cancels that.
 func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 	groups, err := c.w.Groups()
 	if err != nil {
@@ -53,7 +53,7 @@ func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 	}}, nil
 }
 
-// removeGroup forgets a group without ranges that no operation is about.
+// removeGroup deletes a LEAVING group once it has no ranges and no running operation. Nodes then drop its replicas.
 func (c *change) removeGroup(id uint64) (step, error) {
 	group, err := c.w.Group(id)
 	switch {

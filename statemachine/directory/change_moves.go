@@ -17,9 +17,8 @@ const (
 	failed  = clusterv1.Operation_STATE_FAILED
 )
 
-// startMove begins to move a range to another group. Whatever comes of it uses the range up:
-// what takes its place has an id of its own, so that a step of the move that comes late to a
-// group names a range that is not there.
+// startMove starts to move a range to another group. The range gets a new id whether the move succeeds or is given up. So a move
+// step that reaches a group late names a range that no longer exists, and does nothing.
 func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	if s, repeat, err := c.started(); repeat || err != nil {
 		return s, err
@@ -53,8 +52,10 @@ func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	}}, nil
 }
 
-// decideMove puts the range of the other group in place, or the one that stays if the move
-// is given up. Either keeps the operation's mark until both groups have followed.
+// decideMove replaces the range with its successor in the target group, or in the source group if the move is given up. The
+// successor stays marked with the operation until EndMove, because the groups may still have rows to remove.
+//
+// decideMove ignores a pause: clients are blocked once the copy is complete, and finishing the move unblocks them fastest.
 func (c *change) decideMove(p *raftlogv1.DecideMove) (step, error) {
 	op, refusal, err := c.move(p.GetOperationId())
 	if op == nil {
@@ -89,7 +90,7 @@ func (c *change) decideMove(p *raftlogv1.DecideMove) (step, error) {
 	}}, nil
 }
 
-// endMove ends a move that was decided: its range is free for other operations.
+// endMove ends a decided move, which frees its range for other operations.
 func (c *change) endMove(p *raftlogv1.EndMove) (step, error) {
 	op, refusal, err := c.move(p.GetOperationId())
 	if op == nil {
@@ -122,7 +123,7 @@ func (c *change) endMove(p *raftlogv1.EndMove) (step, error) {
 	}}, nil
 }
 
-// pauseMove stops a move that is not decided yet, or lets it go on.
+// pauseMove pauses or resumes a move that is not decided yet.
 func (c *change) pauseMove(p *raftlogv1.PauseMove) (step, error) {
 	op, refusal, err := c.move(p.GetOperationId())
 	switch {
@@ -139,7 +140,7 @@ func (c *change) pauseMove(p *raftlogv1.PauseMove) (step, error) {
 	}}, nil
 }
 
-// move returns a move; nil and a refusal if there is none of the id.
+// move returns the move with the given operation id, or nil and a refusal if there is none.
 func (c *change) move(id uint64) (*clusterv1.Operation, step, error) {
 	op, err := c.w.Operation(id)
 	if err != nil {
@@ -157,7 +158,7 @@ func (c *change) move(id uint64) (*clusterv1.Operation, step, error) {
 	return op, step{}, nil
 }
 
-// decided words what became of a move, and what can be done about it.
+// decided describes the outcome of a move, and what the operator can do about it.
 func decided(op *clusterv1.Operation) string {
 	if op.GetState() == moved || op.GetState() == done {
 		return fmt.Sprintf("group %d owns the range; move it back instead", op.GetAfter()[0].GetGroupId())
@@ -165,7 +166,7 @@ func decided(op *clusterv1.Operation) string {
 	return fmt.Sprintf("the range stays in group %d; begin another move instead", op.GetGroupId())
 }
 
-// inPlace returns what has taken the place of a decided move's range.
+// inPlace returns the range that has replaced the original range of a decided move.
 func inPlace(op *clusterv1.Operation) []*clusterv1.Range {
 	if op.GetState() == moved {
 		return op.GetAfter()
@@ -173,7 +174,7 @@ func inPlace(op *clusterv1.Operation) []*clusterv1.Range {
 	return op.GetKept()
 }
 
-// marked reads the one range that an operation is about, which must have its mark.
+// marked reads the first of rows, and checks that it is marked with the operation.
 func (c *change) marked(op *clusterv1.Operation, rows []*clusterv1.Range) (*clusterv1.Range, error) {
 	row, err := c.w.Range(rows[0].GetRangeId())
 	if err == nil && row.GetOperationId() != op.GetOperationId() {

@@ -10,12 +10,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// maxNodeID is that of a UUID, with room for the names that tests use.
+// maxNodeID has room for a UUID, and for the longer names that tests use.
 const maxNodeID = 64
 
-// admitNode is registerNode for a node that may have the address of another one whose
-// start is over: that one's addresses are forgotten until it registers the next. One node
-// at an address, and a later start wins: who is registered already takes nothing from others.
+// admitNode is like registerNode, but the node may take the address of a stopped node. The proposer has checked which node
+// responds at the address, and names the stopped node and its start count in over. That node's addresses are cleared until it
+// starts again.
+//
+// A start that is already registered takes no address, so two processes cannot keep taking an address from each other.
 func (c *change) admitNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (step, error) {
 	known, err := c.w.Node(came.GetNodeId())
 	if err != nil {
@@ -27,9 +29,8 @@ func (c *change) admitNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 	return c.enterNode(came, over)
 }
 
-// registerNode makes a node known, or records what its new start says of it.
-// The record is taken as it came, with fields of later releases, so that
-// replicas of both hold the same.
+// registerNode adds a node, or updates its record after a restart. Unknown fields from newer releases are stored too, so that
+// replicas of old and new releases hold the same bytes.
 func (c *change) registerNode(came *clusterv1.Node) (step, error) {
 	return c.enterNode(came, nil)
 }
@@ -96,8 +97,8 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 	}}, nil
 }
 
-// restarted refuses what cannot be a later start of a known node. A start whose
-// addresses are forgotten may name them again.
+// restarted refuses a registration that cannot come from a restart of the known node. A lower start count means an older process
+// or an old copy of the disk. An equal count from another address means a copied disk, unless the node's addresses were cleared.
 func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	id := known.GetNodeId()
 	switch {
@@ -112,7 +113,7 @@ func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	return nil
 }
 
-// SharedAddress returns an address that both nodes have, "" if there is none.
+// SharedAddress returns an address that both nodes have, or "" if there is none.
 func SharedAddress(a, b *clusterv1.Node) string {
 	switch {
 	case a.GetRaftAddress() == b.GetRaftAddress():
@@ -123,7 +124,7 @@ func SharedAddress(a, b *clusterv1.Node) string {
 	return ""
 }
 
-// setNodeState records what an operator wants of a node.
+// setNodeState changes a node's state at an operator's request.
 func (c *change) setNodeState(p *raftlogv1.SetNodeState) (step, error) {
 	node, err := c.w.Node(p.GetNodeId())
 	if err != nil {

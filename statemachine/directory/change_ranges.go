@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// startSplit begins to split a range in two.
+// startSplit starts to split a range in two.
 func (c *change) startSplit(p *raftlogv1.StartSplit) (step, error) {
 	if s, repeat, err := c.started(); repeat || err != nil {
 		return s, err
@@ -22,7 +22,7 @@ func (c *change) startSplit(p *raftlogv1.StartSplit) (step, error) {
 	if refusal != nil || err != nil {
 		return step{refusal: refusal}, err
 	}
-	// The first point of the second part lies in the range and is not its first.
+	// The split point becomes the first point of the second part, so both parts must have at least one point.
 	if at := p.GetAt(); at == row.GetLo() || !row.Contains(at) {
 		return refuse("range %d cannot be split at %016x: that must lie within it, %016x to %016x", row.GetRangeId(), at, row.GetLo(), row.GetHi())
 	}
@@ -45,7 +45,7 @@ func (c *change) startSplit(p *raftlogv1.StartSplit) (step, error) {
 	return c.start(clusterv1.Operation_KIND_SPLIT, []*clusterv1.Range{row}, p.GetAt())
 }
 
-// startMerge begins to merge a range with the next one.
+// startMerge starts to merge a range with the next one.
 func (c *change) startMerge(p *raftlogv1.StartMerge) (step, error) {
 	if s, repeat, err := c.started(); repeat || err != nil {
 		return s, err
@@ -67,7 +67,7 @@ func (c *change) startMerge(p *raftlogv1.StartMerge) (step, error) {
 	return c.start(clusterv1.Operation_KIND_MERGE, []*clusterv1.Range{first, second})
 }
 
-// started tells whether the command began an operation before.
+// started reports whether the command repeats one that has already started an operation.
 func (c *change) started() (s step, repeat bool, err error) {
 	if !c.repeatable() {
 		s, err := badChange(noRequestID)
@@ -86,7 +86,7 @@ func (c *change) started() (s step, repeat bool, err error) {
 	return step{}, false, nil
 }
 
-// freeRange returns a range that is in no operation.
+// freeRange returns a range if it has the expected epoch and is not in an operation. Otherwise it returns a refusal.
 func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Result, error) {
 	row, err := c.w.Range(id)
 	switch {
@@ -102,8 +102,7 @@ func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Resul
 	return row, nil, nil
 }
 
-// start returns the step that begins to replace neighbouring ranges by new ones,
-// which begin at the first one's first point and at the cuts.
+// start returns the step that starts a split or a merge. The new ranges cover the same points as rows, divided at cuts.
 func (c *change) start(kind clusterv1.Operation_Kind, rows []*clusterv1.Range, cuts ...uint64) (step, error) {
 	return step{apply: func() error {
 		op, err := c.begin(kind, rows)
@@ -119,8 +118,7 @@ func (c *change) start(kind clusterv1.Operation_Kind, rows []*clusterv1.Range, c
 	}}, nil
 }
 
-// begin makes an operation of ranges, and marks them with it. The caller says what takes
-// their place, and stores it.
+// begin creates an operation and marks the ranges with it. The caller must add the new ranges and store the operation.
 func (c *change) begin(kind clusterv1.Operation_Kind, rows []*clusterv1.Range) (*clusterv1.Operation, error) {
 	op := &clusterv1.Operation{
 		OperationId: allocate(&c.cluster.NextOperationId), Kind: kind, State: clusterv1.Operation_STATE_RUNNING,
@@ -137,7 +135,7 @@ func (c *change) begin(kind clusterv1.Operation_Kind, rows []*clusterv1.Range) (
 	return op, nil
 }
 
-// successor makes a range that may take the place of others.
+// successor creates a range to replace rows, with a new id and a higher epoch.
 func (c *change) successor(rows []*clusterv1.Range, lo, hi, group uint64) *clusterv1.Range {
 	epoch := uint64(0)
 	for _, row := range rows {
@@ -148,8 +146,7 @@ func (c *change) successor(rows []*clusterv1.Range, lo, hi, group uint64) *clust
 
 const unknownOperation = "operation %d is not known: it never began, or ended long ago"
 
-// finishOperation ends a split or merge, and puts the new ranges in place of the old
-// ones if it is done.
+// finishOperation ends a split or a merge. If it succeeded, the new ranges replace the old ones.
 func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 	op, err := c.w.Operation(p.GetOperationId())
 	if err != nil {
@@ -185,7 +182,7 @@ func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 	}}, nil
 }
 
-// settle takes the operation off its ranges, and replaces them if it is done.
+// settle replaces the operation's ranges if it succeeded, and removes its mark from them if it failed.
 func (c *change) settle(op *clusterv1.Operation) error {
 	for _, before := range op.GetBefore() {
 		row, err := c.w.Range(before.GetRangeId())
@@ -216,8 +213,8 @@ func (c *change) settle(op *clusterv1.Operation) error {
 	return nil
 }
 
-// forgetEnded keeps the last operations that ended, and the newest of them
-// whatever the clocks say.
+// forgetEnded deletes the oldest ended operations, so that maxEnded remain. It keeps the operation newest regardless of
+// timestamps.
 func (c *change) forgetEnded(newest uint64) error {
 	known, err := c.w.Operations()
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 var rebalanceKey = []byte("rebalance")
 
-// LoadRebalance returns the last rebalance; nil if there never was one.
+// LoadRebalance returns the last rebalance, or nil if there never was one.
 func LoadRebalance(tx *kv.Tx) (*clusterv1.Rebalance, error) {
 	root := tx.Bucket(bucketName)
 	if root == nil {
@@ -21,7 +21,7 @@ func LoadRebalance(tx *kv.Tx) (*clusterv1.Rebalance, error) {
 	return find[clusterv1.Rebalance](root, rebalanceKey)
 }
 
-// beginRebalance puts a rebalance in the place of one that has ended.
+// beginRebalance starts a new rebalance. The previous one must have ended, and its record is overwritten.
 func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
 	last, err := find[clusterv1.Rebalance](c.w.root, rebalanceKey)
 	switch {
@@ -47,7 +47,7 @@ func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
 	}}, nil
 }
 
-// steerRebalance changes state and limits of a rebalance that has not ended, and gives it its plan, once.
+// steerRebalance changes the state and limits of a rebalance that has not ended. It also sets the plan, if there is none yet.
 func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	r, err := find[clusterv1.Rebalance](c.w.root, rebalanceKey)
 	plans := len(p.GetMoves()) > 0 && len(r.GetMoves()) == 0
@@ -77,7 +77,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	}}, nil
 }
 
-// A rule of format 5, whatever planners keep to.
+// maxPlanned limits the moves in a plan. It is a fixed rule of data format 5, independent of the planner's own limit.
 const maxPlanned = 256
 
 const badPlan = "a plan has up to 256 moves, each of some points from one group to another"

@@ -11,7 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// recordBackup notes a backup, or a failure after the last one.
+// recordBackup records a successful backup, or the error of a backup that failed after the last successful one.
 func (c *change) recordBackup(p *clusterv1.BackupRecord) (step, error) {
 	if (p.GetId() == "") == (p.GetError() == "") {
 		return badChange("the record of a backup has an id or an error")
@@ -57,7 +57,7 @@ func (c *change) recordComparison(p *raftlogv1.RecordComparison) (step, error) {
 	}}, nil
 }
 
-// advanceRestoration takes the restoration to its next state. Replicas are compared once they are filled.
+// advanceRestoration moves the restore to its next state. When loading ends, it requests a comparison of all replicas.
 func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	r := c.cluster.GetRestoration()
 	switch {
@@ -77,13 +77,13 @@ func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	}}, nil
 }
 
-// changesRanges tells whether the change must wait for the end of a restoration. Groups are told their ranges when
-// they are filled, and a new group would compact what a rebuild has to recognise.
+// changesRanges reports whether the change must wait until a restore has ended. Groups get their ranges at the end of loading,
+// and a group that received a range would compact blocks that the rebuild still has to recognise.
 func (c *change) changesRanges() bool {
 	return c.GetStartSplit() != nil || c.GetStartMerge() != nil || c.GetStartMove() != nil || c.GetLeaveGroup() != nil || c.GetBeginRebalance() != nil
 }
 
-// recoverGroups puts new groups in the place of some that have lost their majority.
+// recoverGroups replaces groups that have lost their majority with new groups.
 func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
 	r := p.GetRestoration()
 	old := r.GetGroupIds()
@@ -127,12 +127,12 @@ func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
 	}}, nil
 }
 
-// distinct tells whether there are some, up to so many, and each once.
+// distinct reports whether all has between 1 and most elements, without duplicates.
 func distinct[T cmp.Ordered](all []T, most int) bool {
 	return len(all) > 0 && len(all) <= most && len(slices.Compact(slices.Sorted(slices.Values(all)))) == len(all)
 }
 
-// within takes a step as a part of another change, if there is anything to do.
+// within applies a step as part of another change. It ignores a step that is a refusal or a repeat.
 func within(s step, err error) error {
 	if err != nil || s.apply == nil {
 		return err
@@ -140,7 +140,7 @@ func within(s step, err error) error {
 	return s.apply()
 }
 
-// succeed gives the ranges of a group to a new one. They keep their ids, which moves that have to end still name.
+// succeed gives the ranges of a lost group to a new group. The ranges keep their ids, because unfinished moves refer to them.
 func (c *change) succeed(old, id uint64, nodes []string) error {
 	if err := c.giveUpOperations(old); err != nil {
 		return err
@@ -154,7 +154,7 @@ func (c *change) succeed(old, id uint64, nodes []string) error {
 	if err != nil {
 		return err
 	}
-	// The old group may have applied a split or merge that the directory has not heard of, and have told routers.
+	// Skip one epoch. The lost group may have applied a split or merge that routers know of, but the directory does not.
 	epoch := uint64(0)
 	for _, row := range rows {
 		epoch = max(epoch, row.GetEpoch()+2)

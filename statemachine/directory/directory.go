@@ -1,10 +1,10 @@
-// Package directory is the table of the cluster's own records: the cluster,
-// its nodes, its groups, the ranges that place tenants and streams, and the
-// operations that change ranges; and of the rules by which commands change them.
+// Package directory stores the cluster's own records: the cluster, its nodes, its groups, the ranges that place tenants and
+// streams, and the operations that change ranges. It also has the rules by which commands change these records.
 //
-// Layout: root bucket "directory" with the keys "cluster" and "rebalance", and the buckets
-// "nodes" (by node id), "groups", "ranges" and "operations" (by id, 8 bytes, big
-// endian); values are the messages of cluster.v1.
+// Layout: the root bucket "directory" has the keys "cluster" and "rebalance", and the buckets "nodes" (by node id), "groups",
+// "ranges" and "operations" (by id, 8 bytes, big endian). Values are cluster.v1 messages.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package directory
 
 import (
@@ -66,7 +66,7 @@ func Bootstrap(tx *kv.Tx, m *clusterv1.RangeMap) error {
 	return nil
 }
 
-// Cluster returns the root record, nil before Bootstrap.
+// Cluster returns the cluster's record, or nil before Bootstrap.
 func Cluster(tx *kv.Tx) (*clusterv1.Cluster, error) {
 	root := tx.Bucket(bucketName)
 	if root == nil {
@@ -76,7 +76,7 @@ func Cluster(tx *kv.Tx) (*clusterv1.Cluster, error) {
 	return cluster, get(clusterKey, root.Get(clusterKey), cluster)
 }
 
-// Load reads the whole map; nil before Bootstrap.
+// Load reads the whole map. It returns nil before Bootstrap.
 func Load(tx *kv.Tx) (*clusterv1.RangeMap, error) {
 	cluster, err := Cluster(tx)
 	if cluster == nil || err != nil {

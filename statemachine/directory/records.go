@@ -9,17 +9,16 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Writer reads and changes single records in one transaction. What it returns
-// belongs to the caller.
+// Writer reads and changes single records in one transaction. The caller may modify the records that it returns.
 type Writer struct{ root, nodes, groups, ranges, operations *kv.Bucket }
 
-// NewWriter returns a writer for a writable transaction; nil before Bootstrap.
+// NewWriter returns a writer for a writable transaction, or nil before Bootstrap.
 func NewWriter(tx *kv.Tx) (*Writer, error) {
 	root := tx.Bucket(bucketName)
 	if root == nil {
 		return nil, nil
 	}
-	// Clusters of the first releases have no operations.
+	// Clusters of the first releases have no operations bucket, so it may be nil.
 	w := &Writer{root: root, operations: root.Bucket(operationsName)}
 	for _, table := range []struct {
 		name   []byte
@@ -44,7 +43,7 @@ func (w *Writer) PutCluster(cluster *clusterv1.Cluster) error {
 	return put(w.root, clusterKey, cluster)
 }
 
-// Node returns a node, nil if there is none of the id.
+// Node returns the node with the given id, or nil if there is none.
 func (w *Writer) Node(id string) (*clusterv1.Node, error) {
 	if id == "" || len(id) > kv.MaxKeySize {
 		return nil, nil
@@ -57,10 +56,10 @@ func (w *Writer) PutNode(node *clusterv1.Node) error {
 	return put(w.nodes, []byte(node.GetNodeId()), node)
 }
 
-// Nodes lists all nodes, by id.
+// Nodes lists all nodes, sorted by id.
 func (w *Writer) Nodes() ([]*clusterv1.Node, error) { return all[clusterv1.Node](w.nodes) }
 
-// Group returns a group, nil if there is none of the id.
+// Group returns the group with the given id, or nil if there is none.
 func (w *Writer) Group(id uint64) (*clusterv1.Group, error) {
 	return find[clusterv1.Group](w.groups, idKey(id))
 }
@@ -70,13 +69,13 @@ func (w *Writer) PutGroup(group *clusterv1.Group) error {
 	return put(w.groups, idKey(group.GetGroupId()), group)
 }
 
-// DeleteGroup forgets a group.
+// DeleteGroup deletes a group's record.
 func (w *Writer) DeleteGroup(id uint64) error { return w.groups.Delete(idKey(id)) }
 
-// Groups lists all groups, by id.
+// Groups lists all groups, sorted by id.
 func (w *Writer) Groups() ([]*clusterv1.Group, error) { return all[clusterv1.Group](w.groups) }
 
-// Range returns a range, nil if there is none of the id.
+// Range returns the range with the given id, or nil if there is none.
 func (w *Writer) Range(id uint64) (*clusterv1.Range, error) {
 	return find[clusterv1.Range](w.ranges, idKey(id))
 }
@@ -95,13 +94,13 @@ func (w *Writer) CountRanges() (n int, err error) {
 	return n, err
 }
 
-// HasRanges tells whether a group has a range.
+// HasRanges reports whether a group owns any range.
 func (w *Writer) HasRanges(group uint64) (bool, error) {
 	rows, err := all[clusterv1.Range](w.ranges)
 	return slices.ContainsFunc(rows, func(r *clusterv1.Range) bool { return r.GetGroupId() == group }), err
 }
 
-// Operation returns an operation, nil if there is none of the id (any more).
+// Operation returns the operation with the given id, or nil if it never existed or was deleted.
 func (w *Writer) Operation(id uint64) (*clusterv1.Operation, error) {
 	if w.operations == nil {
 		return nil, nil
@@ -117,16 +116,15 @@ func (w *Writer) PutOperation(op *clusterv1.Operation) (err error) {
 	return put(w.operations, idKey(op.GetOperationId()), op)
 }
 
-// DeleteOperation forgets an operation.
+// DeleteOperation deletes an operation's record.
 func (w *Writer) DeleteOperation(id uint64) error { return w.operations.Delete(idKey(id)) }
 
-// Operations lists the operations that run, and the last ones that ended; the
-// oldest first.
+// Operations lists the running and the recently ended operations, oldest first.
 func (w *Writer) Operations() ([]*clusterv1.Operation, error) {
 	return operations(w.root)
 }
 
-// LoadOperations is Writer.Operations for a transaction that only reads.
+// LoadOperations is Writer.Operations for a read-only transaction.
 func LoadOperations(tx *kv.Tx) ([]*clusterv1.Operation, error) {
 	root := tx.Bucket(bucketName)
 	if root == nil {

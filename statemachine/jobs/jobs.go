@@ -1,16 +1,15 @@
-// Package jobs is the table of compaction jobs: what each consists of, and who
-// has it for how long.
+// Package jobs stores compaction jobs, with their sources and their leases.
 //
 //	"jobs"       name → raftlog.v1.JobState
 //	"job-order"  level (1) | in progress (1) | failures (4) | time (8) | name
 //	"job-totals" totals → for each kind of jobs: level (1) | in progress (1) | failures (4) | number of jobs (8)
 //
-// The time is that of the lease's end, of jobs that nobody has that of their creation:
-// then rows are added behind and removed in front, where a cursor of the head does not
-// step over those that were removed. By name they would lie among them.
+// The time in "job-order" is the lease's expiry, or the creation time of an unassigned job. So rows are added at the end and
+// deleted at the front, where a head cursor does not have to skip them. Sorted by name, live and deleted rows would be mixed.
 //
-// There are at most some ten thousand, so those of a range are found by going
-// through all.
+// A group has at most a few tens of thousands of jobs, so the jobs of a range are found by a full scan.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package jobs
 
 import (
@@ -56,7 +55,7 @@ func orderPrefix(level uint32, inProgress bool, failures uint32) []byte {
 // Writer changes the jobs in one transaction.
 type Writer struct {
 	jobs, order, totals *kv.Bucket
-	// Nil as long as none changed.
+	// sums holds the job totals. It is nil until a job changes.
 	sums map[kind]uint64
 }
 
@@ -74,7 +73,7 @@ func NewWriter(tx *kv.Tx) (*Writer, error) {
 	return &Writer{jobs: jobs, order: order, totals: totals}, err
 }
 
-// Get returns a job, nil if there is none of the name.
+// Get returns the job with the given name, or nil if there is none.
 func (w *Writer) Get(name string) (*raftlogv1.JobState, error) { return get(w.jobs, name) }
 
 func get(jobs *kv.Bucket, name string) (*raftlogv1.JobState, error) {
@@ -92,7 +91,7 @@ func get(jobs *kv.Bucket, name string) (*raftlogv1.JobState, error) {
 	return state, nil
 }
 
-// Put stores a job in the place of the one it was, nil for a new one.
+// Put stores a job. was is the job's previous state, or nil for a new job.
 func (w *Writer) Put(was, is *raftlogv1.JobState) error {
 	if was != nil {
 		if err := w.leave(was); err != nil {
@@ -112,7 +111,7 @@ func (w *Writer) Put(was, is *raftlogv1.JobState) error {
 	return w.order.Put(orderKey(is), nil)
 }
 
-// leave takes a job out of the order and the totals.
+// leave removes a job from "job-order" and from the totals.
 func (w *Writer) leave(was *raftlogv1.JobState) error {
 	if err := w.count(was, -1); err != nil {
 		return err
@@ -128,7 +127,7 @@ func (w *Writer) Delete(state *raftlogv1.JobState) error {
 	return w.jobs.Delete([]byte(state.GetJob().GetName()))
 }
 
-// All calls fn for every job, by name. fn must not change the table.
+// All calls fn for every job, in name order. fn must not change the table.
 func (w *Writer) All(fn func(*raftlogv1.JobState) error) error { return all(w.jobs, fn) }
 
 func all(jobs *kv.Bucket, fn func(*raftlogv1.JobState) error) error {
@@ -149,7 +148,7 @@ func NewView(tx *kv.Tx) View {
 	return View{tx.Bucket(jobsName), tx.Bucket(orderName), tx.Bucket(totalsName)}
 }
 
-// Get returns a job, nil if there is none of the name.
+// Get returns the job with the given name, or nil if there is none.
 func (v View) Get(name string) (*raftlogv1.JobState, error) {
 	if v.jobs == nil {
 		return nil, nil
@@ -157,8 +156,8 @@ func (v View) Get(name string) (*raftlogv1.JobState, error) {
 	return get(v.jobs, name)
 }
 
-// List lists the jobs of a level that are in progress or not, with at least so
-// many failures, by failures, then lease end or time of creation, then name.
+// List lists a level's assigned or unassigned jobs that have at least failuresMin failures. They are sorted by failures, then by
+// lease expiry or creation time, then by name.
 func (v View) List(level uint32, inProgress bool, failuresMin uint32) iter.Seq2[*raftlogv1.JobState, error] {
 	return func(yield func(*raftlogv1.JobState, error) bool) {
 		if v.order == nil {
@@ -188,7 +187,7 @@ func (v View) List(level uint32, inProgress bool, failuresMin uint32) iter.Seq2[
 	}
 }
 
-// All calls fn for every job, by name.
+// All calls fn for every job, in name order.
 func (v View) All(fn func(*raftlogv1.JobState) error) error {
 	if v.jobs == nil {
 		return nil
@@ -196,22 +195,22 @@ func (v View) All(fn func(*raftlogv1.JobState) error) error {
 	return all(v.jobs, fn)
 }
 
-// Total is how many jobs are in one state.
+// Total is the number of jobs with the same level, assignment state and failure count.
 type Total struct {
 	Level      uint32
 	InProgress bool
 	Failures   uint32
-	// At least 1.
+	// Jobs is at least 1.
 	Jobs uint64
 }
 
-// totalsRow holds all totals. They change with nearly every job: in rows of their own, each
-// reader would step over all that they were lately.
+// totalsRow is the key of the one row that holds all totals. The totals change with nearly every job. If each had its own row,
+// readers would have to skip all recent versions of each row.
 var totalsRow = []byte("totals")
 
 const totalSize = 1 + 1 + 4 + 8
 
-// kind is a state that jobs are counted by.
+// kind is the key by which jobs are counted.
 type kind struct {
 	level      uint32
 	inProgress bool
@@ -280,7 +279,7 @@ func decodeTotals(row []byte) ([]Total, error) {
 	return all, nil
 }
 
-// Totals counts the jobs by level, owner and failures, in this order. It reads one row.
+// Totals returns the job counts, sorted by level, assignment state and failures. It reads one row.
 func (v View) Totals() ([]Total, error) {
 	if v.totals == nil {
 		return nil, nil

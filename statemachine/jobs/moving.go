@@ -2,11 +2,11 @@ package jobs
 
 import raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 
-// Name is the table that has all of each job.
+// Name returns the name of the bucket that holds the job records.
 func Name() []byte { return jobsName }
 
-// Install puts a job of another group in place, by an entry of this one. It reports whether the
-// job is new.
+// Install stores a job that was copied from another group, with the Raft index entry as its revision. It reports whether the job
+// is new.
 func (w *Writer) Install(name string, stored []byte, entry uint64) (bool, error) {
 	was, err := w.Get(name)
 	if err != nil {

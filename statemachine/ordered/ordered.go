@@ -1,5 +1,7 @@
-// Package ordered encodes texts of variable length inside of keys, such that keys
-// sort as the texts do, whatever bytes are in them.
+// Package ordered encodes variable-length strings inside keys, so that keys sort in the order of the strings, whatever bytes they
+// contain.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package ordered
 
 import (
@@ -7,7 +9,7 @@ import (
 	"strings"
 )
 
-// A zero byte in a text is followed by 0xff, the text by 0, 1.
+// A zero byte in a string is encoded as 0x00 0xff, and the string ends with 0x00 0x01.
 
 // Append appends a text to a key.
 func Append(to []byte, text string) []byte {
@@ -21,8 +23,7 @@ func Append(to []byte, text string) []byte {
 	}
 }
 
-// Cut takes a text off the front of a key, and returns the rest. It reports
-// false if there is none.
+// Cut decodes a string at the start of a key, and returns it with the rest of the key. It returns false if the key is malformed.
 func Cut(key []byte) (text string, rest []byte, ok bool) {
 	var b strings.Builder
 	for {

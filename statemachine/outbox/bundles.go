@@ -14,9 +14,9 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// From data format 9 on, a stream stores the transfers of a job in at most 16 bundles, one for each sixteenth of the
-// tenants' keyspace. The stream's job list says which bundles exist, so no reader walks over deleted rows. For each
-// tenant the stream stores only the last number that it issued. What is finished follows from the bundles.
+// From data format 9 on, a stream stores the transfers of a job in at most 16 rows, called bundles. Each bundle covers a
+// sixteenth of the tenant keyspace. The stream's job list names the bundles that exist, so readers never have to skip deleted
+// rows. For each tenant the stream stores only the last issued number. The finished number is derived from the bundles.
 
 const (
 	tagBundle = 'b'
@@ -27,7 +27,7 @@ const (
 	bundledPairBytes = 8
 )
 
-// partOf returns the sixteenth that a tenant's transfers are stored in.
+// partOf returns the sixteenth of the keyspace that a tenant is in, which selects the bundle for its transfers.
 func partOf(tenant string) uint8 {
 	lo, _ := clusterv1.TenantSpan(tenant)
 	return uint8(lo >> 60)
@@ -35,13 +35,13 @@ func partOf(tenant string) uint8 {
 
 // jobList lists the jobs of a stream that have waiting transfers.
 type jobList struct {
-	// All transfers up to the number settled are finished.
+	// settled is a transfer number up to which all transfers of the stream are finished.
 	settled uint64
 	jobs    []listedJob
 	changed bool
 }
 
-// listedJob has a bit for each bundle of a job.
+// listedJob is a job in a job list. parts has a bit set for each of the job's bundles that exists.
 type listedJob struct {
 	number uint64
 	parts  uint16
@@ -99,7 +99,7 @@ func decodeJobList(row []byte) (*jobList, error) {
 	return l, nil
 }
 
-// bundleID names a bundle by its stream, its job's number and its sixteenth.
+// bundleID identifies a bundle by its stream, its job's transfer number and its sixteenth of the keyspace.
 type bundleID struct {
 	number uint64
 	shard  uint32
@@ -118,7 +118,8 @@ func decodeBundleID(key []byte) (bundleID, error) {
 	return bundleID{binary.BigEndian.Uint64(rest), shard, rest[8]}, nil
 }
 
-// bundle is transfers, sorted by tenant. Its row has, for each, the tenant and a raftlog.v1.Transfer, both with their lengths.
+// bundle holds transfers of one job, sorted by tenant. Each is stored as the tenant and a raftlog.v1.Transfer, both
+// length-prefixed.
 type bundle struct {
 	id        bundleID
 	transfers []bundled
@@ -161,7 +162,7 @@ func eachBundled(id bundleID, row []byte, fn func(tenant, encoded []byte)) error
 	return nil
 }
 
-// decodeBundle returns a bundle that refers to the row.
+// decodeBundle decodes a bundle. The result shares memory with the row.
 func decodeBundle(id bundleID, row []byte) (*bundle, error) {
 	b := &bundle{id: id, transfers: make([]bundled, 0, 8)}
 	err := eachBundled(id, row, func(tenant, encoded []byte) { b.transfers = append(b.transfers, bundled{string(tenant), encoded}) })
@@ -171,10 +172,11 @@ func decodeBundle(id bundleID, row []byte) (*bundle, error) {
 // bundles caches the job lists and bundles that one transaction has read.
 type bundles struct {
 	rows *kv.Bucket
-	// A stream that stores its transfers one by one has a nil list.
+	// lists has a nil entry for a stream that does not use bundles.
 	lists  map[uint32]*jobList
 	loaded map[bundleID]*bundle
-	// A reader drops loaded when bytes exceeds viewBytes. A writer cannot, because its changes are in there.
+	// writes is true for a writer, which must keep all loaded bundles because they hold its changes. A reader drops them when
+	// bytes exceeds viewBytes.
 	writes bool
 	bytes  int
 }
@@ -201,7 +203,7 @@ func (s *bundles) list(shard uint32) (list *jobList, err error) {
 	return list, nil
 }
 
-// load returns a bundle that its job list names.
+// load returns a bundle, which must be in its stream's job list.
 func (s *bundles) load(id bundleID) (*bundle, error) {
 	b := s.loaded[id]
 	if b != nil {
@@ -211,7 +213,7 @@ func (s *bundles) load(id bundleID) (*bundle, error) {
 	if s.writes {
 		row = s.rows.Get(id.key())
 	} else {
-		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // the relay uses blocks after the transaction
+		s.rows.Peek(id.key(), func(stored []byte) { row = bytes.Clone(stored) }) // the relay keeps using the blocks
 	}
 	b, err := decodeBundle(id, row)
 	if err != nil {
@@ -232,7 +234,8 @@ func (s *bundles) keep(b *bundle) {
 	s.loaded[b.id] = b
 }
 
-// find returns the bundle of a waiting transfer and its place there. The bundle is nil if the transfer does not wait.
+// find returns the bundle that holds a transfer, and the transfer's index in it. The bundle is nil if the transfer is not
+// waiting.
 func (s *bundles) find(list *jobList, at Position) (*bundle, int, error) {
 	if at.Number <= list.settled {
 		return nil, 0, nil
@@ -272,7 +275,7 @@ func (s *bundles) chain(list *jobList, shard uint32, tenant string, issued uint6
 	}
 }
 
-// checkLink keeps a damaged chain from becoming a loop.
+// checkLink checks that a transfer's predecessor has a lower number, so that a corrupt chain cannot cause an endless loop.
 func checkLink(at Position, transfer *raftlogv1.Transfer) error {
 	if transfer.GetPrevious() >= at.Number {
 		return fmt.Errorf("%w: transfer %d of stream %d to %q follows %d", errRow, at.Number, at.Stream, at.Tenant, transfer.GetPrevious())
@@ -316,14 +319,14 @@ func (s *bundles) positions(list *jobList, after Position, yield func(Position, 
 	}
 }
 
-// pairKey is the key of the row in which queries find how far a tenant's transfers of a stream are.
+// pairKey returns the key of the row that holds the transfer numbers of a stream and tenant. Queries scan these rows by tenant.
 func pairKey(shard uint32, tenant string) []byte {
 	key := binary.BigEndian.AppendUint64(ownerKey(tenant), clusterv1.StreamPoint(shard))
 	return binary.BigEndian.AppendUint32(key, shard)
 }
 
-// issued returns the last number that a bundling stream has issued to a tenant. legacy reports that the pair still
-// has the two rows of earlier data formats.
+// issued returns the last transfer number that a stream with bundles has issued to a tenant. legacy is true if the stream and
+// tenant still have the two rows of earlier data formats.
 func (s *bundles) issued(key []byte) (number uint64, legacy bool, err error) {
 	s.rows.Peek(key, func(row []byte) {
 		legacy = len(row) == 16
@@ -336,7 +339,7 @@ func (s *bundles) issued(key []byte) (number uint64, legacy bool, err error) {
 	return number, legacy, err
 }
 
-// chainOf is chain from the last transfer that was issued.
+// chainOf returns a tenant's waiting transfers in a stream, with the issued and finished numbers.
 func (s *bundles) chainOf(list *jobList, shard uint32, tenant string) ([]Entry, Progress, error) {
 	issued, _, err := s.issued(pairKey(shard, tenant))
 	if err != nil {
@@ -346,7 +349,7 @@ func (s *bundles) chainOf(list *jobList, shard uint32, tenant string) ([]Entry, 
 	return waiting, Progress{issued, finished}, err
 }
 
-// entries lists the transfers of chainOf.
+// entries lists a tenant's waiting transfers in a stream.
 func (s *bundles) entries(list *jobList, shard uint32, tenant string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		if len(list.jobs) == 0 {
@@ -365,7 +368,7 @@ func (s *bundles) entries(list *jobList, shard uint32, tenant string) iter.Seq2[
 	}
 }
 
-// shareTransfer is decodeTransfer for bytes that stay valid. The packed blocks are parts of them.
+// shareTransfer is like decodeTransfer, but the packed blocks share memory with encoded, which must stay valid.
 func shareTransfer(encoded []byte) (*raftlogv1.Transfer, error) {
 	transfer, err := raftlogv1.DecodeSharing(encoded)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/recent"
 )
 
-// Bundle has a stream store its next transfers in bundles, unless transfers of the earlier layout still wait. The change
-// is permanent, and needs data format 9.
+// Bundle switches a stream to bundles, unless it still has waiting transfers in the older layout. The switch is permanent, and
+// needs data format 9.
 func (w *Writer) Bundle(shard uint32) error {
 	list, err := w.bundles.list(shard)
 	if list != nil || err != nil {
@@ -20,7 +20,7 @@ func (w *Writer) Bundle(shard uint32) error {
 	if err != nil || stream.Transfers > 0 {
 		return err
 	}
-	// Rows of pairs that changed in this transaction would otherwise overwrite their new rows later.
+	// Flush the buffered rows of the older layout now. Otherwise they would later overwrite the rows of the new layout.
 	err = w.pairs.flush(w.putProgress)
 	if err != nil {
 		return err
@@ -62,23 +62,24 @@ func (w *Writer) issueBundled(list *jobList, at Position, transfer *raftlogv1.Tr
 	return w.putBundled(list, at, transfer)
 }
 
-// Issued caches the last numbers that streams have issued to their tenants, for one writer at a time. It must be dropped
-// if a transaction does not commit, or if a stream comes or goes.
+// Issued caches the last transfer numbers that streams have issued to their tenants. Only one writer may use it at a time.
+// Discard it if a transaction does not commit, or if a stream moves to or from the group.
 type Issued struct{ pairs *recent.Map[pair, uint64] }
 
-// issuedPairs is half the number of pairs that are cached at most. Each takes about 100 bytes.
+// issuedPairs sizes the Issued cache, which holds up to twice this many entries of about 100 bytes.
 const issuedPairs = 32 << 10
 
 // NewIssued returns an empty cache.
 func NewIssued() *Issued { return &Issued{recent.New[pair, uint64](issuedPairs)} }
 
-// Use has the writer use and fill a cache.
+// Use makes the writer read from and add to a cache.
 func (w *Writer) Use(cache *Issued) {
 	cache.pairs.Age()
 	w.issued = cache
 }
 
-// lastIssued returns the number of a pair's transfer before a new one. It deletes the pair's second row of earlier data formats.
+// lastIssued returns the number of the transfer that precedes next for the same stream and tenant. If they still have two rows of
+// an earlier data format, it deletes the second row.
 func (w *Writer) lastIssued(next Position, key []byte) (uint64, error) {
 	if w.issued == nil {
 		w.issued = NewIssued()
@@ -123,7 +124,7 @@ func (w *Writer) putBundled(list *jobList, at Position, transfer *raftlogv1.Tran
 	return nil
 }
 
-// checkBundled is Check for a stream that bundles.
+// checkBundled is Check for a stream that uses bundles.
 func (w *Writer) checkBundled(list *jobList, at Position) (news bool, err error) {
 	b, _, err := w.bundles.find(list, at)
 	if b != nil || err != nil {
@@ -140,7 +141,7 @@ func notIssued(at Position, p Progress) error {
 	return fmt.Errorf("%w: stream %d, tenant %q, %d after %d of %d", ErrNotIssued, at.Stream, at.Tenant, at.Number, p.Finished, p.Issued)
 }
 
-// finishBundled removes a transfer, and the tenant's earlier ones.
+// finishBundled removes a transfer from its bundle, and all earlier transfers to the same tenant.
 func (w *Writer) finishBundled(list *jobList, stream *Stream, at Position) error {
 	for {
 		b, place, err := w.bundles.find(list, at)

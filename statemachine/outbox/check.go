@@ -12,23 +12,23 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Block is a block that waits, by what names it in the outbox.
+// Block identifies a block in the outbox.
 type Block struct {
 	Stream     uint32
 	Tenant, ID string
 }
 
-// Check compares the outbox with itself and with the blocks that wait in the
-// index. It calls report for each fault, and returns an error only if the context
-// ends.
+// Check verifies that the outbox is consistent, and matches the outbox blocks in the index, which are given in waiting. It calls
+// report for each inconsistency, and returns an error only if the context ends.
 //
-// Faults are told apart by the invariant that they break: each transfer has its
-// row in the order, and each such row its transfer (order); the transfers of a
-// stream and tenant lead from the last finished one to the last issued one
-// without a gap (chain); a tenant's rows say the same in both places (tenants);
-// a stream sums up what waits (sums); each block of a transfer is in the transfer or in
-// the index, and each that waits there is in one transfer (blocks); a job list names
-// exactly the bundles of its stream (bundles).
+// Each report names the broken invariant:
+//
+//   - order: each transfer has an order row, and each order row has a transfer.
+//   - chain: the transfers of a stream and tenant lead from the finished number to the issued number without a gap.
+//   - tenants: both rows of a stream and tenant have the same value.
+//   - sums: a stream's totals match its waiting transfers.
+//   - blocks: each block of a transfer is packed or indexed, and each indexed outbox block is in exactly one transfer.
+//   - bundles: a job list names exactly the bundles of its stream.
 func Check(ctx context.Context, tx *kv.Tx, waiting map[Block]bool, report func(fault error)) error {
 	c := &checker{rows: tx.Bucket(rowsName), waiting: maps.Clone(waiting), report: report, sums: map[uint32]Stream{}, ends: map[chainID]link{}}
 	c.lists, c.listed = map[uint32]*jobList{}, map[bundleID]bool{}
@@ -59,17 +59,17 @@ type chainID struct {
 	tenant string
 }
 
-// link is what the entries of a chain that were seen lead from and to.
+// link holds the number that precedes a chain's first transfer, and the number of the last transfer seen so far.
 type link struct{ from, to uint64 }
 
 type checker struct {
 	rows    *kv.Bucket
 	waiting map[Block]bool
 	report  func(error)
-	// Of what was seen, until the stream's or the tenant's row is.
+	// sums and ends accumulate the transfers seen so far, until the row of their stream or tenant is checked.
 	sums map[uint32]Stream
 	ends map[chainID]link
-	// lists has the job lists of the streams that bundle, and listed their bundles that were not seen yet.
+	// lists holds the job lists of the streams that use bundles. listed holds the bundles in those lists that were not seen yet.
 	lists  map[uint32]*jobList
 	listed map[bundleID]bool
 }
@@ -180,7 +180,7 @@ func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raft
 	return nil
 }
 
-// packed compares what a packed transfer says of its blocks with them.
+// packed checks a packed transfer's ids, size and time range against its blocks.
 func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlogv1.Transfer) error {
 	blocks, err := Unpack(transfer)
 	if err != nil {
@@ -201,7 +201,7 @@ func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlo
 	return nil
 }
 
-// has tells of a row that may be empty whether it is there.
+// has reports whether a row exists, even if its value is empty.
 func (c *checker) has(key []byte) bool {
 	k, _ := c.rows.Cursor().Seek(key)
 	return string(k) == string(key)
@@ -272,7 +272,7 @@ func (c *checker) owner(k, stored []byte) error {
 		if c.lists[id.stream] == nil {
 			return errNoJobList(id.stream)
 		}
-		stored = nil // the pair has no second row
+		stored = nil // the bundled layout has no second row for a stream and tenant
 	}
 	if got := c.rows.Get(key); string(got) != string(stored) {
 		c.fault("tenants", "tenant %q: %x in one place, %x in the other", tenant, stored, got)
@@ -280,7 +280,7 @@ func (c *checker) owner(k, stored []byte) error {
 	return nil
 }
 
-// left reports what no row accounts for.
+// left reports the streams, chains, bundles and blocks for which no matching row was found.
 func (c *checker) left() {
 	for _, stream := range slices.Sorted(maps.Keys(c.sums)) {
 		c.fault("sums", "stream %d has no row, and %d transfers", stream, c.sums[stream].Transfers)

@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/ordered"
 )
 
-// Describe words a row for people.
+// Describe returns readable forms of a row's key and value.
 func Describe(key, stored []byte) (keyText, valueText string, err error) {
 	if len(key) == 0 {
 		return "", "", errRow

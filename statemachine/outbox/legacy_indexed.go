@@ -6,10 +6,10 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// In data formats 1 and 2 a transfer names blocks that wait in the index.
+// In data formats 1 and 2, a transfer holds only block ids, and the blocks are stored in the index.
 
-// Younger returns the blocks of a tenant's transfers that hold nothing from before a
-// deletion, whatever their ids say: those of jobs that knew of it.
+// Younger returns the blocks in a tenant's transfers whose jobs already knew of a deletion up to until. These blocks hold no
+// deleted data, even if their ids are older.
 func (w *Writer) Younger(shard uint32, tenant string, until uint64) (map[ulid.ULID]bool, error) {
 	p, err := w.progress(shard, tenant)
 	if err != nil {
@@ -34,8 +34,7 @@ func (w *Writer) Younger(shard uint32, tenant string, until uint64) (map[ulid.UL
 	return younger, nil
 }
 
-// Forget takes blocks that were in the index out of a tenant's transfers. The transfers
-// stay: the chain must not break.
+// Forget removes indexed blocks from a tenant's transfers. Empty transfers are kept, so that the chain has no gaps.
 func (w *Writer) Forget(shard uint32, tenant string, gone map[ulid.ULID]bool) error {
 	p, err := w.progress(shard, tenant)
 	if err != nil {
@@ -48,7 +47,7 @@ func (w *Writer) Forget(shard uint32, tenant string, gone map[ulid.ULID]bool) er
 			return err
 		}
 		if len(e.GetPacked()) > 0 {
-			continue // its blocks are not in the index: see ForgetPacked
+			continue // ForgetPacked handles packed transfers
 		}
 		var left []string
 		for _, text := range e.GetBlocks() {

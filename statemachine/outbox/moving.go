@@ -7,18 +7,18 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Name is the table's bucket.
+// Name returns the name of the table's bucket.
 func Name() []byte { return rowsName }
 
-// PointTags are the first bytes of keys that go on with the stream's point, in order. All others
-// follow from them, except those of BundledPair.
+// PointTags returns the sorted first bytes of the keys that continue with a stream's point. All other rows are derived from
+// these, except for the rows that BundledPair selects.
 func PointTags() []byte { return []byte{tagBundle, tagJobs, tagEntry, tagOrder, tagStream, tagTenant} }
 
 // PairTag is the first byte of the keys that start with a tenant.
 const PairTag = tagOwner
 
-// BundledPair reports whether a row under PairTag has the layout of data format 9, and returns the point of its stream.
-// Such a row follows from no other row, so it has to move by itself.
+// BundledPair reports whether a row under PairTag has the layout of data format 9, and returns the point of its stream. Such a
+// row cannot be derived from other rows, so a move must copy it.
 func BundledPair(key, value []byte) (point uint64, bundled bool) {
 	if len(value) != bundledPairBytes || len(key) < streamSize {
 		return 0, false
@@ -29,8 +29,8 @@ func BundledPair(key, value []byte) (point uint64, bundled bool) {
 // Bundled reports whether a key under one of the PointTags needs data format 9.
 func Bundled(key []byte) bool { return len(key) > 0 && (key[0] == tagBundle || key[0] == tagJobs) }
 
-// Install puts a row of another group's outbox in place, or takes it away if the value is nil.
-// What writers know of the stream is void then.
+// Install stores a row that was copied from another group's outbox, or deletes the row if value is nil. Writers and caches that
+// have read the stream are stale afterwards.
 func Install(tx *kv.Tx, key, value []byte) error {
 	rows, err := tx.CreateBucketIfNotExists(rowsName)
 	if err != nil {
@@ -51,7 +51,7 @@ func Install(tx *kv.Tx, key, value []byte) error {
 	}
 	second := pairKey(shard, string(tenant))
 	if value == nil && len(rows.Get(second)) == bundledPairBytes {
-		return write(key) // the pair was converted, and its new row has come already
+		return write(key) // keep the second row: it already has the layout of data format 9
 	}
 	return errors.Join(write(key), write(second))
 }

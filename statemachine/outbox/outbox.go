@@ -1,14 +1,13 @@
-// Package outbox is the table of transfers: blocks of tenants that jobs of a
-// stream made, and that wait to be taken over by the tenants' groups. A transfer holds
-// its blocks (see Pack), or names blocks that are in the index, with the stream
-// (index.OutboxKey). Queries see both from the moment the job completed.
+// Package outbox stores transfers. A transfer carries a tenant's blocks from the stream whose job made them to the tenant's
+// group. It holds the blocks themselves (see Pack), or the ids of blocks in the stream's index (see index.OutboxKey). Queries see
+// the blocks as soon as the job has completed.
 //
 //	"outbox"
 //	  'e' point (8) shard (4) tenant, ordered, x (8)   raftlog.v1.Transfer
-//	  'q' point (8) shard (4) x (8) tenant             nothing: the order in which they were made
-//	  's' point (8) shard (4)                          the stream: incarnation, last number given, sums
+//	  'q' point (8) shard (4) x (8) tenant             empty; sorts the transfers by creation
+//	  's' point (8) shard (4)                          the stream: incarnation, last number issued, totals
 //	  't' point (8) shard (4) tenant                   last number issued to the tenant, last one finished
-//	  'w' tenant, ordered, point (8) shard (4)         the same, for those who ask for a tenant
+//	  'w' tenant, ordered, point (8) shard (4)         a copy of 't', for queries by tenant
 //
 // From data format 9 on a stream has these rows in place of 'e', 'q' and 't' (see bundles.go):
 //
@@ -16,9 +15,10 @@
 //	'd' point (8) shard (4)                          the job list: the bundles that exist
 //	'w' tenant, ordered, point (8) shard (4)         last number issued to the tenant
 //
-// The transfers of a stream and tenant form a chain: each names the one before,
-// so that they can be accepted in order and once. What is finished was accepted,
-// and is gone from here; the rows of stream and tenant stay for ever.
+// The transfers of a stream and tenant form a chain. Each names its predecessor, so that they are accepted once and in order. A
+// transfer is finished, and deleted, when its acceptance is acknowledged. The rows of streams and tenants are never deleted.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package outbox
 
 import (
@@ -38,9 +38,9 @@ var (
 
 	errRow = errors.New("outbox: malformed row")
 
-	// ErrIncarnation refuses an acknowledgement of another life of the stream.
+	// ErrIncarnation means that an acknowledgement is for another incarnation of the stream.
 	ErrIncarnation = errors.New("the stream has another incarnation")
-	// ErrNotIssued refuses an acknowledgement of what was never made.
+	// ErrNotIssued means that an acknowledgement names a transfer that was never issued.
 	ErrNotIssued = errors.New("no such transfer was made")
 )
 
@@ -52,11 +52,11 @@ const (
 	tagOwner  = 'w'
 )
 
-// streamSize is the length of what names a stream in a key, with the tag.
+// streamSize is the length of a key's tag, point and shard.
 const streamSize = 1 + 8 + 4
 
 func streamKey(tag byte, shard uint32) []byte {
-	b := append(make([]byte, 0, 48), tag) // with room for what follows in most keys
+	b := append(make([]byte, 0, 48), tag) // with spare capacity for the rest of most keys
 	b = binary.BigEndian.AppendUint64(b, clusterv1.StreamPoint(shard))
 	return binary.BigEndian.AppendUint32(b, shard)
 }
@@ -85,7 +85,7 @@ func errNoJobList(shard uint32) error {
 	return fmt.Errorf("%w: stream %d has bundled transfers, but no job list", errRow, shard)
 }
 
-// shardOf reads the stream that a key names behind its tag; the rest follows.
+// shardOf decodes the stream at the start of a key, and returns the rest of the key.
 func shardOf(key []byte) (shard uint32, rest []byte, err error) {
 	if len(key) < streamSize {
 		return 0, nil, errRow
@@ -97,8 +97,7 @@ func shardOf(key []byte) (shard uint32, rest []byte, err error) {
 	return shard, key[streamSize:], nil
 }
 
-// Progress is how far the transfers of a stream to a tenant are: those up to
-// Finished were accepted, those up to Issued made.
+// Progress holds the last issued and the last finished transfer number of a stream and tenant.
 type Progress struct{ Issued, Finished uint64 }
 
 func (p Progress) encode() []byte {
@@ -115,13 +114,13 @@ func decodeProgress(stored []byte) (Progress, error) {
 	return Progress{}, errRow
 }
 
-// Stream is what is known of a stream's transfers to all tenants.
+// Stream summarises a stream's transfers to all tenants.
 type Stream struct {
-	// Grows if the stream is rewound to an older state, from 1 on.
+	// Incarnation starts at 1, and grows when the stream is restored from a backup.
 	Incarnation uint64
-	// The last number given.
+	// Last is the last transfer number that the stream has issued.
 	Last uint64
-	// What waits: transfers, their blocks, and the bytes of the blocks' metadata.
+	// Transfers and Blocks count the waiting transfers and their blocks. Bytes is the size of the blocks' metadata.
 	Transfers, Blocks, Bytes uint64
 }
 
@@ -144,7 +143,7 @@ func decodeStream(stored []byte) (Stream, error) {
 	return Stream{}, errRow
 }
 
-// forget takes a transfer out of the sums.
+// forget subtracts a transfer from the totals.
 func (s *Stream) forget(blocks, bytes uint64) {
 	s.Transfers--
 	s.Blocks -= blocks
@@ -167,9 +166,8 @@ func checkPacked(transfer *raftlogv1.Transfer) error {
 	return nil
 }
 
-// Writer changes the outbox in one transaction. A job makes transfers to many tenants of
-// a stream, and an acknowledgement ends many: what is known of streams and pairs is
-// written once, in Flush.
+// Writer changes the outbox in one transaction. Jobs and acknowledgements cover many tenants at once, so the rows of streams and
+// of stream-tenant pairs are buffered and written once, in Flush.
 type Writer struct {
 	rows    *kv.Bucket
 	streams table[uint32, Stream]
@@ -187,19 +185,19 @@ type pair struct {
 	tenant string
 }
 
-// table is what is known of some rows, in the order of first use.
+// table buffers decoded rows, in the order of their first use.
 type table[K, T comparable] struct {
 	known map[K]*known[K, T]
 	order []*known[K, T]
 }
 
-// known is what a row says, and what it will.
+// known holds a row's stored value and the value that Flush will write.
 type known[K, T comparable] struct {
 	key         K
 	stored, now T
 }
 
-// get returns what is known of a row, to be changed; it is read when it is first asked for.
+// get returns a row's buffered value, which the caller may change. It reads the row on first use.
 func (t *table[K, T]) get(key K, row []byte, rows *kv.Bucket, decode func([]byte) (T, error)) (*T, error) {
 	if k := t.known[key]; k != nil {
 		return &k.now, nil
@@ -216,7 +214,7 @@ func (t *table[K, T]) get(key K, row []byte, rows *kv.Bucket, decode func([]byte
 	return &k.now, nil
 }
 
-// flush calls write for what has changed.
+// flush calls write for each changed row.
 func (t *table[K, T]) flush(write func(key K, now T) error) error {
 	for _, k := range t.order {
 		if k.now != k.stored {
@@ -235,17 +233,17 @@ func NewWriter(tx *kv.Tx) (*Writer, error) {
 	return &Writer{rows: rows, bundles: bundles{rows: rows, writes: true}}, err
 }
 
-// stream returns what is known of a stream, to be changed.
+// stream returns a stream's buffered row, which the caller may change.
 func (w *Writer) stream(shard uint32) (*Stream, error) {
 	return w.streams.get(shard, streamKey(tagStream, shard), w.rows, decodeStream)
 }
 
-// progress returns what is known of a pair, to be changed.
+// progress returns the buffered row of a stream and tenant, which the caller may change.
 func (w *Writer) progress(shard uint32, tenant string) (*Progress, error) {
 	return w.pairs.get(pair{shard, tenant}, tenantKey(shard, tenant), w.rows, decodeProgress)
 }
 
-// Flush writes what became of streams and pairs.
+// Flush writes the buffered rows.
 func (w *Writer) Flush() error {
 	err := w.flushBundles()
 	if err != nil {
@@ -268,8 +266,7 @@ func (w *Writer) putProgress(p pair, progress Progress) error {
 	return w.rows.Put(pairKey(p.shard, p.tenant), encoded)
 }
 
-// Next returns the number of a stream's next transfers: one for all tenants of a
-// job.
+// Next allocates a stream's next transfer number. All transfers of one job share it.
 func (w *Writer) Next(shard uint32) (uint64, error) {
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -279,8 +276,7 @@ func (w *Writer) Next(shard uint32) (uint64, error) {
 	return stream.Last, nil
 }
 
-// Issue adds a transfer to a tenant, behind the last one, which becomes its
-// previous. The transfer must have blocks.
+// Issue appends a transfer to a tenant's chain, and sets its Previous field. The transfer must have blocks.
 func (w *Writer) Issue(shard uint32, tenant string, x uint64, transfer *raftlogv1.Transfer) error {
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -319,9 +315,8 @@ func (w *Writer) put(key []byte, transfer *raftlogv1.Transfer) error {
 	return w.rows.Put(key, encoded)
 }
 
-// Check tells what an acknowledgement of a tenant's transfers up to a number
-// finds: whether it changes anything, ErrIncarnation or ErrNotIssued if it must be
-// refused.
+// Check validates an acknowledgement of a tenant's transfers up to number x, and reports whether it would finish any transfer. It
+// returns ErrIncarnation or ErrNotIssued if the acknowledgement must be refused.
 func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64) (news bool, err error) {
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -350,8 +345,7 @@ func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64
 	return true, nil
 }
 
-// Finish forgets a tenant's transfers up to one that Check found, and returns
-// those of their blocks that are in the index.
+// Finish deletes a tenant's transfers up to number x, which must have passed Check. It returns the ids of their indexed blocks.
 func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string, err error) {
 	stream, err := w.stream(shard)
 	if err != nil {
@@ -368,7 +362,7 @@ func (w *Writer) Finish(shard uint32, tenant string, x uint64) (blocks []string,
 	if err != nil {
 		return nil, err
 	}
-	// From the last one back: there is seldom another, and a look for the first costs more.
+	// Follow the chain backwards. It rarely has more than one transfer, and seeking to its start costs more.
 	var inIndex [][]string
 	for at := x; at > p.Finished; {
 		key := entryKey(shard, tenant, at)

@@ -13,9 +13,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// A packed transfer holds its blocks: they wait for about a second, and an index shard
-// of their own would cost more than all else that a job does. The transfers of data formats
-// 1 and 2 name blocks in the index.
+// A packed transfer holds its blocks. They wait for only about a second, and an index shard for them would cost more than the
+// rest of the job's completion. Transfers of data formats 1 and 2 refer to blocks in the index instead.
 
 // Pack puts a block into a new transfer.
 func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
@@ -27,7 +26,7 @@ func Pack(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta) error {
 	return nil
 }
 
-// PackEncoded is Pack for a block whose encoding is at hand. The transfer keeps those bytes.
+// PackEncoded is like Pack for a block that is already encoded. The transfer keeps a reference to encoded.
 func PackEncoded(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta, encoded []byte) {
 	if len(transfer.Packed) == 0 {
 		transfer.MinTime, transfer.MaxTime = block.GetMinTime(), block.GetMaxTime()
@@ -37,8 +36,7 @@ func PackEncoded(transfer *raftlogv1.Transfer, block *metastorev1.BlockMeta, enc
 	transfer.Bytes += uint64(len(encoded))
 }
 
-// Unpack returns the blocks of a packed transfer; none of others. They are as valid as when
-// their job completed, or there is an error.
+// Unpack decodes and validates the blocks of a packed transfer. It returns no blocks for other transfers.
 func Unpack(transfer *raftlogv1.Transfer) ([]*metastorev1.BlockMeta, error) {
 	blocks := make([]*metastorev1.BlockMeta, len(transfer.GetPacked()))
 	for i, encoded := range transfer.GetPacked() {
@@ -68,7 +66,7 @@ func (v View) Packed(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	}
 }
 
-// Tenants lists whose packed blocks wait, in streams at the points; each once for a stream.
+// Tenants lists the tenants that have packed blocks waiting in the streams at the given points, once for each stream.
 func (v View) Tenants(in points.Set) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for s, err := range v.Streams() {
@@ -99,7 +97,7 @@ func (v View) Tenants(in points.Set) iter.Seq2[string, error] {
 	}
 }
 
-// packs tells whether a packed transfer waits: one whose blocks were deleted is empty.
+// packs reports whether a tenant has packed blocks waiting in a stream. A transfer can be empty after a deletion.
 func (v View) packs(shard uint32, tenant string) (bool, error) {
 	for _, err := range v.Packed(shard, tenant) {
 		return err == nil, err
@@ -107,9 +105,9 @@ func (v View) packs(shard uint32, tenant string) (bool, error) {
 	return false, nil
 }
 
-// ForgetPacked takes the blocks out of a tenant's packed transfers that were created up to a
-// moment, and returns them: not those of jobs that knew of a deletion up to then. It changes
-// as many transfers as the budget allows, and reports whether that was enough.
+// ForgetPacked removes the blocks that were created up to until from a tenant's packed transfers, and returns them. It skips
+// transfers whose jobs already knew of this deletion. Each changed transfer uses one unit of budget, and done is false if the
+// budget ran out.
 func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget *int) (gone []*metastorev1.BlockMeta, done bool, err error) {
 	list, err := w.bundles.list(shard)
 	if err != nil {
@@ -165,14 +163,14 @@ func (w *Writer) ForgetPacked(shard uint32, tenant string, until uint64, budget 
 	return gone, done, nil
 }
 
-// divide parts a packed transfer into what is younger than a moment, and the older blocks.
+// divide splits a packed transfer into a transfer with the blocks created after until, and a list of the older blocks.
 func divide(transfer *raftlogv1.Transfer, until uint64) (left *raftlogv1.Transfer, old []*metastorev1.BlockMeta, err error) {
 	isOld := func(text string) bool {
 		id, err := ulid.ParseStrict(text)
 		return err != nil || id.Time() <= until
 	}
 	if !slices.ContainsFunc(transfer.GetBlocks(), isOld) {
-		return transfer, nil, nil // as most, which need not be decoded
+		return transfer, nil, nil // the common case needs no decoding
 	}
 	blocks, err := Unpack(transfer)
 	if err != nil {
@@ -195,7 +193,7 @@ func divide(transfer *raftlogv1.Transfer, until uint64) (left *raftlogv1.Transfe
 	return left, old, nil
 }
 
-// Waiting returns the streams in a span in which something waits for a tenant.
+// Waiting returns the streams in a span that have waiting transfers to a tenant.
 func (w *Writer) Waiting(span *clusterv1.RangeRef, tenant string) (streams []uint32, err error) {
 	if err := w.Flush(); err != nil {
 		return nil, err

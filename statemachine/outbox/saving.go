@@ -7,13 +7,13 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// AllWatermarks lists those of all streams and tenants, in no particular order.
+// AllWatermarks lists the watermarks of all streams and tenants, in no particular order.
 func (v View) AllWatermarks() iter.Seq2[Watermark, error] {
 	return v.WatermarksOfStreams(points.Of([]*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}}))
 }
 
-// WatermarksOfStreams is AllWatermarks for the streams at some points. It reads nothing of other streams, whose rows may
-// be incomplete during a move.
+// WatermarksOfStreams is AllWatermarks for the streams at the given points. It skips other streams, whose rows may be incomplete
+// during a move.
 func (v View) WatermarksOfStreams(in points.Set) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
 		incarnations := map[uint32]uint64{}
@@ -40,7 +40,7 @@ func (v View) WatermarksOfStreams(in points.Set) iter.Seq2[Watermark, error] {
 			shard, tenant, err := decodePairKey(k)
 			mark := Watermark{Stream: shard, Tenant: tenant, Incarnation: incarnations[shard]}
 			if err == nil && mark.Incarnation == 0 {
-				continue // the stream is at another point
+				continue // the stream is not at one of the given points
 			}
 			if err == nil {
 				mark.Progress, err = v.progressOf(shard, tenant, stored)
@@ -52,8 +52,8 @@ func (v View) WatermarksOfStreams(in points.Set) iter.Seq2[Watermark, error] {
 	}
 }
 
-// Reincarnate gives a restored stream its incarnation. The tenant gets its rows although nothing was issued to it:
-// without them queries would take what its group has accepted for ahead of the stream.
+// Reincarnate sets the incarnation of a restored stream. It also creates the tenant's rows, although no transfer was issued yet.
+// Without those rows, queries would conclude that the tenant's group has accepted more than the stream has issued.
 func (w *Writer) Reincarnate(shard uint32, tenant string, incarnation uint64) error {
 	stream, err := w.stream(shard)
 	if err != nil {

@@ -2,10 +2,10 @@ package outbox
 
 import "sync/atomic"
 
-// Settled remembers, for the readers of one replica, up to which number the transfers of each stream are finished.
-// Without it a query would read the job list of every stream that ever had data of its tenant. A finished transfer stays
-// finished, so an entry is true for the state that it was read from, and for all later states. The zero value is empty,
-// and safe for concurrent use.
+// Settled caches, for the readers of one replica, the number up to which each stream's transfers are finished. Without it, a
+// query would read the job list of every stream that ever had data of its tenant. A finished transfer stays finished, so an entry
+// is valid for the state that it was read from and for all later states. The zero value is an empty cache. It is safe for
+// concurrent use.
 type Settled struct {
 	slots [1024]atomic.Pointer[settledStream]
 }
@@ -22,7 +22,7 @@ func (v View) WithSettled(cache *Settled, applied uint64) View {
 	return v
 }
 
-// finished returns the last finished transfer of a tenant in a stream that bundles.
+// finished returns the number of a tenant's last finished transfer in a stream that uses bundles.
 func (v View) finished(shard uint32, tenant string, issued uint64) (uint64, error) {
 	var slot *atomic.Pointer[settledStream]
 	var known *settledStream

@@ -13,32 +13,31 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// MaxTransfers and MaxBytes (of blocks' metadata) are when an outbox is full: its
-// stream's segments are not compacted until there is room. Completions are never
-// refused, so it may hold more.
+// An outbox is full at MaxTransfers transfers or MaxBytes of block metadata. The stream's segments are then not compacted until
+// there is room. Running jobs can still complete, so an outbox may exceed these limits.
 const (
 	MaxTransfers = 10_000
 	MaxBytes     = 64 << 20
 )
 
-// Full tells whether the stream has no room for more.
+// Full reports whether the stream's outbox is full.
 func (s Stream) Full() bool { return s.Transfers >= MaxTransfers || s.Bytes >= MaxBytes }
 
-// Position is that of a transfer in the order of a group: stream by stream, as
-// they were made. The zero position is before all; number 0 is before all of its stream.
+// Position identifies a transfer. Positions are ordered by stream, then by creation. The zero value sorts first, and number 0
+// sorts before all transfers of its stream.
 type Position struct {
 	Stream uint32
 	Number uint64
 	Tenant string
 }
 
-// Entry is a transfer that waits.
+// Entry is a waiting transfer and its position.
 type Entry struct {
 	Position
 	*raftlogv1.Transfer
 }
 
-// Watermark is how far the transfers of a stream to a tenant are.
+// Watermark holds the issued and finished transfer numbers of a stream and tenant.
 type Watermark struct {
 	Stream      uint32
 	Tenant      string
@@ -50,7 +49,7 @@ type Watermark struct {
 type View struct {
 	rows    *kv.Bucket
 	bundles *bundles
-	// See WithSettled.
+	// settled and applied are set by WithSettled.
 	settled *Settled
 	applied uint64
 }
@@ -60,7 +59,7 @@ func NewView(tx *kv.Tx) View { return viewOf(tx.Bucket(rowsName)) }
 
 func viewOf(rows *kv.Bucket) View { return View{rows: rows, bundles: &bundles{rows: rows}} }
 
-// Stream returns what is known of a stream.
+// Stream returns the summary of a stream's transfers.
 func (v View) Stream(shard uint32) (Stream, error) {
 	if v.rows == nil {
 		return decodeStream(nil)
@@ -68,13 +67,13 @@ func (v View) Stream(shard uint32) (Stream, error) {
 	return decodeStream(v.rows.Get(streamKey(tagStream, shard)))
 }
 
-// Listed is a stream, and of which shard.
+// Listed is a stream's summary together with its shard number.
 type Listed struct {
 	Shard uint32
 	Stream
 }
 
-// Streams lists the streams that ever made transfers, by their points.
+// Streams lists the streams that ever created a transfer, in point order.
 func (v View) Streams() iter.Seq2[Listed, error] {
 	return func(yield func(Listed, error) bool) {
 		if v.rows == nil {
@@ -82,8 +81,7 @@ func (v View) Streams() iter.Seq2[Listed, error] {
 		}
 		cursor := v.rows.PrefixCursor([]byte{tagStream})
 		defer cursor.Release()
-		// These rows change with each transfer: to go on from one is to step over all that it
-		// was lately, so each is sought.
+		// These rows change with every transfer, and Next would step over all recent versions of a row. A seek is faster.
 		for k, stored := cursor.First(); k != nil; k, stored = cursor.Seek(append(k[:len(k):len(k)], 0)) {
 			shard, rest, err := shardOf(k)
 			if err == nil && len(rest) > 0 {
@@ -100,13 +98,13 @@ func (v View) Streams() iter.Seq2[Listed, error] {
 	}
 }
 
-// scan goes through the rows whose keys begin with a prefix.
+// scan iterates over the rows whose keys start with a prefix.
 func (v View) scan(prefix []byte) iter.Seq2[[]byte, []byte] {
 	return walk(v.rows, nil, func() *kv.Cursor { return v.rows.PrefixCursor(prefix) })
 }
 
-// walk goes through rows, from the one of a key on, or from the first. Keys and values are
-// valid until the next.
+// walk iterates over rows, starting at the key from, or at the first row if from is nil. A key and its value are valid only until
+// the next iteration.
 func walk(rows *kv.Bucket, from []byte, open func() *kv.Cursor) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, stored []byte) bool) {
 		if rows == nil {
@@ -123,7 +121,7 @@ func walk(rows *kv.Bucket, from []byte, open func() *kv.Cursor) iter.Seq2[[]byte
 	}
 }
 
-// After lists the positions of the transfers behind a position, in order.
+// After lists the positions of the transfers that follow a position, in order.
 func (v View) After(after Position) iter.Seq2[Position, error] {
 	return func(yield func(Position, error) bool) {
 		start := streamKey(tagOrder, after.Stream)
@@ -151,7 +149,7 @@ func (v View) After(after Position) iter.Seq2[Position, error] {
 	}
 }
 
-// Of is After within the stream of the position.
+// Of is like After, but stays within the position's stream.
 func (v View) Of(after Position) iter.Seq2[Position, error] {
 	list, err := v.bundles.list(after.Stream)
 	if err != nil {
@@ -167,7 +165,7 @@ func (v View) Of(after Position) iter.Seq2[Position, error] {
 	return order(walk(v.rows, from, func() *kv.Cursor { return v.rows.HeadCursor(streamKey(tagOrder, after.Stream)) }))
 }
 
-// next returns the key behind a position's row, nil for the zero position.
+// next returns the smallest key after a position's row, or nil for the zero position.
 func (p Position) next() []byte {
 	if p == (Position{}) {
 		return nil
@@ -194,7 +192,7 @@ func decodeOrder(key []byte) (Position, error) {
 	return Position{shard, binary.BigEndian.Uint64(rest), string(rest[8:])}, nil
 }
 
-// Get returns the transfer at a position; an error if there is none.
+// Get returns the transfer at a position, or an error if there is none.
 func (v View) Get(at Position) (*raftlogv1.Transfer, error) {
 	transfer, err := v.Find(at)
 	if transfer == nil && err == nil {
@@ -223,7 +221,7 @@ func (v View) Find(at Position) (*raftlogv1.Transfer, error) {
 	return shareTransfer(b.transfers[place].encoded)
 }
 
-// Chain lists what waits for a tenant in a stream, in order.
+// Chain lists a tenant's waiting transfers in a stream, in order.
 func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	if v.rows == nil {
 		return func(func(Entry, error) bool) {}
@@ -242,9 +240,9 @@ func (v View) Chain(shard uint32, tenant string) iter.Seq2[Entry, error] {
 	return chain(v.rows, shard, tenant, p)
 }
 
-// chain begins behind what is finished: rows that were deleted lately cost as much to
-// step over as others. If nothing was issued since, nothing waits. Mostly one transfer does,
-// which is found in memory without a look into the store's tables.
+// chain lists a tenant's waiting transfers in the layout without bundles. It starts after the last finished transfer, because
+// recently deleted rows are as slow to skip as live ones. Most chains have one transfer, which is read by its key from the
+// memtable, without a search of the store's files.
 func chain(rows *kv.Bucket, shard uint32, tenant string, p Progress) iter.Seq2[Entry, error] {
 	prefix := chainKey(shard, tenant)
 	return func(yield func(Entry, error) bool) {
@@ -269,8 +267,8 @@ func chain(rows *kv.Bucket, shard uint32, tenant string, p Progress) iter.Seq2[E
 	}
 }
 
-// onlyTransfer returns the last transfer of a chain if all before it are finished. What is wrong
-// with its row is left for a walk to find.
+// onlyTransfer returns the last transfer of a chain if all earlier ones are finished. It ignores a corrupt row, because the
+// caller's fallback scan reports it.
 func onlyTransfer(rows *kv.Bucket, key []byte, finished uint64) (last *raftlogv1.Transfer, alone bool) {
 	rows.Peek(key, func(stored []byte) {
 		var err error
@@ -280,13 +278,12 @@ func onlyTransfer(rows *kv.Bucket, key []byte, finished uint64) (last *raftlogv1
 	return last, alone
 }
 
-// Watermarks lists the streams in spans that ever made a transfer to a tenant,
-// by their points.
+// Watermarks lists a tenant's watermarks in the streams in spans that ever created a transfer to it, in point order.
 func (v View) Watermarks(spans []*clusterv1.RangeRef, tenant string) iter.Seq2[Watermark, error] {
 	return v.WatermarksAt(points.Of(spans), tenant)
 }
 
-// WatermarksAt is Watermarks for who asks about many tenants.
+// WatermarksAt is like Watermarks, but takes a point set, which a caller can reuse for many tenants.
 func (v View) WatermarksAt(in points.Set, tenant string) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
 		for mark, err := range v.ProgressAt(in, tenant) {
@@ -302,7 +299,7 @@ func (v View) WatermarksAt(in points.Set, tenant string) iter.Seq2[Watermark, er
 	}
 }
 
-// ProgressAt is WatermarksAt without the incarnations, each of which takes a read of another row.
+// ProgressAt is like WatermarksAt, but leaves Incarnation unset, which saves reading one row for each stream.
 func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, error] {
 	return func(yield func(Watermark, error) bool) {
 		prefix := ownerKey(tenant)
@@ -325,7 +322,7 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 	}
 }
 
-// progressOf decodes the row of a pair, in either layout.
+// progressOf decodes the row of a stream and tenant, with or without bundles.
 func (v View) progressOf(shard uint32, tenant string, row []byte) (p Progress, err error) {
 	if len(row) != bundledPairBytes {
 		return decodeProgress(row)

@@ -8,7 +8,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Waits tells whether a block waits, in the queue or in a batch that a job gave back.
+// Waits reports whether a block is waiting for a job, either in the queue or in a batch that a failed job returned.
 func (w *Writer) Waits(key Key, id ulid.ULID) (bool, error) {
 	if w.Has(key, id) {
 		return true, nil
@@ -24,9 +24,8 @@ func (w *Writer) Waits(key Key, id ulid.ULID) (bool, error) {
 	return false, nil
 }
 
-// Return adds a batch of blocks, ascending, that a failed job gave back. One that
-// begins with the same block, as can be if the block came a second time, becomes
-// a part of it.
+// Return stores a batch of sorted blocks that a failed job has returned. If a stored batch starts with the same block, the two
+// are merged. That can happen if the block was added a second time.
 func (w *Writer) Return(key Key, ids []ulid.ULID, batch *raftlogv1.BlockBatch) error {
 	other, err := w.Batch(key, ids[0])
 	if err != nil {
@@ -54,7 +53,7 @@ func (w *Writer) Return(key Key, ids []ulid.ULID, batch *raftlogv1.BlockBatch) e
 	return w.returned().Put(key.returnedKey(batch.GetNotBefore(), ids[0]), nil)
 }
 
-// Batch returns the batch that begins with a block, nil if there is none.
+// Batch returns the batch that starts with the given block, or nil if there is none.
 func (w *Writer) Batch(key Key, first ulid.ULID) (*raftlogv1.BlockBatch, error) {
 	stored := w.blocks().Get(row(key.prefix(), tagReturned, first[:]))
 	if stored == nil {
@@ -64,7 +63,7 @@ func (w *Writer) Batch(key Key, first ulid.ULID) (*raftlogv1.BlockBatch, error) 
 	return batch, batch.UnmarshalVT(stored)
 }
 
-// TakeBatch removes the batch that begins with a block.
+// TakeBatch removes the batch that starts with the given block.
 func (w *Writer) TakeBatch(key Key, first ulid.ULID) error {
 	batch, err := w.Batch(key, first)
 	if batch == nil || err != nil {

@@ -2,15 +2,16 @@ package queue
 
 import "github.com/oklog/ulid/v2"
 
-// front is the first blocks of a key, as far as a transaction has read them. Jobs take the oldest
-// blocks: one walk tells that they wait, since when, and which is the oldest without them.
+// front caches the oldest blocks of a key that the transaction has read. Jobs take the oldest blocks, so one scan finds out
+// whether they are queued, when they arrived, and which block is the oldest after them.
 type front struct {
-	// In order, also those that were taken, and when those came that were not.
+	// places lists the blocks in queue order, including taken ones. came has the arrival times of the blocks that are still
+	// queued.
 	places []Place
 	came   map[ulid.ULID]int64
 }
 
-// HasAll tells whether blocks wait, which are mostly the oldest that were not asked for yet.
+// HasAll reports whether all the blocks are queued. It is fastest for the oldest blocks that earlier calls have not asked about.
 func (w *Writer) HasAll(key Key, ids []ulid.ULID) (bool, error) {
 	k, err := w.of(key)
 	if err != nil || len(ids) == 0 || k.now.blocks == 0 {
@@ -27,7 +28,7 @@ func (w *Writer) HasAll(key Key, ids []ulid.ULID) (bool, error) {
 	return true, nil
 }
 
-// readAhead adds up to so many blocks to the front of a key.
+// readAhead reads up to the given number of further blocks into a key's cached front.
 func (w *Writer) readAhead(k *known, blocks int) error {
 	f := w.fronts[k.key]
 	if f == nil {
@@ -38,7 +39,7 @@ func (w *Writer) readAhead(k *known, blocks int) error {
 		w.fronts[k.key] = f
 	}
 	prefix := row(k.prefix, tagBlock, nil)
-	// What was taken before lies in front of the oldest, and costs a step each.
+	// Start at the oldest queued block, so that the cursor does not step over the deleted rows before it.
 	from := appendTime(prefix[:len(prefix):len(prefix)], k.now.oldest)
 	if n := len(f.places); n > 0 {
 		from = append(f.places[n-1].append(from[:len(prefix)]), 0)
@@ -58,7 +59,7 @@ func (w *Writer) readAhead(k *known, blocks int) error {
 	return nil
 }
 
-// cameAt returns when a block came, if it waits.
+// cameAt returns a block's arrival time, and whether the block is queued.
 func (w *Writer) cameAt(k *known, id ulid.ULID) (at int64, waits bool, err error) {
 	if f := w.fronts[k.key]; f != nil {
 		if at, waits := f.came[id]; waits {
@@ -75,7 +76,7 @@ func (w *Writer) cameAt(k *known, id ulid.ULID) (at int64, waits bool, err error
 	}
 }
 
-// oldestLeft returns when the oldest block of a key came, of which some were taken and some are left.
+// oldestLeft returns the arrival time of a key's oldest remaining block, after some were taken. At least one must remain.
 func (w *Writer) oldestLeft(k *known) (int64, error) {
 	if at, found := w.fronts[k.key].oldest(); found {
 		return at, nil
@@ -86,10 +87,10 @@ func (w *Writer) oldestLeft(k *known) (int64, error) {
 	if at, found := w.fronts[k.key].oldest(); found {
 		return at, nil
 	}
-	return 0, errRow // the numbers say that there are blocks left
+	return 0, errRow // the key's block count says that a block must be left
 }
 
-// oldest returns when the first block came that was not taken.
+// oldest returns the arrival time of the first cached block that is still queued.
 func (f *front) oldest() (at int64, found bool) {
 	for f != nil && len(f.came) > 0 {
 		if at, waits := f.came[f.places[0].ID]; waits {

@@ -1,24 +1,26 @@
 // Package queue is the table of blocks that wait for compaction.
 //
-// Blocks wait by key: tenant (empty for segments), data shard and level, in the
-// order they came. What a failed job gave back waits as a batch, to be tried
-// together again. Layout, inside a group's namespace, with K for
+// There is one queue for each key: a tenant (empty for segments), a data shard and a level. Blocks are queued in order of
+// arrival. The blocks that a failed job returns are kept as a batch, so that they are retried together. In the layout below, K
+// stands for
 //
 //	keyspace (1) | point (8) | level (1) | shard (4) | length, tenant
 //
 //	"queue"
 //	  K 'b' time (8) ULID (16)         a block, in order of arrival
-//	  K 'i' ULID (16)                  the time it came
-//	  K 'n'                            when the oldest came (8), number of blocks (4)
+//	  K 'i' ULID (16)                  the block's arrival time
+//	  K 'n'                            oldest arrival time (8), number of blocks (4)
 //	  K 'r' ULID (16)                  a batch, by its first block
-//	"queue-oldest", "queue-full"       keys by their oldest block; full ones again
+//	"queue-oldest", "queue-full"       all keys, and the full keys, by their oldest block
 //	  level (1) | time (8) | shard (4) | tenant
 //	"queue-returned"                   batches by the time they are due
 //	  level (1) | time (8) | ULID (16) | shard (4) | tenant
-//	"queue-totals"                     blocks that wait at a level, and those in batches
+//	"queue-totals"                     number of queued and of returned blocks at each level
 //	  level (1) → blocks (8), in batches (8)
 //
-// A range's rows are contiguous in "queue"; the others follow from them.
+// A range's rows are contiguous in "queue". The other tables are derived from it.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package queue
 
 import (
@@ -31,21 +33,20 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Levels is the number of levels whose blocks are compacted: those of level
-// Levels are final.
+// Levels is the number of levels that are compacted. Blocks of level Levels are final.
 const Levels = 3
 
-// Full is the number of waiting blocks from which a key counts as full, by
-// level. All replicas keep the full keys in an order of their own, so the
-// numbers never change.
+// Full is, for each level, the number of queued blocks at which a key is listed in "queue-full". The numbers decide which rows
+// replicas write, so they must never change. If jobs are configured to be larger, the planner skips listed keys with too few
+// blocks.
 var Full = [Levels]int{20, 10, 10}
 
-// Key names what is compacted together.
+// Key identifies a queue. Only blocks with the same key are compacted together.
 type Key struct {
-	// Empty for segments.
+	// Tenant is empty for segments.
 	Tenant string
 	Shard  uint32
-	// At most Levels-1.
+	// Level is at most Levels-1.
 	Level uint32
 }
 
@@ -76,9 +77,9 @@ func (k Key) prefix() []byte {
 	return append(b, k.Tenant...)
 }
 
-// Place is a block's place in its key's queue.
+// Place is a block's position in its queue.
 type Place struct {
-	// Log time at which it came, Unix nanoseconds.
+	// At is the log time at which the block arrived, in Unix nanoseconds.
 	At int64
 	ID ulid.ULID
 }
@@ -96,14 +97,14 @@ func decodePlace(b []byte) (Place, error) {
 	return Place{decodeTime(b), ulid.ULID(b[8:])}, nil
 }
 
-// Times sort by value, also negative ones.
+// appendTime flips the sign bit, so that negative times sort correctly.
 func appendTime(to []byte, at int64) []byte {
 	return binary.BigEndian.AppendUint64(to, uint64(at)^(1<<63))
 }
 
 func decodeTime(b []byte) int64 { return int64(binary.BigEndian.Uint64(b) ^ (1 << 63)) }
 
-// orderKey is the row of a key by the time of its oldest block.
+// orderKey returns the key's row in "queue-oldest" and "queue-full", which are sorted by the arrival of the oldest block.
 func (k Key) orderKey(oldest int64) []byte {
 	b := appendTime([]byte{byte(k.Level)}, oldest)
 	b = binary.BigEndian.AppendUint32(b, k.Shard)
@@ -120,7 +121,7 @@ func decodeOrderKey(row []byte) (Key, int64, error) {
 	return key, decodeTime(row[1:]), nil
 }
 
-// numbers is what is known of a key's queue.
+// numbers summarises a queue: the arrival time of its oldest block, and its length.
 type numbers struct {
 	oldest int64
 	blocks uint32
@@ -137,9 +138,9 @@ func decodeNumbers(b []byte) (numbers, error) {
 	return numbers{decodeTime(b), binary.BigEndian.Uint32(b[8:])}, nil
 }
 
-// Totals is how much of a level waits, of all keys.
+// Totals counts the waiting blocks of one level, over all keys.
 type Totals struct {
-	// Blocks in the queue, and in batches that failed jobs gave back.
+	// Blocks counts the queued blocks. Returned counts the blocks in batches that failed jobs have returned.
 	Blocks, Returned uint64
 }
 

@@ -9,11 +9,10 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Name is the table that a range's rows are contiguous in, behind keyspace and point. All others
-// follow from it.
+// Name returns the name of the main bucket, whose keys start with keyspace and point. The other buckets are derived from it.
 func Name() []byte { return blocksName }
 
-// Install puts a row of another group's queue in place, or takes it away if the value is nil.
+// Install stores a row that was copied from another group's queue, or deletes the row if value is nil.
 func (w *Writer) Install(row, value []byte) error {
 	key, tag, rest, err := cutRow(row)
 	if err != nil {
@@ -52,7 +51,7 @@ func (w *Writer) Install(row, value []byte) error {
 	return w.blocks().Put(row, value)
 }
 
-// cutRow takes a row of the table apart.
+// cutRow splits a row's key into its parts.
 func cutRow(row []byte) (key Key, tag byte, rest []byte, err error) {
 	const fixed = 1 + 8 + 1 + 4
 	if len(row) < fixed {

@@ -13,15 +13,15 @@ import (
 type Writer struct {
 	tx      *kv.Tx
 	known   *Known
-	changed []*known // since the last Flush
-	// Levels whose totals changed.
+	changed []*known // queues that changed since the last Flush
+	// recounted is true for the levels whose totals have changed.
 	recounted [Levels]bool
 	tables    [5]*kv.Bucket // opened when needed
-	key       []byte        // the row in use: the store copies it
+	key       []byte        // reusable buffer; the store copies keys
 	fronts    map[Key]*front
 }
 
-// The tables, in the order they are made.
+// These constants index the tables, in the order of their creation.
 const (
 	blocksTable = iota
 	oldestTable
@@ -32,8 +32,8 @@ const (
 
 var tableNames = [5][]byte{blocksName, oldestName, fullName, returnedName, totalsName}
 
-// NewWriter returns a writer for a writable transaction. Call Flush before that
-// commits; if it does not, known must not be used again. nil stands for no knowledge.
+// NewWriter returns a writer for a writable transaction. Call Flush before the transaction commits. If it does not commit,
+// discard the cache known. known may be nil.
 func NewWriter(tx *kv.Tx, known *Known) (*Writer, error) {
 	if known == nil {
 		known = NewKnown()
@@ -66,14 +66,13 @@ func (w *Writer) full() *kv.Bucket     { return w.table(fullTable) }
 func (w *Writer) returned() *kv.Bucket { return w.table(returnedTable) }
 func (w *Writer) totals() *kv.Bucket   { return w.table(totalsTable) }
 
-// Push adds a block that came at a log time. A block that waits already stays
-// where it is.
+// Push queues a block that arrived at the log time at. A block that is already queued keeps its position.
 func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 	k, err := w.of(key)
 	if err != nil || w.waits(k, id) {
 		return err
 	}
-	delete(w.fronts, key) // it may come into the front
+	delete(w.fronts, key) // the new block may sort into the cached front
 	var room [placeSize]byte
 	if err := w.blocks().Put(w.row(k, tagID, id[:]), appendTime(room[:0], at)); err != nil {
 		return err
@@ -94,7 +93,7 @@ func (w *Writer) Push(key Key, id ulid.ULID, at int64) error {
 	return w.change(k, 1, oldest)
 }
 
-// Has tells whether a block waits.
+// Has reports whether a block is queued.
 func (w *Writer) Has(key Key, id ulid.ULID) bool {
 	return w.blocks().Get(row(key.prefix(), tagID, id[:])) != nil
 }
@@ -120,7 +119,7 @@ func lenOf(blocks *kv.Bucket, key Key) (int, error) {
 	return int(n.blocks), err
 }
 
-// Take removes blocks; those that do not wait are passed over.
+// Take removes blocks from the queue. It skips blocks that are not queued.
 func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	k, err := w.of(key)
 	if err != nil {
@@ -159,7 +158,7 @@ func (w *Writer) Take(key Key, ids []ulid.ULID) error {
 	return w.change(k, -taken, oldest)
 }
 
-// move keeps the row of a key in an order for keys with at least so many blocks.
+// move updates a key's row in an order table that lists only the keys with least or more blocks.
 func move(order func() *kv.Bucket, key Key, before, after numbers, least uint32) error {
 	was, is := before.blocks >= least, after.blocks >= least
 	if was == is && (!is || before.oldest == after.oldest) {
@@ -176,8 +175,7 @@ func move(order func() *kv.Bucket, key Key, before, after numbers, least uint32)
 	return nil
 }
 
-// Forget removes the blocks of a tenant and data shard that gone names, from
-// queues and batches of all levels.
+// Forget removes the blocks for which gone returns true from all queues and batches of a tenant and data shard.
 func (w *Writer) Forget(tenant string, shard uint32, gone func(ulid.ULID) bool) error {
 	for level := range uint32(Levels) {
 		key := Key{tenant, shard, level}
@@ -207,7 +205,7 @@ func (w *Writer) forgetQueued(key Key, gone func(ulid.ULID) bool) error {
 	return w.Take(key, ids)
 }
 
-// row returns a row of a key, valid until the next one.
+// row builds a row key in the writer's buffer. The result is valid until the next call.
 func (w *Writer) row(k *known, tag byte, rest []byte) []byte {
 	w.key = append(append(append(w.key[:0], k.prefix...), tag), rest...)
 	return w.key
@@ -237,8 +235,7 @@ func (w *Writer) count(level uint32, blocks, returned int) error {
 	return nil
 }
 
-// Flush writes numbers, orders and totals. It must be called once, before the
-// transaction commits.
+// Flush writes the queue summaries, order rows and totals. It must be called once, before the transaction commits.
 func (w *Writer) Flush() error {
 	for _, k := range w.changed {
 		k.changed = false
@@ -257,38 +254,37 @@ func (w *Writer) Flush() error {
 	return nil
 }
 
-// Known is what writers have read, kept so that the next one need not read it again. It
-// is of one table, for one writer at a time, and to be thrown away if a transaction
-// does not commit, or if somebody else has changed the table.
+// Known caches rows from one writer to the next. It belongs to one table, and only one writer may use it at a time. Discard it if
+// a transaction does not commit, or if the table was changed without it.
 type Known struct {
-	// The tables are there.
+	// made is true once the tables are known to exist.
 	made    bool
 	keys    *recent.Map[Key, known]
 	sums    [Levels]Totals
 	counted [Levels]bool
 }
 
-// Bounds of what is known: keys, and the ids of a tenant's key. Tenants' keys are many, and their
-// blocks come nearly in order.
+// knownKeys limits the cached keys, of about 500 bytes each, and knownTenantIDs the cached ids of a tenant's key. Tenants have
+// many keys, and their blocks arrive nearly in order, so a few ids are enough.
 const knownKeys, knownTenantIDs = 8192, 8
 
-// NewKnown returns one of which nothing is known.
+// NewKnown returns an empty cache.
 func NewKnown() *Known { return &Known{keys: recent.New[Key, known](knownKeys)} }
 
-// known is what is known of a key.
+// known is the cached state of one queue.
 type known struct {
 	key    Key
 	prefix []byte
-	// As they are in the table, and as Flush will write them.
+	// stored is the summary in the table, and now is the summary that Flush will write.
 	stored, now numbers
 	changed     bool
-	// Blocks that wait, once they are loaded: it is worth a look at what there is only
-	// for who asked before.
+	// blocks caches the greatest queued ids once loaded is true. Loading costs a seek, so it is done only on a key's second
+	// lookup.
 	blocks        recent.IDs
 	asked, loaded bool
 }
 
-// of returns what is known of a key, at least its numbers.
+// of returns the cached state of a key. It loads the key's summary if needed.
 func (w *Writer) of(key Key) (*known, error) {
 	if k := w.known.keys.Get(key); k != nil {
 		return k, nil
@@ -305,7 +301,7 @@ func (w *Writer) of(key Key) (*known, error) {
 	return k, nil
 }
 
-// waits tells whether a block waits.
+// waits reports whether a block is queued.
 func (w *Writer) waits(k *known, id ulid.ULID) bool {
 	if k.now.blocks == 0 {
 		k.blocks, k.loaded = recent.IDs{}, true
@@ -316,7 +312,7 @@ func (w *Writer) waits(k *known, id ulid.ULID) bool {
 	return !(k.loaded && k.blocks.Absent(id)) && w.blocks().Get(w.row(k, tagID, id[:])) != nil
 }
 
-// newest returns the highest block of a key, zero if none waits.
+// newest returns the greatest queued id of a key, or zero if the queue is empty.
 func (w *Writer) newest(k *known) ulid.ULID {
 	first := row(k.prefix, tagID, nil)
 	cursor := w.blocks().Cursor()
@@ -333,8 +329,7 @@ func (w *Writer) newest(k *known) ulid.ULID {
 	return ulid.ULID(found[len(first):])
 }
 
-// change adds to the number of a key's blocks. Many may come in one transaction, so
-// the numbers and the key's places in the orders are written by Flush.
+// change adjusts a key's block count in memory. Many blocks can arrive in one transaction, so only Flush writes the rows.
 func (w *Writer) change(k *known, by int, oldest int64) error {
 	k.now = numbers{oldest, uint32(int(k.now.blocks) + by)}
 	if !k.changed {
@@ -344,7 +339,7 @@ func (w *Writer) change(k *known, by int, oldest int64) error {
 	return w.count(k.key.Level, by, 0)
 }
 
-// flush writes a key's numbers and its places in the orders.
+// flush writes a key's summary and its rows in the order tables.
 func (w *Writer) flush(k *known) error {
 	if k.now == k.stored {
 		return nil

@@ -7,10 +7,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 )
 
-// Unindexed blocks are queued in their head rows. A key's queue is either all there or all in this table, and View
-// shows both as one.
+// Unindexed blocks are queued in their head rows. A key's queue is either entirely in its head row or entirely in this table, and
+// View merges both sources.
 
-// withHeads merges the keys of head rows into a list of the table's keys.
+// withHeads merges the keys that are queued in head rows into a list of keys from the queue table.
 func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.Seq2[Waiting, error]) iter.Seq2[Waiting, error] {
 	if level != heads.Level {
 		return table
@@ -27,7 +27,7 @@ func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.
 	}
 }
 
-// headsBefore yields the keys of a walk that come before a key, or all if the key is nil. It reports whether to go on.
+// headsBefore yields the walk's keys that sort before end, or all of them if end is nil. It reports whether to continue.
 func (v View) headsBefore(walk *heads.Walk, end *Waiting, yield func(Waiting, error) bool) bool {
 	for ; walk.Valid; walk.Next() {
 		pair := walk.Pair
@@ -45,7 +45,7 @@ func (v View) headsBefore(walk *heads.Walk, end *Waiting, yield func(Waiting, er
 	return walk.Err == nil
 }
 
-// blocksOfHead yields the blocks that a head row queues after a place. It reports false if the key's queue is not there.
+// blocksOfHead yields the blocks that a head row queues after a position. It returns false if the key's queue is in the table.
 func (v View) blocksOfHead(key Key, after Place, yield func(Place, error) bool) bool {
 	if key.Level != heads.Level || key.Tenant == "" {
 		return false

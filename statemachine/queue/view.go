@@ -21,30 +21,27 @@ func (k Key) returnedKey(notBefore int64, first ulid.ULID) []byte {
 
 const returnedFixed = 1 + placeSize + 4
 
-// View reads the queue in one transaction. Lists are lazy: a seek, and a step for
-// each row taken.
+// View reads the queue in one transaction. Its lists are lazy: they cost one seek, plus one step for each row that is consumed.
 type View struct{ tx *kv.Tx }
 
 // NewView returns a view; the transaction must outlive it.
 func NewView(tx *kv.Tx) View { return View{tx} }
 
-// Waiting is a key whose blocks wait.
+// Waiting summarises a queue that is not empty.
 type Waiting struct {
 	Key
-	// Log time at which the block came that waits longest, Unix nanoseconds.
+	// Oldest is the log time at which the oldest block arrived, in Unix nanoseconds.
 	Oldest int64
-	// At least 1.
+	// Blocks is at least 1.
 	Blocks int
 }
 
-// Oldest lists the keys of a level by the time of their oldest block, data
-// shard, tenant.
+// Oldest lists the keys of a level, sorted by the arrival of their oldest block, then by data shard and tenant.
 func (v View) Oldest(level uint32) iter.Seq2[Waiting, error] {
 	return v.withHeads(level, heads.AllQueued, math.MinInt64, v.ordered(oldestName, []byte{byte(level)}))
 }
 
-// FullKeys lists, in the same order, the keys that have Full blocks, and whose
-// oldest block came at a time or later.
+// FullKeys is like Oldest, but lists only keys that have at least Full blocks, and whose oldest block arrived at from or later.
 func (v View) FullKeys(level uint32, from int64) iter.Seq2[Waiting, error] {
 	return v.withHeads(level, heads.FullQueues, from, v.ordered(fullName, appendTime([]byte{byte(level)}, from)))
 }
@@ -74,8 +71,7 @@ func (v View) ordered(name, first []byte) iter.Seq2[Waiting, error] {
 	}
 }
 
-// Blocks lists the blocks of a key in order of arrival, behind a place; the zero
-// place is before all.
+// Blocks lists a key's blocks in order of arrival, starting after a position. The zero Place lists all blocks.
 func (v View) Blocks(key Key, after Place) iter.Seq2[Place, error] {
 	return func(yield func(Place, error) bool) {
 		if v.blocksOfHead(key, after, yield) {
@@ -90,7 +86,7 @@ func (v View) Blocks(key Key, after Place) iter.Seq2[Place, error] {
 		if after != (Place{}) {
 			first = after.append(prefix[:len(prefix):len(prefix)])
 		} else if n, err := decodeNumbers(blocks.Get(row(key.prefix(), tagNumbers, nil))); err == nil {
-			// What was taken lies in front of the oldest, and costs a step each.
+			// Start at the oldest queued block, so that the cursor does not step over the deleted rows before it.
 			first = appendTime(prefix[:len(prefix):len(prefix)], n.oldest)
 		}
 		cursor := blocks.PrefixCursor(prefix)
@@ -107,7 +103,7 @@ func (v View) Blocks(key Key, after Place) iter.Seq2[Place, error] {
 	}
 }
 
-// Returned is a batch that a failed job gave back.
+// Returned is a batch of blocks that a failed job has returned.
 type Returned struct {
 	Key
 	*raftlogv1.BlockBatch
@@ -145,7 +141,7 @@ func decodeReturned(blocks *kv.Bucket, order []byte) (Returned, error) {
 	return Returned{key, batch}, batch.UnmarshalVT(stored)
 }
 
-// Totals returns how much of a level waits.
+// Totals returns the number of waiting blocks at a level.
 func (v View) Totals(level uint32) (Totals, error) {
 	rows := v.tx.Bucket(totalsName)
 	if rows == nil {

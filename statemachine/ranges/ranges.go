@@ -1,10 +1,9 @@
-// Package ranges is the table of the ranges that a group owns. It is the
-// authority on ownership: the directory decides, routers guess, and every
-// command and every read is checked here, against the same state as the data
-// it touches.
+// Package ranges stores the ranges that a group owns. This table is the authority on ownership, and routers only have a cached
+// guess. Every command and every read is checked against it, in the same state as the data that it touches.
 //
-// Layout: root bucket "ranges", key range id (8 bytes, big endian), value
-// cluster.v1.Range, without operation_id.
+// Layout: in the root bucket "ranges", a range id (8 bytes, big endian) maps to a cluster.v1.Range without operation_id.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package ranges
 
 import (
@@ -26,9 +25,9 @@ var (
 
 // Table is the group's ranges as of one transaction.
 type Table struct {
-	// In a map's order. They do not overlap.
+	// rows is sorted by keyspace, then by point. The ranges do not overlap.
 	rows []*clusterv1.Range
-	// Where in rows the STREAM keyspace begins.
+	// streams is the index of the first range of the STREAM keyspace in rows.
 	streams int
 }
 
@@ -81,11 +80,10 @@ func Delete(tx *kv.Tx, id uint64) error {
 
 func key(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
-// Rows returns the ranges in a map's order: by keyspace, then by their points.
-// The caller must not change them.
+// Rows returns the ranges, sorted by keyspace and then by point. The caller must not change them.
 func (t Table) Rows() []*clusterv1.Range { return t.rows }
 
-// Row returns the range of an id, nil if the group does not own it.
+// Row returns the range with the given id, or nil if the group does not own it.
 func (t Table) Row(id uint64) *clusterv1.Range {
 	i := slices.IndexFunc(t.rows, func(row *clusterv1.Range) bool { return row.GetRangeId() == id })
 	if i < 0 {
@@ -101,7 +99,7 @@ func (t Table) Overlapping(span *clusterv1.RangeRef) []*clusterv1.Range {
 	if span.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
 		rows = t.rows[t.streams:]
 	}
-	// The last one that begins at the span or before it, and those after it.
+	// Start with the last range that starts at or before the span, if it overlaps the span.
 	from := sort.Search(len(rows), func(i int) bool { return rows[i].GetLo() > span.GetLo() })
 	if from > 0 && rows[from-1].Overlaps(span) {
 		from--
@@ -113,10 +111,9 @@ func (t Table) Overlapping(span *clusterv1.RangeRef) []*clusterv1.Range {
 	return slices.Clip(rows[from:to])
 }
 
-// Check tells whether the group owns the whole span at the epoch that the
-// request believes. If not it returns why, with the group's own descriptors: a
-// span over several ranges is not owned as such, whoever owns them, because the
-// request believed in one range.
+// Check returns nil if one range of the group covers the whole span at the requested epoch. Otherwise it returns the reason. For
+// NOT_OWNER and STALE_EPOCH, the error lists the group's ranges that overlap the span. A span over several ranges is refused even
+// if the group owns them all, because each range has its own epoch.
 func (t Table) Check(ref *clusterv1.RangeRef) *clusterv1.RouteError {
 	overlapping := t.Overlapping(ref)
 	if len(overlapping) != 1 || !overlapping[0].Covers(ref) {

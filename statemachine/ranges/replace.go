@@ -8,11 +8,10 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Replacement puts ranges in the place of others: the same points, of the same
-// group, one epoch on.
+// Replacement is a split or a merge. The new ranges cover the same points in the same group, at the next epoch.
 type Replacement struct{ before, after []*clusterv1.Range }
 
-// NewReplacement checks what can be told from the ranges alone.
+// NewReplacement validates a replacement, as far as that is possible without the group's state.
 func NewReplacement(before, after []*clusterv1.Range) (*Replacement, error) {
 	if len(before) == 0 || len(after) == 0 {
 		return nil, errors.New("ranges are replaced by ranges: both are needed")
@@ -45,7 +44,7 @@ func sorted(rows []*clusterv1.Range) []*clusterv1.Range {
 	return NewTable(append([]*clusterv1.Range{}, rows...)).rows
 }
 
-// span returns what the ranges tile, nil if they have a hole or an overlap.
+// span returns the span that the sorted ranges cover, or nil if they have a gap or an overlap.
 func span(rows []*clusterv1.Range) *clusterv1.RangeRef {
 	whole := &clusterv1.RangeRef{Keyspace: rows[0].GetKeyspace(), Lo: rows[0].GetLo(), Hi: rows[len(rows)-1].GetHi()}
 	for i, row := range rows {
@@ -63,17 +62,16 @@ func (r *Replacement) Group() uint64 { return r.before[0].GetGroupId() }
 // Span returns the points whose ranges are replaced.
 func (r *Replacement) Span() *clusterv1.RangeRef { return span(r.before) }
 
-// Before and After return the ranges, in order of their points.
+// Before returns the old ranges, in point order.
 func (r *Replacement) Before() []*clusterv1.Range { return r.before }
 
-// After returns the new ranges.
+// After returns the new ranges, in point order.
 func (r *Replacement) After() []*clusterv1.Range { return r.after }
 
-// Done tells whether the table holds the new ranges.
+// Done reports whether the table holds the new ranges.
 func (r *Replacement) Done(t Table) bool { return t.holds(r.after) }
 
-// Fits tells whether the table holds the old ranges, and no range with the id of
-// a new one.
+// Fits reports whether the table holds the old ranges, and no range with the id of a new one.
 func (r *Replacement) Fits(t Table) bool {
 	for _, row := range r.after {
 		if t.Row(row.GetRangeId()) != nil {

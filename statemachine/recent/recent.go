@@ -1,5 +1,6 @@
-// Package recent remembers by key what was used lately, and forgets the rest: so what
-// a table's writer has read need not be read again by the next one.
+// Package recent has small caches of recently used values, which save a table's writer from reading rows again.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package recent
 
 import (
@@ -8,19 +9,18 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// Map remembers some values. Nothing is forgotten but by Age. It is not safe for
-// concurrent use.
+// Map is a cache with two generations of entries. Only Age evicts entries. A Map is not safe for concurrent use.
 type Map[K comparable, V any] struct {
 	limit      int
 	young, old map[K]*V
 }
 
-// New returns a map which Age holds to two times the limit.
+// New returns an empty map. Calling Age regularly keeps it at about twice the limit.
 func New[K comparable, V any](limit int) *Map[K, V] {
 	return &Map[K, V]{limit: limit, young: map[K]*V{}}
 }
 
-// Get returns the value of a key, nil if none is remembered.
+// Get returns the value of a key, or nil if it is not cached.
 func (m *Map[K, V]) Get(key K) *V {
 	if value := m.young[key]; value != nil {
 		return value
@@ -33,36 +33,34 @@ func (m *Map[K, V]) Get(key K) *V {
 	return value
 }
 
-// Put remembers a value, which is not nil.
+// Put caches a value, which must not be nil.
 func (m *Map[K, V]) Put(key K, value *V) {
 	delete(m.old, key)
 	m.young[key] = value
 }
 
-// Age forgets, if there is much, what was not used since the last time that there was.
+// Age starts a new generation if the current one exceeds the limit. That evicts all entries not used in the current generation.
 func (m *Map[K, V]) Age() {
 	if len(m.young) > m.limit {
 		m.old, m.young = m.young, map[K]*V{}
 	}
 }
 
-// IDs are the greatest ids of a set, which tell of most others whether they are in it
-// without a look: ids begin with the time, and come about in order, though they
-// overtake each other. The zero value holds the ids of an empty set.
+// IDs caches the greatest ids of a set, so that most new ids are known to be absent without reading the store. This works because
+// ids start with a timestamp and arrive roughly in order. The zero value describes an empty set.
 type IDs struct {
-	// No id above is in the set, but for some of those.
+	// All ids in the set that are greater than floor are listed in above.
 	floor ulid.ULID
 	above []ulid.ULID // ascending
 }
 
-// maxIDs is the number of ids that are kept, at most.
+// maxIDs is the maximum number of cached ids.
 const maxIDs = 256
 
-// After returns what is known of a set from its greatest id.
+// After returns the IDs for a set of which only the greatest id is known.
 func After(greatest ulid.ULID) IDs { return IDs{floor: greatest} }
 
-// Absent tells whether an id is known not to be in the set. The set may hold fewer than
-// it once did.
+// Absent reports whether an id is certainly not in the set. Removals are not tracked, so it can return false for an absent id.
 func (s *IDs) Absent(id ulid.ULID) bool {
 	if id.Compare(s.floor) <= 0 {
 		return false
@@ -71,7 +69,7 @@ func (s *IDs) Absent(id ulid.ULID) bool {
 	return !found
 }
 
-// Add notes that an id is in the set from now on.
+// Add records that an id is now in the set.
 func (s *IDs) Add(id ulid.ULID) {
 	if id.Compare(s.floor) <= 0 {
 		return
@@ -85,7 +83,7 @@ func (s *IDs) Add(id ulid.ULID) {
 	}
 }
 
-// Keep forgets all but so many of the greatest ids.
+// Keep drops all cached ids except the given number of greatest ones.
 func (s *IDs) Keep(ids int) {
 	if more := len(s.above) - ids; more > 0 {
 		s.floor = s.above[more-1]
@@ -93,7 +91,7 @@ func (s *IDs) Keep(ids int) {
 	}
 }
 
-// Bytes is about what the ids take in memory.
+// Bytes returns the approximate memory use of the cached ids.
 func (s *IDs) Bytes() int { return 16 * (1 + cap(s.above)) }
 
 func (s *IDs) find(id ulid.ULID) (int, bool) {

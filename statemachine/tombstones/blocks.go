@@ -12,16 +12,15 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Known is what writers have read, kept so that the next one need not read it again. It
-// is of one table, for one writer at a time, and to be thrown away if a transaction
-// does not commit, or if somebody else has changed the table.
+// Known caches rows from one writer to the next. It belongs to one table, and only one writer may use it at a time. Discard it if
+// a transaction does not commit, or if the table was changed without it.
 type Known struct {
-	// The tables are there.
+	// made is true once the tables are known to exist.
 	made   bool
 	owners *recent.Map[owner, newest]
 }
 
-// knownOwners bounds what is known.
+// knownOwners limits the pairs of tenant and shard that Known caches.
 const knownOwners = 8192
 
 type owner struct {
@@ -29,38 +28,37 @@ type owner struct {
 	shard  uint32
 }
 
-// newest is a block and a partition: no tombstone of their owner remembers a younger block, or
-// takes a later partition.
+// newest holds upper bounds on the block ids and partitions that the tombstones of a tenant and shard name.
 type newest struct {
 	id     ulid.ULID
-	buried uint64 // 0 for none
+	buried uint64 // the newest partition with a tombstone, or 0
 }
 
-// NewKnown returns one of which nothing is known.
+// NewKnown returns an empty cache.
 func NewKnown() *Known { return &Known{owners: recent.New[owner, newest](knownOwners)} }
 
-// remember notes that a tombstone remembers a block.
+// remember updates the cache for a new tombstone of a block.
 func (k *Known) remember(tenant string, shard uint32, id ulid.ULID) {
 	if n := k.owners.Get(owner{tenant, shard}); n != nil && n.id.Compare(id) < 0 {
 		n.id = id
 	}
 }
 
-// bury notes that a tombstone takes a partition.
+// bury updates the cache for a new tombstone of a partition.
 func (k *Known) bury(tenant string, shard uint32, partition uint64) {
 	if n := k.owners.Get(owner{tenant, shard}); n != nil {
 		n.buried = max(n.buried, partition)
 	}
 }
 
-// later tells whether a partition is known to be later than any that a tombstone takes.
+// later reports whether the cache shows that a partition is newer than all partitions with a tombstone.
 func (w *Writer) later(tenant string, shard uint32, partition uint64) bool {
 	n := w.known.owners.Get(owner{tenant, shard})
 	return n != nil && partition > n.buried
 }
 
-// younger tells whether a block is known to be younger than any that a tombstone
-// remembers, as are most that come: what was compacted came before.
+// younger reports whether a block is newer than all blocks with a tombstone. This is true for most new blocks, and saves a
+// lookup.
 func (w *Writer) younger(tenant string, shard uint32, id ulid.ULID) bool {
 	n := w.known.owners.Get(owner{tenant, shard})
 	if n == nil {
@@ -70,15 +68,13 @@ func (w *Writer) younger(tenant string, shard uint32, id ulid.ULID) bool {
 	return id.Compare(n.id) > 0
 }
 
-// newest returns the youngest block of an owner that a tombstone remembers, zero if
-// there is none.
+// newest returns the greatest block id that has a tombstone in a tenant's shard, or zero if there is none.
 func (w *Writer) newest(tenant string, shard uint32) (id ulid.ULID) {
 	copy(id[:], lastOf(w.compacted(), ownerKey(tenant, shard), len(id)))
 	return id
 }
 
-// lastBuried returns the last partition of an owner that a tombstone takes, 0 if there is
-// none.
+// lastBuried returns the newest partition that has a tombstone in a tenant's shard, or 0 if there is none.
 func (w *Writer) lastBuried(tenant string, shard uint32) uint64 {
 	rows := w.tx.Bucket(buriedName)
 	if rows == nil {
@@ -90,7 +86,7 @@ func (w *Writer) lastBuried(tenant string, shard uint32) uint64 {
 	return 0
 }
 
-// lastOf returns the rest of an owner's last key, nil if it has none. Each is as long.
+// lastOf returns the suffix of the last key with the prefix of, or nil if there is none. All suffixes have the given length.
 func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
 	cursor := rows.PrefixCursor(of)
 	defer cursor.Release()
@@ -101,7 +97,7 @@ func lastOf(rows *kv.Bucket, of []byte, length int) []byte {
 	return bytes.Clone(found[len(of):])
 }
 
-// Compacted tells whether a block is one of those that a tombstone remembers.
+// Compacted reports whether a tombstone names the block.
 func (w *Writer) Compacted(tenant string, shard uint32, id ulid.ULID) bool {
 	if w.younger(tenant, shard, id) {
 		return false
@@ -109,8 +105,7 @@ func (w *Writer) Compacted(tenant string, shard uint32, id ulid.ULID) bool {
 	return w.compacted().Get(compactedKey(tenant, shard, id)) != nil
 }
 
-// Buried tells whether a tombstone takes all objects of a partition of a tenant
-// and shard.
+// Buried reports whether a tombstone covers a whole partition of a tenant and shard.
 func (w *Writer) Buried(tenant string, shard uint32, partition uint64) bool {
 	if w.later(tenant, shard, partition) {
 		return false
@@ -120,12 +115,12 @@ func (w *Writer) Buried(tenant string, shard uint32, partition uint64) bool {
 		return false
 	}
 	of := ownerKey(tenant, shard)
-	k, _ := rows.Cursor().Seek(buriedKey(tenant, shard, partition)) // a later one takes what is before it, too
+	k, _ := rows.Cursor().Seek(buriedKey(tenant, shard, partition)) // a later partition's tombstone covers this one too
 	return len(k) == len(of)+8 && string(k[:len(of)]) == string(of)
 }
 
-// SpareBlock takes a block that is about to be filed off the tombstone that names it, if
-// that yields. Its object stays then.
+// SpareBlock removes a block from the tombstone that names it, if that tombstone yields. Call it before the block is indexed, so
+// that its object is not deleted.
 func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	if w.younger(tenant, shard, id) {
 		return nil
@@ -146,9 +141,8 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	return w.put(t)
 }
 
-// SparePartition lets tombstones of partitions go that would take the object of a block
-// which is about to be filed in the partition, if all of them yield. Whatever else they
-// were to delete stays, too.
+// SparePartition drops the partition tombstones that would delete the object of a new block in the partition, but only if all of
+// them yield. The other objects that they cover then stay in the bucket too.
 func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) error {
 	if w.later(tenant, shard, partition) {
 		return nil
@@ -160,7 +154,7 @@ func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) e
 	of := string(ownerKey(tenant, shard))
 	var yielding []*raftlogv1.Tombstone
 	cursor := rows.Cursor()
-	// A later one takes what is before it, too.
+	// Tombstones of later partitions cover this partition too.
 	for k, name := cursor.Seek(buriedKey(tenant, shard, partition)); len(k) == len(of)+8 && string(k[:len(of)]) == of; k, name = cursor.Next() {
 		t, err := w.Get(string(name))
 		if err != nil || !t.GetYields() {

@@ -7,20 +7,20 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// The tables of a range that moves: one has all of each tombstone, the other two, whose rows
-// begin with keyspace and point, what came later of tombstones that name the same.
+// A range move copies three tables: the tombstones themselves, and the two tables that map blocks and partitions to the latest
+// tombstone that names them. The keys of those two start with keyspace and point.
 
-// Name is the table that has all of each tombstone.
+// Name returns the name of the bucket that holds the tombstones.
 func Name() []byte { return rowsName }
 
-// CompactedName is the table of blocks that tombstones remember.
+// CompactedName returns the name of the bucket that maps blocks to their tombstones.
 func CompactedName() []byte { return compactedName }
 
-// BuriedName is the table of partitions that tombstones take.
+// BuriedName returns the name of the bucket that maps partitions to their tombstones.
 func BuriedName() []byte { return buriedName }
 
-// Install puts a tombstone of another group in place, or takes it away if it is nil. It touches
-// only what Name has, and what follows from it.
+// Install stores a tombstone that was copied from another group, or deletes it if t is nil. It updates the order and the totals,
+// but not the tables of blocks and partitions, which are copied separately.
 func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 	was, err := w.Get(name)
 	if err != nil {
@@ -51,25 +51,24 @@ func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 	return w.count(held, waiting)
 }
 
-// MovedSuffix is how names end of tombstones that came with a range, and that a group may have
-// of points which it does not own. It has the number of the operation.
+// MovedSuffix is appended, with the operation id, to the name of a moved tombstone for which MadeAnywhere is true.
 const MovedSuffix = " (moved %d)"
 
-// MadeAnywhere tells whether a tombstone may be in a group that does not own its point: jobs of
-// streams, and deletions in their outboxes, leave such. Their names end with a number, unless they came
-// with a range; what is before it may have any text, of the tenant.
+// MadeAnywhere reports whether a tombstone may be in a group that does not own its point. Jobs of streams, and deletions in their
+// outboxes, create such tombstones. It is false once the name has MovedSuffix. Only the last character is tested for that: the
+// original names end with a digit, but can contain any text in the tenant's name.
 func MadeAnywhere(name string) bool {
 	return (strings.HasPrefix(name, Late) || strings.HasPrefix(name, Deleted)) && !strings.HasSuffix(name, ")")
 }
 
-// How names begin of tombstones for blocks that were not filed, and for deleted ones. No job's
-// name has a space.
+// Late starts the names of tombstones for blocks that arrived too late to be indexed, and Deleted those for deleted blocks. They
+// cannot collide with job names, which have no spaces.
 const (
 	Late    = "late "
 	Deleted = "deleted by "
 )
 
-// Of tells whose a tombstone is, by the point that it moves with.
+// Of returns the keyspace and point of a tombstone, which decide the range that it moves with.
 func Of(t *raftlogv1.Tombstone) (clusterv1.Keyspace, uint64) {
 	return clusterv1.BlockPoint(t.GetTenant(), t.GetShard())
 }

@@ -1,11 +1,12 @@
-// Package tombstones is the table of objects to delete. While the tombstone of a
-// compacted block is held, the block is not added again.
+// Package tombstones stores the objects that have to be deleted. A block cannot be added again while it has a tombstone.
 //
 //	"tombstones"       name → raftlog.v1.Tombstone
-//	"tombstone-order"  since (8) | name: those that no job carries
-//	"tombstone-totals" "held" → how many (8), "waiting" → those that no job carries (8)
+//	"tombstone-order"  since (8) | name, for tombstones that are not assigned to a job
+//	"tombstone-totals" "held" → number of tombstones (8), "waiting" → number not assigned to a job (8)
 //	"compacted"        keyspace (1) | point (8) | shard (4) | length, tenant | ULID (16) → name
 //	"buried"           keyspace (1) | point (8) | shard (4) | length, tenant | partition (8) → name
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package tombstones
 
 import (
@@ -47,9 +48,8 @@ func compactedKey(tenant string, shard uint32, id ulid.ULID) []byte {
 	return append(ownerKey(tenant, shard), id[:]...)
 }
 
-// buriedKey has room for one name. Only retention buries partitions, and its names are
-// by partition, tenant and shard (planner/retention): one that is made again takes the
-// place of the first.
+// buriedKey returns the key that maps a partition to its tombstone. One row is enough, because the name of a partition's
+// tombstone depends only on partition, tenant and shard (see planner/retention). A repeated tombstone replaces the first.
 func buriedKey(tenant string, shard uint32, partition uint64) []byte {
 	return binary.BigEndian.AppendUint64(ownerKey(tenant, shard), partition)
 }
@@ -61,7 +61,7 @@ type Writer struct {
 	tables [4]*kv.Bucket // opened when needed
 }
 
-// The tables that always are there, in the order they are made.
+// These constants index the tables that always exist, in the order of their creation.
 const (
 	rowsTable = iota
 	orderTable
@@ -71,8 +71,8 @@ const (
 
 var tableNames = [4][]byte{rowsName, orderName, compactedName, totalsName}
 
-// NewWriter returns a writer for a writable transaction. If that does not commit, known
-// must not be used again. nil stands for no knowledge.
+// NewWriter returns a writer for a writable transaction. If the transaction does not commit, discard the cache known. known may
+// be nil.
 func NewWriter(tx *kv.Tx, known *Known) (*Writer, error) {
 	if known == nil {
 		known = NewKnown()
@@ -104,7 +104,7 @@ func (w *Writer) order() *kv.Bucket     { return w.table(orderTable) }
 func (w *Writer) compacted() *kv.Bucket { return w.table(compactedTable) }
 func (w *Writer) totals() *kv.Bucket    { return w.table(totalsTable) }
 
-// Get returns a tombstone, nil if none of the name is held.
+// Get returns the tombstone with the given name, or nil if there is none.
 func (w *Writer) Get(name string) (*raftlogv1.Tombstone, error) { return get(w.rows(), name) }
 
 func get(rows *kv.Bucket, name string) (*raftlogv1.Tombstone, error) {
@@ -122,8 +122,8 @@ func get(rows *kv.Bucket, name string) (*raftlogv1.Tombstone, error) {
 	return t, nil
 }
 
-// Add holds a tombstone that no job carries. One of the name that is held goes:
-// should a job carry it, carrying it out does not drop the new one.
+// Add stores a tombstone that is not assigned to a job. It replaces any tombstone with the same name. If a job had the old
+// tombstone, that job's completion does not drop the new one.
 func (w *Writer) Add(t *raftlogv1.Tombstone) error {
 	held, err := w.Get(t.GetName())
 	if err != nil {
@@ -174,7 +174,7 @@ func (w *Writer) put(t *raftlogv1.Tombstone) error {
 	return w.order().Put(orderKey(t), nil)
 }
 
-// Carry puts a tombstone that no job carries on a job.
+// Carry assigns a waiting tombstone to a job.
 func (w *Writer) Carry(t *raftlogv1.Tombstone, job string) error {
 	if err := w.order().Delete(orderKey(t)); err != nil {
 		return err
@@ -182,11 +182,11 @@ func (w *Writer) Carry(t *raftlogv1.Tombstone, job string) error {
 	if err := w.count(0, -1); err != nil {
 		return err
 	}
-	t.Job, t.Yields = job, false // from here on objects may be gone
+	t.Job, t.Yields = job, false // it cannot yield any more, because the worker may delete its objects
 	return w.put(t)
 }
 
-// Release takes a tombstone off its job: it waits from a log time on.
+// Release takes a tombstone off its job. The tombstone waits again, from the log time since.
 func (w *Writer) Release(t *raftlogv1.Tombstone, since int64) error {
 	if err := w.count(0, 1); err != nil {
 		return err
@@ -195,7 +195,7 @@ func (w *Writer) Release(t *raftlogv1.Tombstone, since int64) error {
 	return w.put(t)
 }
 
-// Delete forgets a tombstone.
+// Delete removes a tombstone.
 func (w *Writer) Delete(t *raftlogv1.Tombstone) error {
 	for _, text := range t.GetBlocks() {
 		id, err := ulid.ParseStrict(text)
@@ -204,7 +204,7 @@ func (w *Writer) Delete(t *raftlogv1.Tombstone) error {
 		}
 		key := compactedKey(t.GetTenant(), t.GetShard(), id)
 		if string(w.compacted().Get(key)) != t.GetName() {
-			continue // another one remembers it since
+			continue // a newer tombstone has taken over this block
 		}
 		if err := w.compacted().Delete(key); err != nil {
 			return err

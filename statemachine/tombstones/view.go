@@ -17,7 +17,7 @@ func NewView(tx *kv.Tx) View {
 	return View{tx.Bucket(rowsName), tx.Bucket(orderName), tx.Bucket(totalsName), tx.Bucket(buriedName)}
 }
 
-// Get returns a tombstone, nil if none of the name is held.
+// Get returns the tombstone with the given name, or nil if there is none.
 func (v View) Get(name string) (*raftlogv1.Tombstone, error) {
 	if v.rows == nil {
 		return nil, nil
@@ -25,11 +25,10 @@ func (v View) Get(name string) (*raftlogv1.Tombstone, error) {
 	return get(v.rows, name)
 }
 
-// Waiting lists the tombstones that no job carries, by the time they wait since,
-// then by name.
+// Waiting lists the tombstones that are not assigned to a job, sorted by Since and then by name.
 func (v View) Waiting() iter.Seq2[*raftlogv1.Tombstone, error] { return v.WaitingSince(math.MinInt64) }
 
-// WaitingSince lists those of Waiting that wait since a moment or later.
+// WaitingSince is like Waiting, but skips tombstones whose Since is before since.
 func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {
 		if v.order == nil {
@@ -57,8 +56,7 @@ func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	}
 }
 
-// Taking lists the tombstones that take all objects of a partition of a tenant and shard:
-// its own, and those of later partitions.
+// Taking lists the tombstones that cover a whole partition of a tenant and shard: its own, and those of later partitions.
 func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {
 		if v.buried == nil {
@@ -77,7 +75,7 @@ func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*r
 	}
 }
 
-// All calls fn for every tombstone, by name, until it returns false.
+// All calls fn for every tombstone, in name order, until fn returns false.
 func (v View) All(fn func(*raftlogv1.Tombstone) bool) error {
 	if v.rows == nil {
 		return nil
@@ -95,7 +93,7 @@ func (v View) All(fn func(*raftlogv1.Tombstone) bool) error {
 	return nil
 }
 
-// Anywhere lists the tombstones behind a name whose names begin as those that are made anywhere, by name.
+// Anywhere lists the tombstones whose names start with Deleted or Late, in name order, starting after the given name.
 func (v View) Anywhere(after string) iter.Seq2[*raftlogv1.Tombstone, error] {
 	return func(yield func(*raftlogv1.Tombstone, error) bool) {
 		for _, prefix := range []string{Deleted, Late} {
@@ -118,8 +116,7 @@ func (v View) behind(prefix, after string, yield func(*raftlogv1.Tombstone, erro
 	return true
 }
 
-// Totals returns how many tombstones are held, and how many of them no job
-// carries.
+// Totals returns the number of tombstones, and how many of them are not assigned to a job.
 func (v View) Totals() (held, waiting uint64) {
 	if v.totals == nil {
 		return 0, 0

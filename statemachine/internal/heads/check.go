@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Check compares the heads with the rows of their blocks and with the order rows, and calls report for each
-// difference. It calls also for each started head, which may compare it with other tables. It returns an error only if
+// Check compares the head rows with the rows of their blocks and with the order rows, and calls report for each difference. It
+// passes each head of data format 9 to the callback also, which can check it against other tables. Check returns an error only if
 // the context ends.
 func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(error)) error {
 	v := NewView(tx)

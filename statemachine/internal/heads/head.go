@@ -28,11 +28,12 @@ import (
 const (
 	// Level is the compaction level of unindexed blocks.
 	Level = 1
-	// Full is the number of queued blocks from which a head is listed as full.
+	// Full is the number of queued blocks at which a head is listed in FullQueues.
 	Full = 10
-	// UsualBlocks is the number of blocks at which a head should be indexed.
+	// UsualBlocks is the number of blocks at which a head's blocks are normally moved to the index.
 	UsualBlocks = 128
-	// MaxBlocks and MaxBlockBytes bound the blocks of a head, and so the work of a query. The count must fit into a byte.
+	// MaxBlocks and MaxBlockBytes limit the number and size of a head's blocks, and so a query's work. The count must fit in a
+	// byte.
 	MaxBlocks     = 255
 	MaxBlockBytes = 8 << 10
 )
@@ -75,7 +76,7 @@ func decodePair(key []byte) (Pair, error) {
 	return p, nil
 }
 
-// appendPrefix appends what the keys of the pair's blocks start with.
+// appendPrefix appends the common key prefix of the pair's blocks.
 func (p Pair) appendPrefix(to []byte) []byte {
 	to = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(to, p.Point()), p.Shard)
 	return append(binary.AppendUvarint(to, uint64(len(p.Tenant))), p.Tenant...)
@@ -95,7 +96,7 @@ type Block struct {
 	Queued bool
 }
 
-// compareBlocks is the order of the compaction queue.
+// compareBlocks orders blocks as the compaction queue does: by arrival time, then by id.
 func compareBlocks(a, b Block) int {
 	if a.At != b.At {
 		return cmp.Compare(a.At, b.At)
@@ -107,15 +108,15 @@ func compareBlocks(a, b Block) int {
 type Head struct {
 	Pair
 	Mark accepted.Mark
-	// Started is false for a row that has only its mark. The fields below are empty then.
+	// Started is false for a row from before data format 9, which has only the mark. The fields below are empty then.
 	Started bool
-	// Indexing is true if indexed blocks of Level may be queued. New blocks are then indexed too, so that a pair's queue
-	// is never in two places.
+	// Indexing is true if the queue table may hold level-1 blocks of the pair. New blocks are then indexed too, so that the
+	// pair's queue is never split between the head and the table.
 	Indexing bool
-	// Floor is at least the id of every block of the pair that is indexed, has a tombstone or is remembered as
-	// replaced. A new block with a greater id needs no lookup in those tables.
+	// Floor is an upper bound on the ids of the pair's blocks that are indexed, have a tombstone, or are recorded as replaced. A
+	// new block with a greater id needs no lookup in those tables.
 	Floor ulid.ULID
-	// Blocks are in the order of the queue.
+	// Blocks lists the unindexed blocks in queue order.
 	Blocks []Block
 }
 
@@ -128,7 +129,7 @@ const (
 // Has reports whether the head lists a block. A nil head lists none.
 func (h *Head) Has(id ulid.ULID) bool { return h != nil && h.find(id) >= 0 }
 
-// Queues reports whether a block is listed and waits for a job.
+// Queues reports whether the head lists a block that is still waiting for a compaction job.
 func (h *Head) Queues(id ulid.ULID) bool {
 	at := h.find(id)
 	return at >= 0 && h.Blocks[at].Queued
@@ -143,14 +144,14 @@ func (h *Head) find(id ulid.ULID) int {
 	return -1
 }
 
-// HasUpTo reports whether the head lists a block that was created up to a time, in Unix milliseconds.
+// HasUpTo reports whether the head lists a block that was created at or before a time in Unix milliseconds.
 func (h *Head) HasUpTo(millis uint64) bool {
 	return h != nil && slices.ContainsFunc(h.Blocks, func(b Block) bool { return b.ID.Time() <= millis })
 }
 
 // Queue summarises the queued blocks of a head.
 type Queue struct {
-	// Oldest is the log time at which the first of them was accepted, or 0 if there are none.
+	// Oldest is the log time at which the oldest queued block was accepted, or 0 if none is queued.
 	Oldest int64
 	Blocks int
 }
@@ -199,7 +200,7 @@ func (h *Head) append(to []byte) []byte {
 	return to
 }
 
-// smallEntryBytes is less than most entries of blocks take, so that a decoded list has room for a few more.
+// smallEntryBytes underestimates the encoded size of a block's entry, so that a decoded list has spare capacity.
 const smallEntryBytes = 24
 
 // decode fills an empty head from its row, which may be nil. It keeps no reference to the row.

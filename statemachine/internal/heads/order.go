@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Order is a list of heads by the time of their oldest queued block, then by shard and tenant.
+// Order names a list of heads that is sorted by the time of their oldest queued block, then by shard and tenant.
 type Order byte
 
 const (
@@ -20,7 +20,7 @@ const (
 
 var orders = [...]Order{AllQueued, FullQueues}
 
-// least returns the number of queued blocks from which a head is in the order.
+// least returns the minimum number of queued blocks that a head needs to be listed in the order.
 func (o Order) least() int {
 	if o == FullQueues {
 		return Full
@@ -57,7 +57,8 @@ func queuedIn(order *kv.Bucket) uint64 {
 // Queued returns the number of queued blocks of all heads.
 func (v View) Queued() uint64 { return queuedIn(v.tx.Bucket(orderName)) }
 
-// Walk is a position in an order. It is a cursor and not a sequence because the queue merges it with its own order.
+// Walk iterates over the heads in an Order. It is a cursor and not an iter.Seq, because package queue merges it with its own
+// keys.
 type Walk struct {
 	cursor *kv.Cursor
 	// Valid is false at the end of the order and after an error.
@@ -67,7 +68,7 @@ type Walk struct {
 	Err    error
 }
 
-// Walk starts at the first head whose oldest block was queued at a log time or later. Release must follow.
+// Walk starts at the first head whose oldest block was queued at the log time from or later. The caller must call Release.
 func (v View) Walk(order Order, from int64) Walk {
 	rows := v.tx.Bucket(orderName)
 	if rows == nil {

@@ -27,7 +27,7 @@ func (v View) Get(pair Pair) (*Head, error) {
 	return h, h.read(v.tx.Bucket(accepted.Name()))
 }
 
-// QueuedOf returns the number of queued blocks of a pair that is in an order, without decoding its head.
+// QueuedOf returns a pair's number of queued blocks without decoding its head. The pair must be listed in an Order.
 func (v View) QueuedOf(pair Pair) (blocks int, err error) {
 	rows := v.tx.Bucket(accepted.Name())
 	if rows != nil {
@@ -43,7 +43,7 @@ func (v View) QueuedOf(pair Pair) (blocks int, err error) {
 	return blocks, err
 }
 
-// Of lists the heads of a tenant at some points.
+// Of lists a tenant's heads at the given points.
 func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())
@@ -71,8 +71,8 @@ func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 	}
 }
 
-// After lists the heads by their points, starting at a point. It yields nil for each head without blocks, so that the
-// caller can bound its work.
+// After lists the heads in point order, starting at point. It yields nil for each head without blocks, so that the caller can
+// limit its work.
 func (v View) After(point uint64) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())
@@ -97,8 +97,8 @@ func (v View) After(point uint64) iter.Seq2[*Head, error] {
 // stepsPerSeek is the number of cursor steps that cost about as much as a seek.
 const stepsPerSeek = 4
 
-// Read calls fn with listed blocks of a head, in the order of their ids. It sorts the ids. The encoded block is valid
-// until fn returns.
+// Read calls fn for each of the given blocks of a head, in id order. It sorts ids in place. The encoded block is valid until fn
+// returns.
 func (v View) Read(h *Head, ids []ulid.ULID, fn func(id ulid.ULID, encoded []byte) error) error {
 	if len(ids) == 0 {
 		return nil

@@ -17,7 +17,7 @@ type Writer struct {
 	tx      *kv.Tx
 	open    map[Pair]*Open
 	changed []*Open
-	// queued is the change of the number of queued blocks since the last Flush.
+	// queued is the net number of blocks that were queued since the last Flush.
 	queued int
 	// The store copies keys and values, so these buffers are reused.
 	key, value []byte
@@ -27,7 +27,7 @@ type Writer struct {
 type Open struct {
 	Head
 	writer *Writer
-	// listed is the queue as the order rows have it.
+	// listed is the queue summary that the stored order rows reflect.
 	listed  Queue
 	changed bool
 }
@@ -60,7 +60,7 @@ func (h *Head) read(rows *kv.Bucket) (err error) {
 	return err
 }
 
-// Changed has the next Flush write the head.
+// Changed marks the head, so that the next Flush writes it.
 func (h *Open) Changed() {
 	if !h.changed {
 		h.changed = true
@@ -68,7 +68,7 @@ func (h *Open) Changed() {
 	}
 }
 
-// Raise raises the floor of a started head to an id.
+// Raise sets the head's floor to id if id is greater. It does nothing for a row from before data format 9.
 func (h *Open) Raise(id ulid.ULID) {
 	if h.Started && id.Compare(h.Floor) > 0 {
 		h.Floor = id
@@ -81,8 +81,8 @@ func (h *Open) blockKey(id ulid.ULID) []byte {
 	return h.writer.key
 }
 
-// Add stores a block that the head does not list, and queues it at a log time. It reports false, and changes nothing,
-// if the block must be indexed instead. The decoder is the one that made the block.
+// Add stores a new block and queues it at the log time at. It returns false, and changes nothing, if the block must be indexed
+// instead. decoder must be the decoder that produced the block.
 func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastorev1.BlockDecoder, at int64) (bool, error) {
 	if !h.Started || h.Indexing || len(h.Blocks) >= MaxBlocks || block.GetCompactionLevel() != Level {
 		return false, nil
@@ -105,7 +105,7 @@ func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastor
 	return true, rows.Put(h.blockKey(id), encoded)
 }
 
-// Take takes blocks out of the queue. They stay listed until they are removed.
+// Take removes blocks from the compaction queue. The head still lists them until Remove is called.
 func (h *Open) Take(ids []ulid.ULID) {
 	for i := range h.Blocks {
 		if slices.Contains(ids, h.Blocks[i].ID) {
@@ -176,7 +176,7 @@ func (w *Writer) Flush() error {
 	return order.Put(queuedKey, binary.BigEndian.AppendUint64(nil, total))
 }
 
-// reorder moves a head's rows in both orders.
+// reorder updates a head's rows in AllQueued and FullQueues.
 func (w *Writer) reorder(pair Pair, before, after Queue) error {
 	w.queued += after.Blocks - before.Blocks
 	for _, order := range orders {
@@ -198,14 +198,14 @@ func (w *Writer) reorder(pair Pair, before, after Queue) error {
 	return nil
 }
 
-// Installed is the effect of Install. The sums are differences, modulo 2^64.
+// Installed describes the effect of Install. Blocks and ObjectBytes are changes to the group's totals, modulo 2^64.
 type Installed struct {
 	Blocks, ObjectBytes uint64
 	// Started is true if the new row needs data format 9.
 	Started bool
 }
 
-// Install stores a head row of a range that moves, or deletes it if the row is nil. The pair must not be open.
+// Install stores a head row of a moving range, or deletes it if row is nil. The writer must not have opened this head.
 func (w *Writer) Install(key, row []byte) (Installed, error) {
 	after, err := decodeRow(key, row)
 	if err != nil {

@@ -6,12 +6,12 @@ import (
 	"math/bits"
 )
 
-// Digest is the sum of the digests of rows, modulo 2^256: it does not depend on their order.
+// Digest is the sum of the rows' SHA-256 hashes, modulo 2^256, so it does not depend on the order of the rows.
 type Digest [4]uint64
 
-// Add counts a row. What groups know of deletions is left out: it is not of one range. So is which
-// tombstone remembers a block or partition: there may be others of the target. Rows of replaced blocks are
-// left out because they expire on both sides while the range moves.
+// Add adds a row to the digest, unless its table may differ between source and target. Deletion records are shared by all ranges.
+// Rows that map blocks and partitions to tombstones may point to the target's own tombstones. Rows of replaced blocks expire on
+// both sides during the move.
 func (d *Digest) Add(row Row) {
 	switch row.Name[0] {
 	case tagDeletions, tagCompacted, tagBuried, tagReplaced:
@@ -20,7 +20,7 @@ func (d *Digest) Add(row Row) {
 	d.Count(row.Name, row.Value)
 }
 
-// Count counts a row, whatever its name means.
+// Count adds a row of any table to the digest.
 func (d *Digest) Count(name, value []byte) {
 	hash := sha256.New()
 	for _, field := range [][]byte{name, value} {
@@ -37,7 +37,7 @@ func (d *Digest) Count(name, value []byte) {
 	}
 }
 
-// Bytes returns the digest as it is sent.
+// Bytes returns the digest in its wire format.
 func (d *Digest) Bytes() []byte {
 	var b []byte
 	for _, word := range d {

@@ -18,16 +18,15 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Writer changes rows of a range that its group does not own: they come, or go. Rows that follow
-// from them are changed with them.
+// Writer installs or purges the rows of a range that its group does not own. It also updates the rows that are derived from them.
 type Writer struct {
 	Tx *kv.Tx
 	Of *clusterv1.Range
-	// That moves it.
+	// Operation is the id of the move.
 	Operation uint64
-	// Index of the Raft entry that says so.
+	// Entry is the index of the Raft entry that is being applied.
 	Entry uint64
-	// Log time.
+	// Now is the log time.
 	Now int64
 
 	Queue      *queue.Writer
@@ -36,21 +35,21 @@ type Writer struct {
 	Replaced   replaced.Writer
 	Heads      *heads.Writer
 
-	// What the changes add to the group's sums, modulo 2^64.
+	// Sums is the change to the group's block totals, modulo 2^64.
 	Sums index.Sums
-	// The same of jobs.
+	// JobsAdded is the change to the group's job count, modulo 2^64.
 	JobsAdded uint64
-	// Deletions may have been added.
+	// Deletions is true if deletion records may have been added.
 	Deletions bool
-	// The data format that the new rows need, if that is newer than moves are.
+	// Format is the data format that the new rows need, if it is newer than the format that introduced moves.
 	Format uint32
 }
 
 func (w *Writer) rows() Rows { return Held(w.Tx, w.Of, w.Operation) }
 
-// Take puts rows in place that another group sent, in the order of their names. If they are the
-// whole of a span, what the group has there and is not listed goes first. If that is more than so many
-// rows, only these go, and the same rows must be taken again.
+// Take installs rows from the source group, which are sorted by name. If whole is set, the rows are the complete contents of that
+// span, and Take first deletes all other rows in it. If it reaches limit deletions, it stops and returns true, and the caller
+// must send the same rows again.
 func (w *Writer) Take(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, limit int) (more bool, err error) {
 	if whole != nil {
 		gone, err := w.unlisted(rows, whole, limit)
@@ -78,7 +77,7 @@ func (w *Writer) Take(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, li
 	return false, nil
 }
 
-// unlisted returns what the group has in a span and can go, up to so many rows, but for what is listed.
+// unlisted returns the names of up to limit stored rows in a span that are not among rows. It skips deletion records.
 func (w *Writer) unlisted(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan, limit int) ([][]byte, error) {
 	listed := map[string]bool{}
 	for _, row := range rows {
@@ -99,8 +98,8 @@ func (w *Writer) unlisted(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan
 	return gone, nil
 }
 
-// sweep removes the index shards of removed rows that have none left. One whose record never came,
-// as another copy ended in the middle of it, loses its rows one by one.
+// sweep drops the index shards that became empty when rows were removed. This is needed if an earlier copy stopped in the middle
+// of an index shard: its record never arrived, so its rows are removed one by one.
 func (w *Writer) sweep(gone [][]byte) error {
 	var swept []byte
 	for _, name := range gone {
@@ -122,12 +121,14 @@ func (w *Writer) sweep(gone [][]byte) error {
 	return nil
 }
 
-// An index shard takes as long to remove as so many rows.
+// shardRows is the cost of removing an index shard, measured in rows.
 const shardRows = 100
 
-// Purge removes some rows behind a name, about so many, and returns the name of the last one; nil if there
-// was none. Nothing comes back before that name: groups take no writes there, and what follows from a
-// row lies behind it or goes with it. To look again would be to pass over all that was removed.
+// Purge removes about limit rows that follow the name after. It returns the name of the last removed row, or nil if there was
+// none.
+//
+// The next call can continue from that name, because no earlier row can reappear: the group accepts no writes for the range, and
+// derived rows sort after their source row or are removed with it. Starting over would have to skip all deleted rows.
 func (w *Writer) Purge(after []byte, limit int) (last []byte, err error) {
 	last = after
 	if len(after) == 0 {
@@ -140,7 +141,7 @@ func (w *Writer) Purge(after []byte, limit int) (last []byte, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if row.Name[0] == tagShards { // which goes as a whole
+			if row.Name[0] == tagShards { // an index shard is removed as a whole
 				shard, _, _ := ordered.Cut(row.Name[1:])
 				gone = append(gone, shardName([]byte(shard)))
 				last, cost = append(shardName([]byte(shard)), 0xff), cost+shardRows
@@ -183,7 +184,7 @@ func (w *Writer) put(name, value []byte) error {
 		}
 		return index.Install(w.Tx, w.Of.GetKeyspace(), shard, row, value, w.Entry, &w.Sums)
 	case tagQueue:
-		return w.Queue.Install(key, present(value)) // an empty one is nil in the log
+		return w.Queue.Install(key, present(value)) // the log decodes an empty value as nil, which would delete the row
 	case tagAccepted:
 		return w.installHead(key, present(value))
 	case tagOutbox:
@@ -220,7 +221,7 @@ func (w *Writer) put(name, value []byte) error {
 
 func (w *Writer) needs(feature clusterv1.Feature) { w.Format = max(w.Format, feature.Format()) }
 
-// installHead stores or deletes a head row. Unindexed blocks count for the group's sums as soon as their head lists them.
+// installHead stores or deletes a head row. Unindexed blocks count towards the group's totals as soon as their head lists them.
 func (w *Writer) installHead(key, value []byte) error {
 	effect, err := w.Heads.Install(key, value)
 	w.Sums.Blocks += effect.Blocks
@@ -231,10 +232,10 @@ func (w *Writer) installHead(key, value []byte) error {
 	return err
 }
 
-// remove takes a row away, or an index shard, if the name has no row in it.
+// remove deletes a row. If the name is that of an index shard and has no row key, it deletes the whole index shard.
 func (w *Writer) remove(name []byte) error {
 	t, key, err := tableOf(name)
-	if err != nil || t.tag == tagDeletions { // what a group knows of deletions is not of one range
+	if err != nil || t.tag == tagDeletions { // deletion records are shared by all ranges, so they stay
 		return err
 	}
 	switch t.tag {
@@ -262,7 +263,7 @@ func (w *Writer) remove(name []byte) error {
 	return rows.Delete(key)
 }
 
-// removeNamed removes what is not found by its point, if it is of the range.
+// removeNamed removes a job or a tombstone if it belongs to the range. These rows are keyed by name and not by point.
 func (w *Writer) removeNamed(t table, name []byte, key string) error {
 	if value, err := w.rows().Get(name); value == nil || err != nil {
 		return err
@@ -281,8 +282,8 @@ func (w *Writer) removeNamed(t table, name []byte, key string) error {
 	return w.Jobs.Delete(state)
 }
 
-// unload takes the tombstones off a job that goes: of those that do not go with it, only this group
-// knows, and they wait for another job.
+// unload releases the tombstones of a job that is being removed. Some of them may not move with the job, and must wait for
+// another job in this group.
 func (w *Writer) unload(job *raftlogv1.CompactionJob) error {
 	for _, name := range job.GetTombstones() {
 		held, err := w.Tombstones.Get(name)

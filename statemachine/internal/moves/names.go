@@ -8,14 +8,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// Jobs of streams leave tombstones for tenants' objects in the group of the stream, whoever owns
-// the tenants' points. Such a tombstone stays when these points move, and may be there when they
-// come. It goes along as well, since it may be of the tenants' group all the same: in a table of
-// its own, and under a name that the other group cannot have.
+// A stream's jobs create tombstones for tenants' objects in the stream's group, whichever group owns the tenant. So a group can
+// have such tombstones for points that it does not own. They stay in the source when the points move, and the target may already
+// have its own. They are copied too, because they may equally be the tenant group's own. The copy has a separate table tag, and a
+// name suffix that avoids collisions in the target.
 
 func (r Rows) suffix() string { return fmt.Sprintf(tombstones.MovedSuffix, r.operation) }
 
-// movedName is the name in the target of a tombstone of the source.
+// movedName returns the name that a tombstone of the source gets in the target.
 func (r Rows) movedName(name string) string {
 	if !r.sent || !tombstones.MadeAnywhere(name) {
 		return name
@@ -23,7 +23,7 @@ func (r Rows) movedName(name string) string {
 	return name + r.suffix()
 }
 
-// held returns the key here of a row's key, of tables in which they differ.
+// held converts a row's key as it is sent to the key in this group's store. They differ only for renamed tombstones.
 func (r Rows) held(tag byte, key []byte) []byte {
 	if tag != tagShared || r.sent || len(key) == 0 {
 		return key
@@ -31,7 +31,7 @@ func (r Rows) held(tag byte, key []byte) []byte {
 	return append([]byte(string(key)), r.suffix()...)
 }
 
-// name is the name of a row that is here under a key, but for those of index shards.
+// name converts a stored key to the row's name as it is sent. It does not handle rows of index shards.
 func (r Rows) name(tag byte, key []byte) []byte {
 	if tag == tagShared && !r.sent {
 		key = []byte(strings.TrimSuffix(string(key), r.suffix()))
@@ -39,7 +39,7 @@ func (r Rows) name(tag byte, key []byte) []byte {
 	return append([]byte{tag}, key...)
 }
 
-// readShared reads the tombstones that are under other names in the target.
+// readShared reads the tombstones that are renamed in the target.
 func readShared(r Rows, _, value []byte) ([]byte, error) {
 	t, err := r.tombstone(value)
 	if t == nil || err != nil {
@@ -52,7 +52,7 @@ func readShared(r Rows, _, value []byte) ([]byte, error) {
 	return r.release(t)
 }
 
-// readTombstone reads all others.
+// readTombstone reads the tombstones that keep their names in the target.
 func readTombstone(r Rows, _, value []byte) ([]byte, error) {
 	t, err := r.tombstone(value)
 	if t == nil || err != nil || tombstones.MadeAnywhere(t.GetName()) || strings.HasSuffix(t.GetName(), r.suffix()) {

@@ -12,10 +12,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Row is a row of a range, as each group may have it.
+// Row is a row of a range, in a form that does not depend on the group.
 type Row struct {
-	// The tag of its table, and the key in it; of index shards the shard's name, ordered, comes
-	// between them. Rows are read and sent in the order of their names.
+	// Name is the table's tag followed by the row's key. For rows of index shards, the shard's name comes between the two,
+	// encoded by package ordered. Rows are read and sent in name order.
 	Name  []byte
 	Value []byte
 }
@@ -27,24 +27,24 @@ type Rows struct {
 	tx        *kv.Tx
 	of        *clusterv1.Range
 	operation uint64
-	// The operation moves them away; otherwise they came with it, or are to go.
+	// sent is true for rows that the source sends. It is false for rows that the target has received, and for rows being purged.
 	sent bool
 }
 
-// Sent returns what an operation moves away; the transaction must outlive it.
+// Sent returns the rows that the source of a move sends. The transaction must outlive the result.
 func Sent(tx *kv.Tx, of *clusterv1.Range, operation uint64) Rows {
 	return Rows{tx, of, operation, true}
 }
 
-// Held returns what has come with a range, or is to go with it.
+// Held returns the rows that the target of a move has received, or that a group has to purge.
 func Held(tx *kv.Tx, of *clusterv1.Range, operation uint64) Rows {
 	return Rows{tx, of, operation, false}
 }
 
-// After lists the rows behind a name; an empty one is before all.
+// After lists the rows that follow a name. An empty name lists all rows.
 func (r Rows) After(name []byte) iter.Seq2[Row, error] { return r.Span(name, nil) }
 
-// Span lists the rows behind a name, up to another one; an empty one is behind all.
+// Span lists the rows that follow name, up to and including last. An empty last means no upper limit.
 func (r Rows) Span(name, last []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		for _, t := range tables {
@@ -71,7 +71,7 @@ func (r Rows) Span(name, last []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// flat lists the rows of a table behind a key.
+// flat lists a table's rows that follow a key.
 func (r Rows) flat(t table, behind []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		bucket := r.tx.Bucket(t.bucket(r.of.GetKeyspace()))
@@ -103,7 +103,7 @@ func (r Rows) flat(t table, behind []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// shards lists the rows of index shards behind a name.
+// shards lists the rows of all index shards that follow a name.
 func (r Rows) shards(t table, behind []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		root := r.tx.Bucket(t.bucket(r.of.GetKeyspace()))
@@ -134,7 +134,7 @@ func (r Rows) shards(t table, behind []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// shard lists the rows of an index shard behind a key.
+// shard lists the rows of one index shard that follow a key.
 func (r Rows) shard(rows *kv.Bucket, shard, behind []byte) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		prefix := shardName(shard)
@@ -162,10 +162,10 @@ func portableRow(key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// present copies a value, so that it outlives the cursor, and an empty one is there.
+// present copies a value so that it outlives the cursor. The copy is never nil, because nil means that the row is missing.
 func present(value []byte) []byte { return append([]byte{}, value...) }
 
-// Get returns a row's value, nil if the range has no such row.
+// Get returns a row's value, or nil if the range has no such row.
 func (r Rows) Get(name []byte) ([]byte, error) {
 	t, key, err := tableOf(name)
 	if err != nil {
@@ -197,7 +197,7 @@ func (r Rows) Get(name []byte) ([]byte, error) {
 	return peek(rows, key, func(stored []byte) ([]byte, error) { return portableRow(key, stored) })
 }
 
-// peek reads a row that may not be there: then the value is nil.
+// peek reads a row and passes a copy of its value to read. It returns nil if the row is missing.
 func peek(bucket *kv.Bucket, key []byte, read func(stored []byte) ([]byte, error)) ([]byte, error) {
 	var copied []byte
 	if !bucket.Peek(key, func(stored []byte) { copied = present(stored) }) {
@@ -224,14 +224,14 @@ func (r Rows) Shard(name []byte) iter.Seq2[Row, error] {
 	}
 }
 
-// IsShard tells whether a name is that of an index shard as a whole.
+// IsShard reports whether a name refers to a whole index shard.
 func IsShard(name []byte) bool {
 	_, rest, ok := ordered.Cut(name[1:])
 	return name[0] == tagShards && ok && len(rest) == 0
 }
 
-// Share estimates which part of a range lies before a row: nearly all is in index shards, and
-// points are spread evenly.
+// Share estimates the fraction of a range that comes before a row. It assumes that nearly all data is in index shards, and that
+// their points are spread evenly.
 func Share(of *clusterv1.Range, name []byte) float64 {
 	switch {
 	case len(name) == 0 || name[0] < tagShards:
@@ -243,7 +243,7 @@ func Share(of *clusterv1.Range, name []byte) float64 {
 	if !ok || len(shard) < 8 {
 		return 0
 	}
-	width := float64(of.GetHi() - of.GetLo()) // the end of the space is 0
+	width := float64(of.GetHi() - of.GetLo()) // a Hi of 0 means the end of the keyspace, so this wraps correctly
 	if width == 0 {
 		width = 1 << 63 * 2
 	}

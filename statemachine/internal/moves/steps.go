@@ -1,6 +1,5 @@
-// Package moves takes a range from one group to another: it decides which steps of a move a group
-// takes, and knows the rows that belong to a range. It never asks anybody, and has no clock:
-// DESIGN.md explains the protocol.
+// Package moves has the state machine's part in moving a range from one group to another. It decides which steps of a move a
+// group accepts, and reads and writes the rows of a range. It uses no network and no clock. DESIGN.md explains the protocol.
 package moves
 
 import (
@@ -11,73 +10,71 @@ import (
 	"github.com/skerrydb/skerry/statemachine/ranges"
 )
 
-// Group is what decides about steps of moves in a group.
+// Group is the part of a group's state that decides whether a move step is accepted.
 type Group struct {
 	ID     uint64
 	Ranges ranges.Table
-	// Moves that the group takes part in.
+	// Moves lists the moves in which the group is the source or the target.
 	Moves []*raftlogv1.Move
-	// The highest copy that a RECEIVE of any move began. It stays when the moves are forgotten.
+	// Received is the highest copy number of any accepted RECEIVE. It is kept after the moves have ended.
 	Received uint64
 }
 
-// Verdict is what a step does.
+// Verdict describes the effect of a step.
 type Verdict struct {
-	// Why it is refused; empty if it is not. Then nothing changes.
+	// Refusal is the reason why the step is refused, or empty if it is accepted. A refused step changes nothing.
 	Refusal string
-	// The refusal is because of this other move; 0 for none.
+	// Obstacle is the id of another move that caused the refusal, or 0.
 	Obstacle uint64
-	// It was taken before, or there is nothing to do any more.
+	// Already is true if the step was applied before, or is no longer needed.
 	Already bool
 
-	// What the group knows of the move from here on, nil for nothing. Of a refused step the
-	// obstacle, if there is one.
+	// Move is the group's record of the move after the step, or nil if it has none. If Obstacle is set, it is that move's record.
 	Move *raftlogv1.Move
-	// Ranges that the group does not own any more, and owns from here on; nil for none.
+	// Lost is the range that the group stops owning, and Gained the range that it starts owning. Either may be nil.
 	Lost, Gained *clusterv1.Range
 }
 
-// Rule is a condition of steps. The tests show what happens without it.
+// Rule names a precondition of move steps. Tests turn the rules off one at a time, to show why each is needed.
 type Rule int
 
-// Rules of the source, then of the target.
+// The source's rules come first, then the target's.
 const (
 	noRule Rule = iota
-	// OnlyNewerCopies open: an older one that comes late would let writes go on behind the fence.
+	// OnlyNewerCopies refuses an OPEN of an older copy. A late OPEN would otherwise allow writes again after the fence.
 	OnlyNewerCopies
-	// SealedStays sealed until the directory has decided: the target may own the range at any
-	// moment.
+	// SealedStays keeps a range sealed until the directory has decided, because the target may become the owner at any moment.
 	SealedStays
-	// OnlyPresentCopy is fenced and sealed: the target has not what another one left out.
+	// OnlyPresentCopy refuses FENCE and SEAL from any copy but the current one, because the target may lack that copy's rows.
 	OnlyPresentCopy
-	// FencedFirst and only then sealed: the target has all writes up to the fence.
+	// FencedFirst requires FENCE before SEAL, because the target has only the writes up to the fence.
 	FencedFirst
-	// OnlySealedLeave: a step that comes late would take a range that is kept.
+	// OnlySealedLeave lets the source drop only a sealed range. A late LEAVE would otherwise drop a range that the source keeps.
 	OnlySealedLeave
-	// OnlyLeavingGo: the same of data.
+	// OnlyLeavingGo allows PURGE only after LEAVE. A late PURGE would otherwise delete data that is in use.
 	OnlyLeavingGo
 
-	// OnlyNewerReceived: an older copy that begins late would void a complete one, or bring back a
-	// range that has gone on to another group.
+	// OnlyNewerReceived refuses a RECEIVE of an older copy. A late RECEIVE would otherwise discard a complete copy, or bring back
+	// a range that has since moved to another group.
 	OnlyNewerReceived
-	// InTurn come the commands with rows: an older one would bring back what has changed.
+	// InTurn accepts ROWS commands only in order. An older command would otherwise overwrite newer rows.
 	InTurn
-	// AllReceived must be what a complete copy has.
+	// AllReceived allows COMPLETE only if the target has received all ROWS commands.
 	AllReceived
-	// OnlyCompleteOwned can be what is taken over.
+	// OnlyCompleteOwned allows OWN only for a complete copy.
 	OnlyCompleteOwned
 )
 
-// Rules decide about steps.
+// Rules decides whether a group accepts a move step.
 type Rules struct {
-	// One that does not hold, for tests.
+	// Without turns off one rule, for tests.
 	Without Rule
 }
 
-// breaks tells whether a condition that must hold does not.
+// breaks reports whether a rule is turned on and its condition is false.
 func (r Rules) breaks(rule Rule, holds bool) bool { return !holds && r.Without != rule }
 
-// Decide judges a step, on the state that it is applied to.
+// Decide returns the effect of a step on a group. It changes nothing.
 func (r Rules) Decide(g Group, step *raftlogv1.MoveStep) Verdict {
 	if err := check(g, step); err != nil {
 		return Verdict{Refusal: err.Error()}
@@ -112,7 +109,7 @@ func (r Rules) Decide(g Group, step *raftlogv1.MoveStep) Verdict {
 	}
 }
 
-// check demands a step that this group can take.
+// check returns an error if a step is malformed or is meant for another group.
 func check(g Group, step *raftlogv1.MoveStep) error {
 	before, after, follow := step.GetBefore(), step.GetAfter(), []*clusterv1.Range{step.GetAfter()}
 	if step.GetStep() == raftlogv1.MoveStep_STEP_KEEP {
@@ -144,12 +141,12 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 	return nil
 }
 
-// decision is one step that is judged.
+// decision holds the inputs for deciding on one step.
 type decision struct {
 	Rules
 	Group
 	*raftlogv1.MoveStep
-	// What the group knows of the move, nil for nothing.
+	// move is the group's record of the move, or nil if it has none.
 	move   *raftlogv1.Move
 	source bool
 }
@@ -160,7 +157,7 @@ func (d decision) refuse(format string, args ...any) Verdict {
 
 func (d decision) already() Verdict { return Verdict{Move: d.move, Already: true} }
 
-// becomes is the move in another state.
+// becomes returns a copy of the move's record with a new state.
 func (d decision) becomes(state raftlogv1.Move_State) *raftlogv1.Move {
 	return &raftlogv1.Move{
 		OperationId: d.GetOperationId(), State: state, Before: d.GetBefore(), After: d.GetAfter(),
@@ -168,7 +165,7 @@ func (d decision) becomes(state raftlogv1.Move_State) *raftlogv1.Move {
 	}
 }
 
-// owns tells whether the group has exactly this range.
+// owns reports whether the group has exactly this range.
 func (d decision) owns(r *clusterv1.Range) bool {
 	row := d.Ranges.Row(r.GetRangeId())
 	return row != nil && row.GetEpoch() == r.GetEpoch() && row.GetKeyspace() == r.GetKeyspace() && row.GetLo() == r.GetLo() && row.GetHi() == r.GetHi()

@@ -10,14 +10,14 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Moves that a group takes part in:
+// This table holds the moves in which a group is the source or the target:
 //
 //	"moves"  operation id (8) → raftlog.v1.Move
 //
-// Under operation 0, which is none, is the highest copy that ever began here.
+// No operation has id 0, so that key stores the highest copy number that the group has received.
 var movesName = []byte("moves")
 
-// Load reads all moves, by their operations, and the highest copy that ever began.
+// Load returns all moves, sorted by operation id, and the highest copy number that the group has received.
 func Load(tx *kv.Tx) (all []*raftlogv1.Move, received uint64, err error) {
 	rows := tx.Bucket(movesName)
 	if rows == nil {
@@ -38,12 +38,12 @@ func Load(tx *kv.Tx) (all []*raftlogv1.Move, received uint64, err error) {
 	return all, received, err
 }
 
-// Receive notes the highest copy that ever began.
+// Receive stores the highest copy number that the group has received.
 func Receive(tx *kv.Tx, copied uint64) error {
 	return Store(tx, 0, &raftlogv1.Move{Copy: copied})
 }
 
-// Store puts what is known of an operation in place; nil for nothing.
+// Store stores the record of a move, or deletes it if m is nil.
 func Store(tx *kv.Tx, operation uint64, m *raftlogv1.Move) error {
 	rows, err := tx.CreateBucketIfNotExists(movesName)
 	if err != nil {
@@ -60,8 +60,8 @@ func Store(tx *kv.Tx, operation uint64, m *raftlogv1.Move) error {
 	return rows.Put(key, encoded)
 }
 
-// Route corrects a verdict about ownership, nil if the group owns the span, by the moves that it
-// takes part in. Reads go on longer than writes.
+// Route adjusts the result of an ownership check for the group's moves. A nil result means that the group serves the span. The
+// source refuses writes once it is fenced, and reads once it is sealed.
 func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refusal *clusterv1.RouteError, reads bool) *clusterv1.RouteError {
 	for _, m := range moves {
 		if !m.GetBefore().Overlaps(ref) {
@@ -70,7 +70,8 @@ func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refus
 		switch m.GetState() {
 		case raftlogv1.Move_STATE_FENCED, raftlogv1.Move_STATE_SEALED:
 			if refusal == nil && (!reads || m.GetState() == raftlogv1.Move_STATE_SEALED) {
-				// The decision is a matter of milliseconds: the same replica again.
+				// The move will be decided within milliseconds. This reason makes routers of all releases retry on the same
+				// replica.
 				return &clusterv1.RouteError{Reason: clusterv1.RouteError_REASON_EPOCH_AHEAD}
 			}
 		case raftlogv1.Move_STATE_RECEIVING, raftlogv1.Move_STATE_COMPLETE:
@@ -86,8 +87,8 @@ func Route(group uint64, moves []*raftlogv1.Move, ref *clusterv1.RangeRef, refus
 	return refusal
 }
 
-// Settled tells whether a group may decide about what it has at a point: no move is at it but one that
-// lets writes go on. The group need not own the point: streams leave tombstones for tenants of others.
+// Settled reports whether a group may change its rows at a point: no move covers the point, or the move still allows writes. The
+// group need not own the point, because streams create tombstones for tenants of other groups.
 func Settled(moves []*raftlogv1.Move, keyspace clusterv1.Keyspace, point uint64) bool {
 	for _, m := range moves {
 		if m.GetState() != raftlogv1.Move_STATE_OPEN && m.GetBefore().GetKeyspace() == keyspace && m.GetBefore().Contains(point) {

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/tombstones"
 )
 
-// Tags of tables in names of rows. Names are in the log: a tag never changes its meaning.
+// A row's name starts with the tag of its table. Names are stored in the Raft log, so a tag must never change its meaning.
 const (
 	tagDeletions  = 'a'
 	tagShards     = 'b'
@@ -35,23 +35,22 @@ const (
 	tagUnindexed  = 'n'
 )
 
-// table is one whose rows move. What follows from them (partitions, orders, sums) is made anew
-// where they come.
+// table describes a table whose rows are copied in a move. The target rebuilds derived rows (partitions, orders and totals).
 type table struct {
 	tag    byte
 	bucket func(clusterv1.Keyspace) []byte
-	// Where in the bucket rows of a range lie, in order, and nothing but what read leaves out.
+	// parts returns the sorted key spans that contain a range's rows. read filters out any other rows in them.
 	parts func(*clusterv1.Range) []part
-	// The value as any group may have it, nil if the row is not of the range.
+	// read returns a row's value in a form that does not depend on the group, or nil if the row is not in the range.
 	read func(r Rows, key, value []byte) ([]byte, error)
 }
 
-// part is a span of keys, up to an end that does not belong to it; nil is the end of all.
+// part is a span of keys that excludes its end. A nil end means no upper limit.
 type part struct{ from, to []byte }
 
 func (p part) holds(key []byte) bool { return p.to == nil || bytes.Compare(key, p.to) < 0 }
 
-// In the order of their tags.
+// tables is sorted by tag.
 var tables = []table{
 	{tagDeletions, of(deletions.Name), byKeyspace, readDeletion},
 	{tagShards, index.ShardsName, nil, nil},
@@ -80,7 +79,7 @@ func of(name func() []byte) func(clusterv1.Keyspace) []byte {
 	return func(clusterv1.Keyspace) []byte { return name() }
 }
 
-// points is the part with the range's points behind a prefix.
+// points returns the span of keys that start with the prefix and continue with a point of the range.
 func points(prefix []byte, r *clusterv1.Range) part {
 	p := part{from: binary.BigEndian.AppendUint64(bytes.Clone(prefix), r.GetLo())}
 	switch {
@@ -120,7 +119,7 @@ func outboxPoints(r *clusterv1.Range) (parts []part) {
 	return parts
 }
 
-// outboxPairs are keyed by tenant, so the rows of a range of streams may be anywhere among them.
+// outboxPairs covers all of the outbox's pair rows. They are keyed by tenant, so a stream's rows can be anywhere among them.
 func outboxPairs(r *clusterv1.Range) []part {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
 		return nil
@@ -136,14 +135,14 @@ func readPair(r Rows, key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// timeline rows of tenants begin with the tenant's first point. A range may begin and end within a
-// tenant.
+// timeline returns the key span of a range's timeline rows. A tenant's rows are keyed by the tenant's first point. A range can
+// start or end inside a tenant's points, so the span is widened to whole tenants.
 func timeline(r *clusterv1.Range) []part {
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return []part{{}}
 	}
 	const within = 1<<16 - 1
-	whole := &clusterv1.Range{Lo: r.GetLo() &^ within, Hi: (r.GetHi() + within) &^ within} // beyond the last tenant is the end
+	whole := &clusterv1.Range{Lo: r.GetLo() &^ within, Hi: (r.GetHi() + within) &^ within} // Hi wraps to 0, the end of the keyspace
 	return []part{points(nil, whole)}
 }
 
@@ -168,8 +167,8 @@ func readDeletion(r Rows, key, value []byte) ([]byte, error) {
 	return present(value), nil
 }
 
-// release takes a tombstone off a job that does not move with it: it waits again, and its objects
-// are deleted twice.
+// release encodes a tombstone for the target, and detaches it from its job if that job does not move too. The tombstone then
+// waits for a new job in the target, so its objects are deleted twice.
 func (r Rows) release(t *raftlogv1.Tombstone) ([]byte, error) {
 	if t.GetJob() == "" {
 		return t.MarshalVT()

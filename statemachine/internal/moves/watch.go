@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Changed calls fn with the names of rows that a transaction is about to write or to remove. That
-// of an index shard that goes has no row in it.
+// Changed calls fn with the names of the range's rows that a transaction is about to write or delete. For a dropped index shard
+// it passes the shard's name, without a row key.
 func Changed(rows Rows, change kv.Change, fn func(name []byte)) error {
 	for _, t := range tables {
 		if !bytes.Equal(change.Path[0], t.bucket(rows.of.GetKeyspace())) {
@@ -40,7 +40,7 @@ func changedShard(of *clusterv1.Range, change kv.Change) []byte {
 	case change.Gone:
 		return name
 	}
-	return nil // made: its rows follow
+	return nil // a new index shard needs no name, because its rows are reported one by one
 }
 
 func changedFlat(rows Rows, t table, change kv.Change) ([]byte, error) {
@@ -58,7 +58,7 @@ func changedFlat(rows Rows, t table, change kv.Change) ([]byte, error) {
 	var value []byte
 	var err error
 	if change.Gone {
-		value, err = rows.Get(name) // as it was
+		value, err = rows.Get(name) // read the value before it is deleted
 	} else {
 		value, err = t.read(rows, key, change.Value)
 	}

@@ -1,5 +1,5 @@
-// Package points finds out whether points lie in the spans of a request. There may be
-// thousands of both: a query of many tenants names a span for each.
+// Package points tests whether points are in the spans of a request. There can be thousands of both, because a query of many
+// tenants has a span for each tenant.
 package points
 
 import (
@@ -11,17 +11,17 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Set holds the points of spans.
+// Set is the union of some spans.
 type Set struct{ tenants, streams []piece }
 
-// piece is a run of points, its last one included. Those of a set are in order, with others between them.
+// piece is an inclusive interval of points. A set's pieces are sorted and do not touch.
 type piece struct{ first, last uint64 }
 
-// Of returns the points of spans, which may be in any order, and overlap.
+// Of returns the union of spans, which may be unsorted and may overlap.
 func Of(spans []*clusterv1.RangeRef) Set {
 	var s Set
 	for _, span := range spans {
-		p := piece{span.GetLo(), span.GetHi() - 1} // a Hi of 0 is the end of the space
+		p := piece{span.GetLo(), span.GetHi() - 1} // a Hi of 0 means the end of the keyspace
 		switch {
 		case p.first > p.last:
 		case span.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM:
@@ -34,7 +34,7 @@ func Of(spans []*clusterv1.RangeRef) Set {
 	return s
 }
 
-// join sorts pieces, and makes one of those that touch.
+// join sorts pieces, and merges those that overlap or touch.
 func join(pieces []piece) []piece {
 	slices.SortFunc(pieces, func(a, b piece) int { return cmp.Compare(a.first, b.first) })
 	joined := pieces[:0]
@@ -55,20 +55,19 @@ func (s Set) of(keyspace clusterv1.Keyspace) []piece {
 	return s.tenants
 }
 
-// Has tells whether a point is in the set.
+// Has reports whether a point is in the set.
 func (s Set) Has(keyspace clusterv1.Keyspace, point uint64) bool {
 	return s.any(keyspace, point, point)
 }
 
-// any tells whether one of the points from first to last is in the set.
+// any reports whether any point from first to last is in the set.
 func (s Set) any(keyspace clusterv1.Keyspace, first, last uint64) bool {
 	pieces := s.of(keyspace)
 	i := sort.Search(len(pieces), func(i int) bool { return pieces[i].last >= first })
 	return i < len(pieces) && pieces[i].first <= last
 }
 
-// MayHold tells whether an owner can have something at the set's points in a keyspace: a tenant, or the
-// empty one, which stands for segments.
+// MayHold reports whether a tenant can have data at the set's points in a keyspace. The empty owner stands for segments.
 func (s Set) MayHold(keyspace clusterv1.Keyspace, owner string) bool {
 	switch {
 	case keyspace == clusterv1.Keyspace_KEYSPACE_STREAM:

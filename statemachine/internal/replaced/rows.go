@@ -30,13 +30,13 @@ var (
 	errRow = errors.New("replaced: malformed row")
 )
 
-// Name returns the table whose rows move with a range. Its keys begin with keyspace and point.
+// Name returns the name of the bucket whose rows move with a range. Its keys start with keyspace and point.
 func Name() []byte { return rowsName }
 
 const (
 	idBytes   = len(ulid.ULID{})
 	timeBytes = 8
-	// rowIDs bounds the ids of a row.
+	// rowIDs is the maximum number of ids in a row.
 	rowIDs = 64
 )
 
@@ -55,10 +55,10 @@ func (o Owner) key() []byte {
 	return append(b, o.Tenant...)
 }
 
-// Row is some replaced blocks of an owner. A row without ids records that a client has added a block.
+// Row lists replaced blocks of one owner. A row without ids records that a client has added a block.
 type Row struct {
 	Owner
-	// The ids, 16 bytes each, ascending.
+	// IDs holds the sorted ids, 16 bytes each.
 	IDs       []byte
 	ChangedAt int64
 }
@@ -135,7 +135,7 @@ func All(tx *kv.Tx) iter.Seq2[Row, error] {
 	}
 }
 
-// Check reports rows that are malformed, and rows that are not in the order exactly once: those would never expire.
+// Check reports malformed rows, and rows that do not have exactly one entry in "replaced-order". Rows without one never expire.
 func Check(tx *kv.Tx, report func(error)) {
 	ordered := 0
 	for row, err := range All(tx) {

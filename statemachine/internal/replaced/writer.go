@@ -14,34 +14,33 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// These are rules of applying commands, so they never change.
+// These values affect the results of commands, so they must never change.
 const (
-	// Kept is how long a row stays after its last change. It leaves a day of running time even if log time passes 1 %
-	// too fast and the record of a client's add is as old as it can be.
+	// Kept is how long a row stays after its last change. The extra hour guarantees a full day, even if log time runs 1 % fast
+	// and the record of a client's add is renewAfter old.
 	Kept = 25 * time.Hour
-	// renewAfter is the age from which the record of a client's add is written again.
+	// renewAfter is the age at which the record of a client's add is rewritten by the next add.
 	renewAfter = 30 * time.Minute
 )
 
-// knownOwners bounds the owners that Known holds.
+// knownOwners limits the owners that Known caches.
 const knownOwners = 8192
 
-// Known is what earlier writers have read, so that most adds read nothing. It must be thrown away if a transaction does
-// not commit.
+// Known caches what earlier writers have read, so that most adds read no rows. Discard it if a transaction does not commit.
 type Known struct {
 	owners *recent.Map[Owner, knownOwner]
-	// No row has changed before this time.
+	// oldest is a lower bound on the change times of all rows.
 	oldest int64
 }
 
 type knownOwner struct {
-	// No greater id is remembered.
+	// newest is an upper bound on the owner's replaced ids.
 	newest ulid.ULID
-	// The record of a client's add need not be written before this time.
+	// renewAt is the earliest time at which the record of a client's add must be rewritten.
 	renewAt int64
 }
 
-// NewKnown returns a Known that knows nothing.
+// NewKnown returns an empty cache.
 func NewKnown() *Known { return &Known{owners: recent.New[Owner, knownOwner](knownOwners)} }
 
 // Writer reads and changes the table in one transaction. The table is created with its first row.
@@ -81,7 +80,7 @@ func (w Writer) Newest(of Owner) (id ulid.ULID) {
 	return id
 }
 
-// find returns the row whose span holds an id, or the next row of the owner. It has no ids if there is none.
+// find returns the owner's first row whose last id is at least id. It returns an empty row if there is none.
 func (w Writer) find(of Owner, id ulid.ULID) (Row, error) {
 	if id.Compare(w.owner(of).newest) > 0 {
 		return Row{}, nil
@@ -123,8 +122,8 @@ func (w Writer) NoteAdd(of Owner, now int64) error {
 	return w.Put(Row{Owner: of, ChangedAt: now})
 }
 
-// Remember records that compaction has replaced some blocks. Nearly all blocks of tenants come from compaction, and
-// nobody can repeat their adds. So those are remembered only where a client has added blocks lately.
+// Remember records that compaction has replaced some blocks. Nearly all tenant blocks come from compaction, so no client can
+// repeat their adds. Tenant blocks are therefore recorded only in shards to which a client has recently added blocks.
 func (w Writer) Remember(of Owner, ids []ulid.ULID, now int64) error {
 	if of.Tenant != "" {
 		_, added, err := w.changedAt(of.key())
@@ -139,7 +138,7 @@ func (w Writer) Remember(of Owner, ids []ulid.ULID, now int64) error {
 		if err != nil {
 			return err
 		}
-		// The row takes the ids up to its last one, so it keeps its key.
+		// Merge only the ids up to the row's last id into the row, so that its key stays the same.
 		count := slices.IndexFunc(ids, func(id ulid.ULID) bool { return bytes.Compare(id[:], held.last()) > 0 })
 		if count < 0 || len(held.IDs) == 0 {
 			count = len(ids)
@@ -183,7 +182,7 @@ func (w Writer) changedAt(key []byte) (at int64, found bool, err error) {
 	return int64(binary.BigEndian.Uint64(value)), true, nil
 }
 
-// Put stores a row. Its span must overlap with no other row but the one with the same last id, which it replaces.
+// Put stores a row. It replaces a row with the same last id. The row's span of ids must not overlap that of any other row.
 func (w Writer) Put(row Row) error {
 	key := row.key()
 	rows, err := w.tx.CreateBucketIfNotExists(rowsName)
@@ -227,7 +226,7 @@ func (w Writer) Install(key, value []byte) error {
 	return w.remove(orderKey(at, key))
 }
 
-// remove deletes a row, given by its key in the order.
+// remove deletes a row, given its key in "replaced-order".
 func (w Writer) remove(ordered []byte) error {
 	if err := w.tx.Bucket(orderName).Delete(ordered); err != nil {
 		return err
@@ -250,8 +249,8 @@ func (w Writer) Expire(now int64, limit int) error {
 	return err
 }
 
-// oldestRows returns keys in the order of rows that changed before a time, and notes the time of the next row. The search
-// starts at the time that was noted, since it would otherwise pass over all rows that were deleted lately.
+// oldestRows returns the order keys of up to limit rows that last changed before a time. It caches the time of the next row and
+// starts there in the next call, so that it does not have to skip recently deleted rows.
 func (w Writer) oldestRows(before int64, limit int) ([][]byte, error) {
 	from := orderKey(w.known.oldest, nil)
 	w.known.oldest = math.MaxInt64

@@ -3,8 +3,8 @@ package turn
 
 import "context"
 
-// Await is called by a long read every few rows. If the context has the method AwaitTurn, as that of a node's query does,
-// Await may block until it is the read's turn again. It returns an error if the read must end.
+// Await is called by a long read every few rows. If the context has an AwaitTurn method, as the contexts of a node's queries do,
+// Await may block until the read is scheduled again. It returns an error if the read must end.
 func Await(ctx context.Context) error {
 	if shared, ok := ctx.(interface{ AwaitTurn() error }); ok {
 		return shared.AwaitTurn()
