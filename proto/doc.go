@@ -1,21 +1,17 @@
-// Package proto is the vocabulary of Skerry: the messages that cross a process
-// border or are kept on disk, and small pure methods on them.
+// Package proto and the packages below it define the messages that Skerry sends between processes or stores on disk, with small pure
+// methods on them. Other programs may import these packages for the API types and clients.
 //
-//	metastore/v1, types/v1, raftnode  the client API. Wire-compatible with
-//	                                  Pyroscope: names, numbers and types are
-//	                                  another project's and never change here.
-//	raftlog/v1                        the log format. Entries outlive releases:
-//	                                  numbers are never reused, a kind never
-//	                                  changes its meaning.
-//	cluster/v1                        the directory's records, points and ranges,
-//	                                  and the routing error detail. Stored, too.
-//	node/v1                           router to node.
-//	admin/v1                          operator to router.
-//	blockobject                       what the objects of blocks are called, and
-//	                                  their footers.
-//	wirecodec                         the gRPC codec that uses the generated
-//	                                  fast paths.
+//	metastore/v1, types/v1, raftnode  the client API; wire-compatible with Pyroscope, so names,
+//	                                  numbers and types must never change
+//	raftlog/v1                        the Raft log format; entries outlive releases, so numbers are
+//	                                  never reused and command kinds never change their meaning
+//	cluster/v1                        the directory's stored records, points and ranges, and RouteError
+//	node/v1                           the API that routers and other nodes call on a node
+//	admin/v1                          the API that operators call on a router
+//	blockobject                       the names and footers of block objects
+//	selector                          the parser of label selectors
+//	wirecodec                         the gRPC codec, and the memory limits of responses
 //
-// The package imports nothing else of this module. After a change of a .proto
-// file run go generate ./proto; a test compares the result with the tree.
+// These packages import nothing else from this module. After changing a .proto file, run go generate ./proto; a test checks that the
+// generated code is up to date.
 package proto

@@ -11,8 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// A footer is the block's metadata in protobuf, its length, and the CRC-32C of
-// both:
+// A footer consists of the block's metadata in protobuf, its length, and a CRC-32C checksum of both:
 //
 //	data … | metadata | length, 4 bytes | CRC-32C, 4 bytes
 //	       ^ metadata_offset              big-endian
@@ -24,11 +23,11 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrFooter is returned for what does not end in a footer, or in a damaged one.
+// ErrFooter is returned for data whose footer is missing or corrupt.
 var ErrFooter = errors.New("no footer of a block")
 
-// Encode returns the footer of a block. Its size is not written: it was not known
-// when Pyroscope's footers were. MetadataOffset is the caller's to set.
+// Encode returns the footer for a block. Like Pyroscope, it leaves Size at 0, because the object's size is not known yet when the
+// footer is written. The caller must set MetadataOffset.
 func Encode(block *metastorev1.BlockMeta) ([]byte, error) {
 	block = proto.Clone(block).(*metastorev1.BlockMeta)
 	block.Size = 0
@@ -40,8 +39,7 @@ func Encode(block *metastorev1.BlockMeta) ([]byte, error) {
 	return binary.BigEndian.AppendUint32(footer, crc32.Checksum(footer, castagnoli)), nil
 }
 
-// Length returns the length of the footer that something ends in, of which it
-// needs the last 8 bytes.
+// Length returns the length of an object's footer. tail must hold at least the object's last 8 bytes.
 func Length(tail []byte) (int64, error) {
 	if len(tail) < trailerSize {
 		return 0, fmt.Errorf("%w: %d bytes are too few", ErrFooter, len(tail))
@@ -53,8 +51,7 @@ func Length(tail []byte) (int64, error) {
 	return int64(length) + trailerSize, nil
 }
 
-// Decode returns the metadata in the footer that something ends in: an object, or
-// as much of its end as there is.
+// Decode returns the metadata in an object's footer. tail must hold the end of the object, including the whole footer.
 func Decode(tail []byte) (*metastorev1.BlockMeta, error) {
 	length, err := Length(tail)
 	if err != nil {

@@ -1,6 +1,5 @@
-// Package blockobject is what Pyroscope agrees on about the objects of blocks:
-// what they are called in the bucket, and the footer that their metadata is
-// kept in besides the index.
+// Package blockobject implements Pyroscope's conventions for block objects: their names in the bucket, and the footer that holds a
+// copy of their metadata. Other programs may import it.
 package blockobject
 
 import (
@@ -12,18 +11,18 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// What names begin with.
+// These are the prefixes of object names.
 const (
 	SegmentPrefix    = "segments/"
 	BlockPrefix      = "blocks/"
 	DeadLetterPrefix = "dlq/"
 )
 
-// QuarantinePrefix is Skerry's own. It has a folder, named by the block's id, for each block whose add has stopped a replica.
+// QuarantinePrefix is specific to Skerry. It holds one folder, named by block id, for each block whose add has stopped a replica.
 const QuarantinePrefix = "dlq-rejected/quarantine/"
 
-// AnonymousDirectory is where objects are that belong to no tenant. A tenant may
-// be called so as well: blocks/3/anonymous/ is that tenant's.
+// AnonymousDirectory holds the objects that belong to no tenant. It is also a valid tenant name: blocks/3/anonymous/ belongs to the
+// tenant "anonymous".
 const AnonymousDirectory = "anonymous"
 
 const (
@@ -31,7 +30,7 @@ const (
 	deadLetterFile = "meta.pb"
 )
 
-// Kind tells objects apart.
+// Kind is the type of an object in the bucket.
 type Kind int
 
 // The kinds of objects.
@@ -41,18 +40,16 @@ const (
 	DeadLetter                 // metadata that could not be added
 )
 
-// Location is where the object of a block is.
+// Location identifies the object of a block in the bucket.
 type Location struct {
 	Kind  Kind
 	Shard uint32
-	// Directory is the tenant, or AnonymousDirectory. In the name of a dead letter
-	// the two cannot be told apart: its content says which it is.
+	// Directory is the tenant, or AnonymousDirectory. For a dead letter, only the content shows whether "anonymous" is a real tenant.
 	Directory string
 	ID        ulid.ULID
 }
 
-// Of returns where the data of a block is. A block of level 0 is a segment,
-// whatever its tenant.
+// Of returns the location of a block's data. Every block of level 0 is stored as a segment, even if it has a tenant.
 func Of(tenant string, shard, level uint32, id ulid.ULID) Location {
 	if level == 0 {
 		return Location{Segment, shard, AnonymousDirectory, id}
@@ -76,8 +73,7 @@ func Tenant(block *metastorev1.BlockMeta) string {
 	return block.StringTable[block.Tenant]
 }
 
-// Name returns the object's name. Of tenants that are no path element, it is no
-// name that a bucket takes.
+// Name returns the object's name. If the tenant is not a valid path element, buckets will reject the name.
 func (l Location) Name() string {
 	prefix, file := BlockPrefix, dataFile
 	switch l.Kind {
@@ -89,8 +85,7 @@ func (l Location) Name() string {
 	return prefix + strconv.FormatUint(uint64(l.Shard), 10) + "/" + l.Directory + "/" + l.ID.String() + "/" + file
 }
 
-// Parse takes the name of a block's data apart; false if it is the name of
-// something else. Location's Name is that name again.
+// Parse parses the name of a block's data object, and returns false for any other name. On success, the Location's Name equals the input.
 func Parse(name string) (Location, bool) {
 	parts := strings.Split(name, "/")
 	if len(parts) != 5 {
@@ -112,9 +107,8 @@ func Parse(name string) (Location, bool) {
 	return location, wanted && location.Name() == name
 }
 
-// ParseDeadLetter takes the name of a dead letter apart; false if it is the name
-// of something else. As Pyroscope does it takes any spelling of a shard and an
-// ID; Location's Name may be another one then. A shard that is no number is 0.
+// ParseDeadLetter parses the name of a dead letter, and returns false for any other name. Like Pyroscope, it accepts non-canonical
+// shards and ids, so the Location's Name may differ from the input. A shard that is not a number becomes 0.
 func ParseDeadLetter(name string) (Location, bool) {
 	parts := strings.Split(name, "/")
 	if len(parts) != 5 || parts[0]+"/" != DeadLetterPrefix || parts[1] == "" || parts[2] == "" || parts[4] != deadLetterFile {

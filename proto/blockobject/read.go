@@ -7,25 +7,22 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// FooterBytesMax is the longest footer that is read: longer metadata can neither
-// be sent nor received.
+// FooterBytesMax is the longest footer that Read accepts. Larger metadata would not fit into a gRPC message.
 const FooterBytesMax = 100 << 20
 
-// What is read of an object first. Pyroscope reads 256 bytes, which hold few
-// footers; requests cost, not bytes, and this holds most of them.
+// firstBytes is the size of the first read from the end of an object. It is large enough for most footers, unlike Pyroscope's 256
+// bytes, because object stores charge by request rather than by byte.
 const firstBytes = 4 << 10
 
-// Bucket is what Read needs of one.
+// Bucket is the part of an object store that Read uses.
 type Bucket interface {
-	// GetRange returns up to length bytes from offset on, fewer only where the
-	// object ends, and the whole object's size. A negative offset counts from the
-	// end.
+	// GetRange returns length bytes starting at offset, or fewer if the object ends, and the size of the whole object. A negative
+	// offset counts from the end.
 	GetRange(ctx context.Context, name string, offset, length int64) (content []byte, size int64, err error)
 }
 
-// Read returns the metadata in an object's footer. Size and MetadataOffset are
-// what the object says, not what the footer does: readers depend on them.
-// Errors are ErrFooter, of an object that has none, or the bucket's.
+// Read returns the metadata in an object's footer. It sets Size and MetadataOffset from the actual object rather than from the footer,
+// because readers depend on them. It returns ErrFooter if there is no valid footer, or else the bucket's error.
 func Read(ctx context.Context, bucket Bucket, name string) (*metastorev1.BlockMeta, error) {
 	tail, size, err := bucket.GetRange(ctx, name, -firstBytes, firstBytes)
 	if err != nil {

@@ -9,18 +9,16 @@ import (
 	"github.com/prometheus/prometheus/util/strutil"
 )
 
-// A few bytes of a regular expression can compile to hundreds of megabytes:
-// repeats multiply what they repeat, and a class such as \pL has a thousand
-// ranges. So expressions are measured before anything compiles them.
+// A short regular expression can compile to hundreds of megabytes: nested repeats multiply, and a class such as \pL has a thousand
+// ranges. So expressions are measured against these limits before they are compiled.
 const (
-	// Instructions of all expressions of a selector together. Without repeats it
-	// cannot have that many.
+	// maxInstructions limits the compiled size of all expressions in a selector. Only repeats can reach it.
 	maxInstructions = 100_000
-	// Unicode classes of all expressions of a selector together.
+	// maxClasses limits the Unicode classes in all expressions of a selector.
 	maxClasses = 256
 )
 
-// What compiling allocates for an instruction and for a Unicode class, as measured.
+// These are the measured allocations for compiling one instruction and one Unicode class.
 const instructionBytes, classBytes = 300, 80 << 10
 
 // CompiledBytes estimates the memory that Parse takes for the regular expressions of a selector.
@@ -30,7 +28,7 @@ func CompiledBytes(text string) int64 {
 	}
 	var size expressionsSize
 	if size.measure(text) != nil {
-		return 0 // Parse refuses it before it compiles anything
+		return 0 // Parse rejects this selector before compiling anything
 	}
 	return int64(size.instructions)*instructionBytes + int64(size.classes)*classBytes
 }
@@ -41,8 +39,7 @@ type expressionsSize struct {
 	classes      int
 }
 
-// measure refuses a selector whose expressions would take too much
-// memory. It leaves all other faults to the parser.
+// measure adds up the size of a selector's regular expressions, and returns an error above the limits. Syntax errors are left to the parser.
 func (s *expressionsSize) measure(text string) error {
 	lexer := parser.Lex(text)
 	regexp := false
@@ -77,15 +74,15 @@ func (s *expressionsSize) measure(text string) error {
 	}
 }
 
-// programSize estimates the instructions that an expression compiles to. The
-// syntax allows a depth and repeats that keep the result far below 2^64.
+// programSize estimates the number of instructions that an expression compiles to. The result cannot overflow, because the regexp
+// parser limits nesting and repeat counts.
 func programSize(tree *syntax.Regexp) uint64 {
 	size := uint64(1)
 	switch tree.Op {
 	case syntax.OpLiteral:
 		size += uint64(len(tree.Rune))
 	case syntax.OpCharClass:
-		// A class refers to its ranges; large ones are bounded by maxClasses.
+		// A class's ranges are shared between repeats, so they count for little here. maxClasses limits large classes.
 		size += uint64(len(tree.Rune)) / 32
 	}
 	for _, sub := range tree.Sub {

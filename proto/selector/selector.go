@@ -1,5 +1,5 @@
-// Package selector parses the label selectors of queries: Prometheus metric
-// selectors, with the answers' own rules for absent labels (see Matches).
+// Package selector parses the label selectors of queries. They are Prometheus metric selectors, but with Pyroscope's rules for absent
+// labels (see NeedsPresence). Other programs may import it.
 package selector
 
 import (
@@ -10,16 +10,14 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 )
 
-// MaxBytes bounds the text of a selector: compiled regular expressions cost a
-// multiple of their text.
+// MaxBytes limits the length of a selector, because compiled regular expressions take many times the memory of their text.
 const MaxBytes = 64 << 10
 
 // ErrInvalid is wrapped by every error of Parse.
 var ErrInvalid = errors.New("failed to parse label matcher")
 
-// Parse parses a metric selector such as {a="b",c=~"d|e"}. {} selects
-// everything; the empty text is an error. Matchers with an empty name are
-// dropped: they constrain nothing.
+// Parse parses a metric selector such as {a="b",c=~"d|e"}. The selector {} matches everything, and an empty string is an error.
+// Matchers with an empty label name are ignored.
 func Parse(text string) ([]*labels.Matcher, error) {
 	if len(text) > MaxBytes {
 		return nil, fmt.Errorf("%w: the selector has %d bytes, at most %d are allowed", ErrInvalid, len(text), MaxBytes)
@@ -29,7 +27,7 @@ func Parse(text string) ([]*labels.Matcher, error) {
 	}
 	parsed, err := parser.NewParser(parser.Options{}).ParseMetricSelector(text)
 	if err != nil {
-		// The parser's text repeats what it was given.
+		// Truncate the parser's error, because it quotes the input.
 		return nil, fmt.Errorf("%w: %.500s", ErrInvalid, err.Error())
 	}
 	matchers := make([]*labels.Matcher, 0, len(parsed))
@@ -41,9 +39,8 @@ func Parse(text string) ([]*labels.Matcher, error) {
 	return matchers, nil
 }
 
-// NeedsPresence tells whether a matcher wants the label to be present: = and
-// =~ do, whatever they match; != and !~ pass where the label is absent. This
-// is Pyroscope's rule and differs from Prometheus.
+// NeedsPresence reports whether a matcher fails when its label is absent. That is true for = and =~, whatever their value, and false
+// for != and !~. This is Pyroscope's rule, which differs from that of Prometheus.
 func NeedsPresence(matcher *labels.Matcher) bool {
 	return matcher.Type == labels.MatchEqual || matcher.Type == labels.MatchRegexp
 }

@@ -1,13 +1,11 @@
-// Package wirecodec is the gRPC codec of Skerry's servers and clients: the
-// ordinary protobuf wire format, through the generated fast paths where a
-// message has them.
+// Package wirecodec is the gRPC codec of Skerry's servers and clients. It uses the standard protobuf wire format, and the generated
+// vtprotobuf methods where a message has them. Other programs may import it.
 //
-// The fast paths do not check that strings are UTF-8: what is kept and sent on
-// must be checked where it enters (see metastorev1.ValidateBlock).
+// The generated methods do not check that strings are valid UTF-8. Strings that are stored or forwarded must be validated on arrival
+// (see metastorev1.ValidateBlock).
 //
-// A message is decoded before anybody can judge it, and a few bytes on the wire
-// can become many in memory. So the codec first looks what a large message
-// would cost, and refuses it at MaxDecodedBytes:
+// A message is decoded before a handler can validate it, and a few bytes on the wire can take much more memory once decoded. So the
+// codec first estimates the decoded size of a large message, and rejects it above MaxDecodedBytes:
 //
 //	bytes ──► up to 1 MiB? ──────────────────────► decode ──► message
 //	               │ more                             ▲
@@ -15,7 +13,7 @@
 //	                                         │ no
 //	                                         └──► ErrTooCostly
 //
-// Whoever imports the package may compress messages with gzip and snappy.
+// Importing the package registers the gzip and snappy compressors with gRPC.
 package wirecodec
 
 import (
@@ -26,24 +24,22 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// fastMessage is what the vtprotobuf plugin generates.
+// fastMessage has the methods that the vtprotobuf plugin generates.
 type fastMessage interface {
 	SizeVT() int
 	MarshalToSizedBufferVT([]byte) (int, error)
 	UnmarshalVT([]byte) error
 }
 
-// Codec implements encoding.CodecV2. It has no state; use it from any number
-// of goroutines.
+// Codec implements encoding.CodecV2. It is stateless and safe for concurrent use.
 type Codec struct{}
 
 var _ encoding.CodecV2 = Codec{}
 
-// Name is "proto": the content type stays application/grpc+proto.
+// Name returns "proto", so that the content type stays application/grpc+proto.
 func (Codec) Name() string { return "proto" }
 
-// Marshal encodes a message into a pooled buffer. One that holds nothing but bytes that were
-// encoded already is sent as it is, not copied.
+// Marshal encodes a message into a pooled buffer. A large message that consists only of already encoded bytes is sent without copying.
 func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	if s, ok := v.(*sending); ok {
 		return s.marshal()
@@ -51,8 +47,7 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	return marshal(v, mem.DefaultBufferPool(), mem.NopBufferPool{})
 }
 
-// marshal encodes into a buffer of the first pool. What is encoded already goes to the
-// second one in the end.
+// marshal encodes a message into a buffer from pool. Buffers that did not come from pool are released to foreign once they are sent.
 func marshal(v any, pool, foreign mem.BufferPool) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case fastMessage:
@@ -77,8 +72,7 @@ func marshal(v any, pool, foreign mem.BufferPool) (mem.BufferSlice, error) {
 	}
 }
 
-// encodedAlready returns the message's unknown fields if it has no others, and these are
-// large.
+// encodedAlready returns the message's unknown fields if they are large and are its only content, and nil otherwise.
 func encodedAlready(v any, size int) []byte {
 	m, ok := v.(proto.Message)
 	if size < copiedBytes || !ok {
@@ -90,7 +84,7 @@ func encodedAlready(v any, size int) []byte {
 	return nil
 }
 
-// copiedBytes is the size up to which copying into a pooled buffer is as good.
+// copiedBytes is the size below which copying into a pooled buffer is cheap enough.
 const copiedBytes = 32 << 10
 
 // Unmarshal decodes into a message that the caller made. The message keeps no

@@ -10,18 +10,17 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 )
 
-// What clients may compress their messages with: all that Pyroscope's can be set to. gRPC answers
-// in the same way, and bounds what it unpacks by the server's limit of messages.
+// Register every compression that Pyroscope's clients can be configured with. gRPC compresses a response in the same way as its request.
 func init() {
 	encoding.RegisterCompressor(&inPieces{Compressor: encoding.GetCompressor(gzip.Name)})
 	encoding.RegisterCompressor(&inPieces{Compressor: &framedSnappy{}})
 }
 
-// pieceBytes is what compressed messages are cut into; the last piece is smaller. See Memory.Pool.
+// pieceBytes is the size of the buffers that hold a compressed message; the last may be smaller. See Memory.Pool.
 const pieceBytes = 64 << 10
 
-// inPieces collects what a compressor writes: gRPC makes a buffer of all that it is given at once,
-// and gzip gives some hundred bytes.
+// inPieces buffers a compressor's output into pieces of pieceBytes. gRPC allocates one buffer for each write, and gzip writes only a
+// few hundred bytes at a time.
 type inPieces struct {
 	encoding.Compressor
 	writers sync.Pool
@@ -33,7 +32,7 @@ type pieceWriter struct {
 	pool   *sync.Pool
 }
 
-// Compress is encoding.Compressor's.
+// Compress implements encoding.Compressor.
 func (c *inPieces) Compress(to io.Writer) (io.WriteCloser, error) {
 	pieces, ok := c.writers.Get().(*bufio.Writer)
 	if !ok {
@@ -61,7 +60,7 @@ func (w *pieceWriter) Close() error {
 // framedSnappy is snappy's framing format, not its block format.
 type framedSnappy struct{ readers, writers sync.Pool }
 
-// Name is what clients call it.
+// Name returns the name that clients use in the grpc-encoding header.
 func (*framedSnappy) Name() string { return "snappy" }
 
 type snappyWriter struct {
@@ -69,7 +68,7 @@ type snappyWriter struct {
 	pool *sync.Pool
 }
 
-// Compress is encoding.Compressor's.
+// Compress implements encoding.Compressor.
 func (c *framedSnappy) Compress(to io.Writer) (io.WriteCloser, error) {
 	w, ok := c.writers.Get().(*snappyWriter)
 	if !ok {
@@ -87,7 +86,7 @@ func (w *snappyWriter) Close() error {
 	return err
 }
 
-// snappyBlockBytes is the most that a block of the format may hold.
+// snappyBlockBytes is the maximum block size of snappy's framing format.
 const snappyBlockBytes = 64 << 10
 
 type snappyReader struct {
@@ -95,7 +94,7 @@ type snappyReader struct {
 	pool *sync.Pool
 }
 
-// Decompress is encoding.Compressor's. gRPC closes what it returns.
+// Decompress implements encoding.Compressor. gRPC closes the returned reader.
 func (c *framedSnappy) Decompress(from io.Reader) (io.Reader, error) {
 	r, ok := c.readers.Get().(*snappyReader)
 	if !ok {

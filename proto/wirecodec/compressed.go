@@ -8,28 +8,28 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// gRPC drops an answer once it has compressed it, and the call's share is closed. What clients
-// have not taken yet is the compressed one, in buffers of the server's pool:
+// gRPC frees a response as soon as it has compressed it, which closes the call's Share. The compressed copy stays in buffers of the
+// server's pool until the client has received it, so the pool counts those buffers:
 //
 //	Marshal ─► compressor ─► pieces ─► Pool.Get ─► gRPC sends ─► Pool.Put
 //	   └─ Close
 
-// ordinaryBytes is the most that gRPC itself asks a server's pool for, to read what comes.
+// ordinaryBytes is the largest buffer that gRPC takes from a server's pool for reading. Larger buffers hold compressed responses.
 const ordinaryBytes = 32 << 10
 
-// Pool is the pool of buffers for a server with this memory's interceptor: compressed answers
-// count until they are sent. They never wait, since their memory is what they were made of.
+// Pool returns the buffer pool for a server that uses this Memory's interceptor. It counts compressed responses until they are sent.
+// It never blocks, because a compressed response replaces an uncompressed one that was already counted.
 func (m *Memory) Pool() mem.BufferPool {
 	return &compressedPool{BufferPool: mem.DefaultBufferPool(), memory: m}
 }
 
 type compressedPool struct {
-	mem.BufferPool // of ordinary buffers
+	mem.BufferPool // for buffers up to ordinaryBytes
 	memory         *Memory
-	lent           sync.Map // from weak.Pointer[[]byte] to the bytes
+	lent           sync.Map // sizes of the buffers in use, keyed by weak.Pointer[[]byte]
 }
 
-// Get is mem.BufferPool's.
+// Get implements mem.BufferPool.
 func (p *compressedPool) Get(length int) *[]byte {
 	if length <= ordinaryBytes {
 		return p.BufferPool.Get(length)
@@ -39,12 +39,12 @@ func (p *compressedPool) Get(length int) *[]byte {
 	key := weak.Make(buffer)
 	p.lent.Store(key, int64(length))
 	p.memory.lend(int64(length))
-	// Should gRPC lose the buffer, the garbage collector finds it.
+	// If gRPC never returns the buffer, stop counting it when it is garbage collected.
 	runtime.AddCleanup(buffer, p.back, key)
 	return buffer
 }
 
-// Put is mem.BufferPool's.
+// Put implements mem.BufferPool.
 func (p *compressedPool) Put(buffer *[]byte) {
 	if cap(*buffer) <= ordinaryBytes {
 		p.BufferPool.Put(buffer)

@@ -8,12 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// MaxDecodedBytes bounds the memory that one decoded message may take, by an
-// estimate made before it is decoded. Real block metadata takes three and a half
-// times its encoded size, so a message of 100 MiB, the most that servers
-// accept, has room; but the same 100 MiB could as well hold 50 million empty
-// records of two bytes each, which would take 7 GB before anybody could look at
-// them.
+// MaxDecodedBytes limits the estimated memory of one decoded message. Real block metadata takes 3.5 times its encoded size, so the
+// largest accepted message (100 MiB) fits. Without the limit, 100 MiB of empty two-byte records would take 7 GB before a handler could
+// reject them.
 const MaxDecodedBytes = 512 << 20
 
 // ErrTooCostly is returned for messages that would take more than
@@ -21,15 +18,15 @@ const MaxDecodedBytes = 512 << 20
 var ErrTooCostly = errors.New("the decoded message would take too much memory")
 
 const (
-	// The codec decodes messages up to this size unseen: the worst of them costs
-	// less than 100 MiB. Servers estimate every request, see DecodedBytes.
+	// uncheckedBytes is the size up to which the codec decodes a message without an estimate, because even the worst case takes less
+	// than 100 MiB. Servers estimate every request; see DecodedBytes.
 	uncheckedBytes = 1 << 20
-	// Nesting of messages; our own have a handful of levels.
+	// maxDepth limits the nesting of messages. Skerry's own messages have only a few levels.
 	maxDepth = 100
 )
 
-// DecodedBytes estimates the memory that data takes once it is decoded into a message of this type. It returns
-// ErrTooCostly, or an error if the data is malformed; it does not find all that is malformed.
+// DecodedBytes estimates the memory that data would take if it were decoded into the message's type. It returns ErrTooCostly above
+// MaxDecodedBytes. It also detects some, but not all, malformed data.
 func DecodedBytes(data []byte, message proto.Message) (int64, error) {
 	target := layoutOf(message.ProtoReflect().Descriptor())
 	walk := walk{left: MaxDecodedBytes - target.structBytes}
@@ -37,8 +34,7 @@ func DecodedBytes(data []byte, message proto.Message) (int64, error) {
 	return MaxDecodedBytes - walk.left, err
 }
 
-// walk goes over encoded messages and adds up what they cost decoded. It ends
-// as soon as the budget is spent.
+// walk scans an encoded message and subtracts its decoded size from a budget. It stops when the budget is exhausted.
 type walk struct{ left int64 }
 
 func (w *walk) spend(bytes int64) error {
@@ -48,7 +44,7 @@ func (w *walk) spend(bytes int64) error {
 	return nil
 }
 
-// message spends what the fields of a message cost; the message itself is paid.
+// message counts the cost of a message's fields. The caller has already counted the struct itself.
 func (w *walk) message(data []byte, target *layout, depth int) error {
 	if depth > maxDepth {
 		return fmt.Errorf("messages are nested more than %d deep", maxDepth)
@@ -76,7 +72,7 @@ func (w *walk) message(data []byte, target *layout, depth int) error {
 			return protowire.ParseError(n)
 		}
 		data = data[n:]
-		// A field that nobody knows is kept as it came, in a slice that grows.
+		// An unknown field is kept in encoded form, in a slice that grows by appending, so it counts twice.
 		cost := 2 * int64(tag+n)
 		if field != nil {
 			cost = field.elementBytes
@@ -88,7 +84,7 @@ func (w *walk) message(data []byte, target *layout, depth int) error {
 	return nil
 }
 
-// content spends what a known field of variable length costs.
+// content counts the cost of a known length-delimited field.
 func (w *walk) content(content []byte, field *field, depth int) error {
 	switch {
 	case field.message != nil:
@@ -97,20 +93,20 @@ func (w *walk) content(content []byte, field *field, depth int) error {
 		}
 		return w.message(content, field.message, depth+1)
 	case field.encoded != nil:
-		// The handler reports malformed content. Up to the malformed place, the content is decoded and takes memory.
+		// Ignore malformed content, which the handler will report. The part before the error still counts, because it will be decoded.
 		if err := w.message(content, field.encoded, depth+1); errors.Is(err, ErrTooCostly) {
 			return err
 		}
 		return w.spend(field.elementBytes + int64(len(content)) + field.encoded.structBytes)
 	case field.packed:
-		// Decoders count the elements first, so nothing grows.
+		// Decoders allocate packed lists at their exact size, so there is no overhead for growth.
 		return w.spend(int64(field.elements(content)) * field.goBytes)
 	default:
 		return w.spend(field.elementBytes + int64(len(content)))
 	}
 }
 
-// elements counts what a packed list holds.
+// elements returns the number of elements in a packed list.
 func (f *field) elements(packed []byte) int {
 	if f.wireBytes > 0 {
 		return len(packed) / f.wireBytes

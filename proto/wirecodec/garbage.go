@@ -2,15 +2,15 @@ package wirecodec
 
 import "runtime/metrics"
 
-// garbage counts what nobody needs any more until the garbage collector has taken it. What
-// becomes garbage while the collector looks around may outlive that cycle, but not the next.
+// garbage counts released bytes until the garbage collector has freed them. Memory that is released during a GC cycle may survive that
+// cycle, so it counts until the end of the next one.
 type garbage struct {
 	cycle       uint64
-	older, last int64 // of the cycle before, and of this one
-	doomed      int64 // what a collection will take that is about to begin
+	older, last int64 // bytes released in the previous and in the current GC cycle
+	doomed      int64 // bytes that a forced GC is about to free
 }
 
-// doom must be followed by a collection.
+// doom marks all current garbage as about to be freed. The caller must then run a GC.
 func (g *garbage) doom() { g.doomed, g.older, g.last = g.bytes(), 0, 0 }
 
 func (g *garbage) add(bytes int64) {

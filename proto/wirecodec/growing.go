@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// stalledAfter is when an answer that does not grow is no longer expected to: it may wait for a group.
+// stalledAfter is how long a response may stop growing before no more room is reserved for it. It may be waiting for a slow group.
 const stalledAfter = 500 * time.Millisecond
 
-// class is how far an answer has grown.
+// class is the size class that a response has reached.
 type class int
 
 const (
@@ -28,16 +28,16 @@ func classOf(held int64) class {
 	return small
 }
 
-// growing are the answers of a class that are under construction. Were all to grow that find room,
-// none would fit in the end, and nearly all be refused late, their work lost. So another one joins
-// only if there is room for all of them to grow as large as such answers lately did.
+// growing tracks the responses of one size class that are being built. If too many grew at once, all would run out of memory halfway
+// and waste their work. So a response is admitted to the class only if there is room for all members to reach the size of recent
+// responses.
 type growing struct {
 	answers  []*Share
 	expected int64
-	most     int64 // that is expected
+	most     int64 // upper limit of expected
 }
 
-// admit reports whether an answer may join, if answers take so much in all.
+// admit reports whether another response may join the class. used is the memory of all other responses, and room is the limit.
 func (g *growing) admit(used, room int64) bool {
 	now, expected := time.Now(), g.expected
 	grows := func(s *Share) bool { return now.Sub(s.grew) < stalledAfter }
@@ -55,7 +55,7 @@ func (g *growing) admit(used, room int64) bool {
 	return alone || used+expected <= room
 }
 
-// leave notes that an answer is complete, given up, or of the next class.
+// leave removes a response that is complete, has failed or has moved to the next class, and updates the expected size.
 func (g *growing) leave(s *Share) {
 	if at := slices.Index(g.answers, s); at >= 0 {
 		g.answers = slices.Delete(g.answers, at, at+1)
@@ -63,7 +63,7 @@ func (g *growing) leave(s *Share) {
 	}
 }
 
-// grown notes that an answer took more, and is of a class with that. It requires the lock.
+// grown records that a response has taken more memory and now belongs to the given class. The caller holds the lock.
 func (m *Memory) grown(s *Share, of class) {
 	if of > s.class {
 		m.growing[s.class].leave(s)

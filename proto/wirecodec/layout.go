@@ -10,18 +10,16 @@ import (
 )
 
 const (
-	// What a generated struct has besides its fields: the message state, the
-	// slice of unknown fields, the cached size.
+	// headBytes is the overhead of a generated struct: the message state, the slice of unknown fields and the cached size.
 	headBytes = 40
-	// A pointer, and the headers of strings and slices.
+	// These are the sizes of a pointer, a string header and a slice header.
 	pointerBytes, stringBytes, sliceBytes = 8, 16, 24
 )
 
-// layout is what a message of one type costs in memory.
+// layout describes the memory cost of one message type.
 type layout struct {
 	structBytes int64
-	// Fields by number: those that most types have only are in the array, which
-	// makes the walk a third faster.
+	// low and high hold the fields by number. Most types have only low numbers, and the array makes the scan a third faster than a map.
 	low  [lowNumbers]*field
 	high map[protowire.Number]*field
 }
@@ -44,30 +42,29 @@ func (l *layout) add(number protowire.Number, f *field) {
 	l.high[number] = f
 }
 
-// field is what an occurrence of a field adds to the struct that it is in.
+// field describes the memory that one occurrence of a field adds to its message.
 type field struct {
-	// elementBytes is added by each occurrence that is not packed, besides
-	// what it contains. Elements of a list count twice: a slice that grows by
-	// appending exists twice while it is copied, and is not full in the end.
+	// elementBytes is the cost of each unpacked occurrence, excluding its content. List elements count twice, because a slice that
+	// grows by appending is copied and has spare capacity.
 	elementBytes int64
-	// message is the type of a field that holds messages, else nil.
+	// message is the layout of the field's message type, or nil for other fields.
 	message *layout
-	// encoded is the type that the receiver decodes a field of bytes into, else nil.
+	// encoded is set for a bytes field that the handler will decode, and is the layout of the decoded type.
 	encoded *layout
-	// packed tells whether many elements can come in one occurrence; goBytes
-	// is the size of one. wireBytes is its encoded size, 0 if that varies.
+	// packed reports whether one occurrence can hold many elements. goBytes is the size of an element in memory, and wireBytes its
+	// encoded size, or 0 if that varies.
 	packed    bool
 	goBytes   int64
 	wireBytes int
 }
 
-// encodedBlocks are the fields of bytes that hold a block's metadata, which handlers decode.
+// encodedBlocks lists the bytes fields that hold block metadata, which handlers decode.
 var encodedBlocks = map[protoreflect.FullName]bool{
 	"skerry.node.v1.AddBlockRequest.block":       true,
 	"skerry.admin.v1.ImportBlocksRequest.blocks": true,
 }
 
-// knownLayouts maps the descriptor of a message to its layout, which never changes once it is made.
+// knownLayouts caches the immutable layout of each message descriptor.
 var knownLayouts sync.Map
 
 func layoutOf(message protoreflect.MessageDescriptor) *layout {
@@ -78,10 +75,10 @@ func layoutOf(message protoreflect.MessageDescriptor) *layout {
 	return known.(*layout)
 }
 
-// layouts holds the types that one message refers to, while its layout is made.
+// layouts holds the layouts of the nested types while a message's layout is being built.
 type layouts map[protoreflect.FullName]*layout
 
-// of returns a type's layout. Types may contain themselves.
+// of returns the layout of a message type, which may be recursive.
 func (l layouts) of(message protoreflect.MessageDescriptor) *layout {
 	if known := l[message.FullName()]; known != nil {
 		return known
@@ -103,8 +100,7 @@ func (l layouts) field(descriptor protoreflect.FieldDescriptor) *field {
 	case kind == protoreflect.MessageKind, kind == protoreflect.GroupKind:
 		made.message = l.of(descriptor.Message())
 	case kind == protoreflect.StringKind, kind == protoreflect.BytesKind:
-		// The header of a single one is in the struct, but allocations are
-		// rounded up.
+		// The header of a non-repeated value is already counted in the struct. These bytes cover the rounding of its allocation.
 		made.elementBytes = stringBytes
 	case descriptor.IsList():
 		made.packed = true
@@ -116,13 +112,13 @@ func (l layouts) field(descriptor protoreflect.FieldDescriptor) *field {
 	case descriptor.IsList(), descriptor.IsMap():
 		made.elementBytes = 2 * goBytes
 	case descriptor.ContainingOneof() != nil:
-		// A box of its own.
+		// A oneof value is wrapped in a separate allocation.
 		made.elementBytes += stringBytes
 	}
 	return made
 }
 
-// slotBytes is what a field takes in the struct, used or not.
+// slotBytes returns the size of a field in its struct, whether it is set or not.
 func slotBytes(descriptor protoreflect.FieldDescriptor) int64 {
 	if descriptor.IsList() {
 		return sliceBytes

@@ -9,42 +9,40 @@ import (
 	"time"
 )
 
-// ErrNoMemory means that other answers have all the memory that there is for them.
+// ErrNoMemory means that other responses are using the whole memory budget for responses.
 var ErrNoMemory = errors.New("the answers to other questions take all memory that there is for them: try again later, or narrow the time range or the selector")
 
 const (
-	// What each call may have without being counted: small answers never wait for
-	// large ones.
+	// freeShare is the memory that each call may use without being counted, so that small responses never wait for large ones.
 	freeShare = 128 << 10
-	// Up to here an answer is ordinary: it does not wait in line with larger ones, and takes of a
-	// quarter that these leave alone.
+	// passingShare is the size up to which a response is in the ordinary class. Such responses do not queue behind large ones, and a
+	// quarter of the shared memory is reserved for them.
 	passingShare = 4 << 20
-	// How long a call waits for memory, in however many steps. Who asked will ask again.
+	// memoryWait is the total time that a call may wait for memory. After that it fails, and the client retries.
 	memoryWait = time.Second
-	// A call that wants no more than this has little to lose. It waits until it is so old, so that
-	// its refusal arrives within a second, but a little in any case.
+	// A call that needs at most beginningShare has done little work, so refusing it is cheap. It waits only until it is beginningAge
+	// old, but at least leastWait, so that the client gets the refusal within a second.
 	beginningShare = 3 * passingShare
 	beginningAge   = 800 * time.Millisecond
 	leastWait      = 100 * time.Millisecond
 )
 
-// Memory bounds what the answers of a process take, from when they are built until
-// they are sent, however slowly the client takes them.
+// Memory limits the memory that the responses of a process take. A response counts from when it is built until it is sent, however
+// slowly the client reads.
 //
-// An answer's size is not known before it is built, so calls take more and more. Were
-// all of them to wait for each other, none would end. So one at a time goes on beyond the
-// bound: two fifths are for all, the rest is kept for that one and for what is about to be
-// collected. Which answers may begin to grow at all, growing decides.
+// The size of a response is not known in advance, so calls reserve memory step by step, and could deadlock waiting for each other. To
+// prevent that, one call at a time may exceed the shared limit. That limit is two fifths of the total; the rest is for the exceeding
+// call and for garbage. The type growing decides which responses may start to grow.
 //
-// What was sent still is in memory until the garbage collector takes it. So it counts until
-// then, and who needs it sends for the collector.
+// A response that has been sent stays in memory until the next garbage collection, so it counts until then. A call that needs this
+// memory triggers a GC.
 type Memory struct {
 	gc func()
 
 	mu         sync.Mutex
 	garbage    garbage
-	bound      int64 // of all but the one beyond
-	used       int64 // by all but the one beyond
+	bound      int64 // the shared limit, for all calls except beyond
+	used       int64 // bytes held by all calls except beyond, the one call that may exceed the limit
 	beyond     *Share
 	growing    [classes]growing
 	waiting    []*waiter
@@ -53,28 +51,27 @@ type Memory struct {
 	collected  time.Time
 }
 
-// waiter is a call that wants more.
+// waiter is a call's request for more memory.
 type waiter struct {
 	share *Share
 	bytes int64
-	// More may follow.
+	// grows is set if the call may request more memory later.
 	grows bool
-	// There would be room, but for garbage.
+	// collects is set if the request would fit after a garbage collection.
 	collects bool
-	ready    chan struct{} // closed when it has them
+	ready    chan struct{} // closed when the memory is granted
 }
 
-// NewMemory makes a memory of so many bytes.
+// NewMemory returns a Memory with the given total size in bytes.
 func NewMemory(bytes int64) *Memory {
 	m := &Memory{gc: runtime.GC, bound: bytes * 2 / 5}
 	usual := min(passingShare, m.bound/16)
 	m.growing[ordinary] = growing{expected: usual, most: usual}
-	m.growing[large] = growing{expected: m.room(bytes) * 2 / 5, most: bytes} // two at first
+	m.growing[large] = growing{expected: m.room(bytes) * 2 / 5, most: bytes} // at first, two large responses may grow at once
 	return m
 }
 
-// Used is what answers take; Waiting how many calls wait for more; Refused how many
-// have waited in vain.
+// Used returns the bytes that responses hold, the number of calls waiting for memory, and the total number of calls refused.
 func (m *Memory) Used() (bytes int64, waiting int, refused uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,10 +82,10 @@ func (m *Memory) Used() (bytes int64, waiting int, refused uint64) {
 	return bytes, len(m.waiting), m.refused
 }
 
-// Share is what the answer of one call takes. All methods of nil do nothing.
+// Share is the memory that one call's response holds. The methods of a nil Share do nothing.
 type Share struct {
 	memory *Memory
-	free   int64 // left of what is not counted
+	free   int64 // the remaining part of freeShare
 	held   int64
 	built  bool
 	closed bool
@@ -98,14 +95,14 @@ type Share struct {
 	waits  stopwatch
 }
 
-// stopwatch counts the time in which any part of a call waits.
+// stopwatch measures the time during which at least one goroutine of a call is waiting.
 type stopwatch struct {
 	parts  int
 	since  time.Time
 	before time.Duration
 }
 
-// start returns what was counted so far.
+// start records that a goroutine starts waiting, and returns the time measured so far.
 func (w *stopwatch) start() time.Duration {
 	if w.parts++; w.parts == 1 {
 		w.since = time.Now()
@@ -119,10 +116,10 @@ func (w *stopwatch) stop() {
 	}
 }
 
-// Share begins a call. Close must follow.
+// Share returns the Share for a new call. The caller must close it.
 func (m *Memory) Share() *Share { return &Share{memory: m, free: freeShare, begun: time.Now()} }
 
-// TryTake is Take that does not wait: it reports false instead.
+// TryTake is like Take, but returns false instead of waiting.
 func (s *Share) TryTake(bytes int64) bool {
 	if s == nil {
 		return true
@@ -133,13 +130,14 @@ func (s *Share) TryTake(bytes int64) bool {
 	return w.mayPass() && w.take()
 }
 
-// Take counts bytes of an answer that may grow further. Once the call has waited for a second in all, or
-// less if it has little yet, it returns ErrNoMemory; or the context's error.
+// Take reserves memory for a response that may grow further. It returns ErrNoMemory once the call has waited for a second in total, or
+// sooner if the response is still small. If the context ends first, it returns the context's error.
 func (s *Share) Take(ctx context.Context, bytes int64) error {
 	return (&waiter{share: s, bytes: bytes, grows: true}).wait(ctx)
 }
 
-// TakeComplete is Take for bytes whose work is done: they need only room.
+// TakeComplete is like Take, for data that has already been produced. It needs only free memory, and skips the admission check for
+// growing responses.
 func (s *Share) TakeComplete(ctx context.Context, bytes int64) error {
 	return (&waiter{share: s, bytes: bytes}).wait(ctx)
 }
@@ -159,7 +157,7 @@ func (w *waiter) wait(ctx context.Context) error {
 	m.waiting = append(m.waiting, w)
 	last := time.Now().Add(memoryWait - s.waits.start())
 	served := w.sleep(ctx, min(time.Until(last), w.patience()))
-	if !served && w.collects && m.used <= m.bound/2 { // no overload
+	if !served && w.collects && m.used <= m.bound/2 { // only a GC is missing, so wait longer
 		served = w.sleep(ctx, time.Until(last))
 	}
 	if served {
@@ -172,14 +170,14 @@ func (w *waiter) wait(ctx context.Context) error {
 	}
 	m.refused++
 	s.waits.before = 0
-	// gRPC loses answers of connections that were cut: the collector finds them.
+	// gRPC does not release responses on broken connections. A GC runs the cleanups that release their memory.
 	if time.Since(m.collected) > memoryWait {
 		m.collect()
 	}
 	return ErrNoMemory
 }
 
-// sleep lets go of the lock meanwhile, and reports whether the bytes came.
+// sleep waits with the lock released, and reports whether the memory was granted.
 func (w *waiter) sleep(ctx context.Context, longest time.Duration) bool {
 	m := w.share.memory
 	over := time.NewTimer(longest)
@@ -191,11 +189,11 @@ func (w *waiter) sleep(ctx context.Context, longest time.Duration) bool {
 	case <-ctx.Done():
 	}
 	m.mu.Lock()
-	m.serve() // an answer may have stalled meanwhile
+	m.serve() // a growing response may have stalled, which makes room for waiters
 	return !slices.Contains(m.waiting, w)
 }
 
-// patience is how long the call may wait this time, unless it is for the garbage collector.
+// patience returns how long the call may wait for other calls to release memory. Waiting for a GC may take longer.
 func (w *waiter) patience() time.Duration {
 	if s := w.share; w.grows && s.held+w.bytes <= beginningShare {
 		return max(leastWait, beginningAge-time.Since(s.begun))
@@ -203,7 +201,7 @@ func (w *waiter) patience() time.Duration {
 	return memoryWait
 }
 
-// class is that of the answer once it has the bytes. It requires the lock.
+// class returns the size class that the response will have once the memory is granted. The caller holds the lock.
 func (w *waiter) class() class {
 	s := w.share
 	if !w.grows {
@@ -212,19 +210,19 @@ func (w *waiter) class() class {
 	return max(s.class, classOf(s.held+w.bytes-s.free))
 }
 
-// mayPass tells whether the call may have more although others wait: only those who want to join a class
-// are in line. It requires the lock.
+// mayPass reports whether the call may take memory ahead of waiting calls. Only calls that are entering a size class queue behind each
+// other. The caller holds the lock.
 func (w *waiter) mayPass() bool {
 	s, joins := w.share, w.class()
 	return joins == s.class || s.memory.beyond == s ||
 		!slices.ContainsFunc(s.memory.waiting, func(other *waiter) bool { return other.class() == joins })
 }
 
-// take requires the lock.
+// take reserves the memory if possible, and reports whether it did. The caller holds the lock.
 func (w *waiter) take() bool {
 	s, m := w.share, w.share.memory
 	if s.closed {
-		return true // nobody waits for the answer any more
+		return true // the call has ended, so nothing needs to be counted
 	}
 	w.collects = false
 	class := w.class()
@@ -241,7 +239,7 @@ func (w *waiter) take() bool {
 		m.collect()
 		w.collects = true
 		return false
-	case m.beyond != nil || m.used > m.bound: // with compressed answers
+	case m.beyond != nil || m.used > m.bound: // compressed responses can push used above the limit
 		return false
 	case m.garbage.bytes() <= m.bound/8:
 		m.beyond = s
@@ -257,7 +255,7 @@ func (w *waiter) take() bool {
 	return true
 }
 
-// room is what answers of a size may take together.
+// room returns the limit on total usage that applies to a response of the given size.
 func (m *Memory) room(size int64) int64 {
 	if size <= passingShare {
 		return m.bound
@@ -265,7 +263,7 @@ func (m *Memory) room(size int64) int64 {
 	return m.bound - m.bound/4
 }
 
-// Close gives back what the call took.
+// Close releases the call's memory.
 func (s *Share) Close() {
 	if s == nil {
 		return
@@ -287,8 +285,8 @@ func (s *Share) Close() {
 	m.settle()
 }
 
-// keep gives back all but what the encoded answer takes, since it only waits to be sent. If
-// there is room for that, another call may go beyond the bound.
+// keep shrinks the reservation to the size of the encoded response, which now only waits to be sent. If the response then fits within
+// the shared limit, another call may exceed the limit.
 func (s *Share) keep(bytes int64) {
 	m := s.memory
 	m.mu.Lock()
@@ -307,8 +305,8 @@ func (s *Share) keep(bytes int64) {
 	m.settle()
 }
 
-// settle lets another call go beyond the bound if the answer of the one that did is built, and
-// there is room for it; then it serves those who wait. It requires the lock.
+// settle moves the exceeding call back under the shared limit if its response is complete and fits, and then serves the waiting calls.
+// The caller holds the lock.
 func (m *Memory) settle() {
 	if s := m.beyond; s != nil && s.built && m.used+s.held <= m.room(s.held) {
 		m.beyond = nil
@@ -317,7 +315,7 @@ func (m *Memory) settle() {
 	m.serve()
 }
 
-// serve gives those who wait what they can have, the first first. It requires the lock.
+// serve grants memory to all waiting calls that now fit, in order of arrival. The caller holds the lock.
 func (m *Memory) serve() {
 	m.waiting = slices.DeleteFunc(m.waiting, func(w *waiter) bool {
 		if !w.take() {
@@ -329,7 +327,7 @@ func (m *Memory) serve() {
 	})
 }
 
-// collect frees what was sent, for those who wait. It requires the lock.
+// collect starts a background GC, unless one is running, and then serves the waiting calls. The caller holds the lock.
 func (m *Memory) collect() {
 	if m.collecting {
 		return

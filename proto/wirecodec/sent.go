@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// What a call took is given back when its answer was sent, not when the handler
-// returned: until the client has taken an answer it is in memory.
+// A call's memory is released when its response has been sent, not when the handler returns, because the response stays in memory
+// until the client has read it.
 //
 //	Unary ─► handler takes of ShareOf(ctx) ─► sending ─► Marshal ─► gRPC sends ─► Close
 
@@ -21,15 +21,15 @@ func ShareOf(ctx context.Context) *Share {
 	return s
 }
 
-// Unary is an interceptor that gives each call a share, if there is a memory. The server must use a codec of
-// this package, and no interceptor around this one may look at answers.
+// Unary is an interceptor that gives each call a Share. It does nothing if m is nil. The server must use this package's codec. Outer
+// interceptors must not inspect responses, because Unary may wrap them.
 func (m *Memory) Unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
 	if m == nil {
 		return handler(ctx, request)
 	}
 	s := m.Share()
 	defer func() {
-		if answer == nil || err != nil { // or a panic
+		if answer == nil || err != nil { // also true after a panic
 			s.Close()
 		}
 	}()
@@ -44,34 +44,33 @@ func (m *Memory) Unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo
 	return &sending{answer, s}, nil
 }
 
-// small tells whether the call took nothing that counts.
+// small reports whether the call stayed within its free share.
 func (s *Share) small() bool {
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
 	return s.held == 0 && s.memory.beyond != s
 }
 
-// sending is an answer on its way.
+// sending wraps a response with its Share until the codec encodes it.
 type sending struct {
 	message any
 	share   *Share
 }
 
-// marshal encodes the message into a buffer that closes the share when nobody needs it any
-// more.
+// marshal encodes the message into a buffer that closes the Share when gRPC frees it.
 func (s *sending) marshal() (mem.BufferSlice, error) {
 	pool := &sentPool{share: s.share}
-	// Should gRPC lose the buffer, the garbage collector finds it.
+	// If gRPC never frees the buffer, close the Share when the buffer is garbage collected.
 	runtime.AddCleanup(pool, (*Share).Close, s.share)
 	data, err := marshal(s.message, pool, pool)
-	if err != nil || mem.IsBelowBufferPoolingThreshold(data.Len()) { // which no pool gets back
+	if err != nil || mem.IsBelowBufferPoolingThreshold(data.Len()) { // gRPC never returns such small buffers to their pool
 		s.share.Close()
 	}
 	s.share.keep(int64(data.Len()))
 	return data, err
 }
 
-// sentPool lends one buffer, or gets another one that it did not lend.
+// sentPool is a buffer pool for one response, which closes the Share in Put. Put also accepts a buffer that did not come from Get.
 type sentPool struct {
 	share *Share
 	lent  *[]byte

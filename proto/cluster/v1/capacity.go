@@ -6,15 +6,15 @@ import (
 )
 
 const (
-	// replicasPerNode is the number of data replicas that a node should hold: enough to even out the nodes, and few
-	// enough for log entries to carry many commands.
+	// replicasPerNode is the target number of data replicas on a node. It is high enough to balance the nodes, and low enough for each
+	// Raft entry to batch many commands.
 	replicasPerNode = 4
-	// maxStreamGroupsByNodes caps the stream groups that nodes alone justify, because every query calls each of them.
+	// maxStreamGroupsByNodes caps the stream groups that are recommended by node count alone, because every query calls all of them.
 	maxStreamGroupsByNodes = 8
 	maxGroupsByNodes       = 1024
 )
 
-// Capacity is the number of groups that suits a set of nodes.
+// Capacity is the recommended number of groups for a set of nodes.
 type Capacity struct {
 	// Nodes is the number of nodes that are UP or DRAINING.
 	Nodes int
@@ -22,7 +22,7 @@ type Capacity struct {
 	Groups int
 	// StreamGroups is the number of groups that can take streams without sharing a node.
 	StreamGroups int
-	// SmallZones are the zones whose lack of nodes keeps StreamGroups below what the number of nodes allows.
+	// SmallZones are the zones that have so few nodes that they reduce StreamGroups.
 	SmallZones []string
 }
 
@@ -31,8 +31,8 @@ func (n *Node) Stays() bool {
 	return n.StateOrUp() == NodeState_NODE_STATE_UP || n.StateOrUp() == NodeState_NODE_STATE_DRAINING
 }
 
-// CapacityOf returns the capacity of nodes for groups with the given number of replicas. Nodes count by their state in
-// the map and never by liveness, so a node that is away for a while changes nothing.
+// CapacityOf returns the capacity of the nodes for groups with the given replication factor. It uses each node's state in the map, not
+// its liveness, so a temporary outage changes nothing.
 func CapacityOf(nodes []*Node, replicationFactor int) Capacity {
 	var capacity Capacity
 	var sizes []int
@@ -68,7 +68,7 @@ type zoneSpread struct {
 	// sizes holds the number of nodes of each zone.
 	sizes    []int
 	replicas int
-	// perZone is the most replicas that the group has in one zone. Each zone with enough nodes has at most one less.
+	// perZone is the largest number of the group's replicas in one zone. Every other zone with enough nodes has perZone or perZone-1.
 	perZone int
 }
 

@@ -6,10 +6,9 @@ import (
 	"slices"
 )
 
-// CheckDirectory demands what a directory stores: a valid map (see NewMap) in
-// which each range has an id of its own (see CheckRangeIDs), each replica too,
-// and each group a voter, known roles, at most one replica on a node, and
-// founders; and in which no id in use will be handed out again.
+// CheckDirectory checks the invariants of a map that the directory stores. The map must be valid (see NewMap), and range ids and
+// replica ids must be unique. Each group must have founders, a voter, only known roles, and at most one replica on a node. Every id in
+// use must be below the next id to be assigned.
 func CheckDirectory(source *RangeMap) error {
 	if err := CheckRangeIDs(source); err != nil {
 		return err
@@ -39,8 +38,8 @@ func CheckDirectory(source *RangeMap) error {
 	return nil
 }
 
-// CheckRangeIDs demands a valid map in which each range has an id of its own. A
-// router's map may hold several parts of one range, while it learns of a split.
+// CheckRangeIDs checks that a map is valid and that its range ids are unique. A router's map may fail this check, because it can hold
+// several parts of one range while it learns of a split.
 func CheckRangeIDs(source *RangeMap) error {
 	if _, err := NewMap(source); err != nil {
 		return err

@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Diff returns what leads from one map of a directory to another, of the same
-// cluster. The delta shares records with the maps: none may be changed.
+// Diff returns the delta between two versions of a cluster's map. The delta shares records with the maps, so none of them may be modified.
 func Diff(old, new *RangeMap) *MapDelta {
 	d := &MapDelta{FromVersion: old.GetCluster().GetMapVersion(), Cluster: new.GetCluster()}
 	d.Nodes, d.RemovedNodes = diff(old.GetNodes(), new.GetNodes(), (*Node).GetNodeId)
@@ -18,10 +17,9 @@ func Diff(old, new *RangeMap) *MapDelta {
 	return d
 }
 
-// Apply returns the map that a delta leads to. The old map is left as it is and
-// shares records with the new one: none may be changed. A delta of another
-// cluster, from another version, or that removes what is not there is refused:
-// ask for the whole map then. Whether the result is valid is for NewMap to say.
+// Apply returns the result of applying a delta to a map. The old map is unchanged but shares records with the new one, so neither may
+// be modified. Apply fails if the delta is for another cluster or version, or removes an unknown record; the caller should then fetch
+// the whole map. Use NewMap to validate the result.
 func Apply(old *RangeMap, delta *MapDelta) (*RangeMap, error) {
 	was, is := old.GetCluster(), delta.GetCluster()
 	switch {
@@ -49,7 +47,7 @@ func Apply(old *RangeMap, delta *MapDelta) (*RangeMap, error) {
 	return m, nil
 }
 
-// SortRanges puts ranges in a map's order: by keyspace, then by their points.
+// SortRanges sorts ranges as in a map: by keyspace, then by first point.
 func SortRanges(ranges []*Range) {
 	slices.SortFunc(ranges, func(a, b *Range) int {
 		return cmp.Or(cmp.Compare(a.GetKeyspace(), b.GetKeyspace()), cmp.Compare(a.GetLo(), b.GetLo()))

@@ -1,16 +1,16 @@
 package clusterv1
 
-// Feature is something that a cluster does only from a certain data format on, because older releases would not understand it.
-// Its value is that data format.
+// Feature is a behaviour that a cluster enables only from a certain data format on, because older releases do not support it. Its
+// value is that data format.
 type Feature uint32
 
-// This table assigns every feature to its data format. Apply rules depend on it, so a released row never changes.
+// This table assigns every feature to its data format. The state machine's behaviour depends on it, so a released row must never change.
 const (
-	// FeatureNamedCalls: calls between processes name the cluster and the node that they are meant for.
+	// FeatureNamedCalls: calls between processes carry the ids of the intended cluster and node.
 	FeatureNamedCalls Feature = SecondFormat
 	// FeatureAddressReuse: a node may register at the address that another node had.
 	FeatureAddressReuse Feature = SecondFormat
-	// FeatureActivationCommand: a data format is activated by a kind of command at which the first release stops.
+	// FeatureActivationCommand: data formats are activated by a dedicated command, which stops any replica that still runs the first release.
 	FeatureActivationCommand Feature = SecondFormat
 	// FeatureTakeOver: the directory records when the cluster took over its bucket.
 	FeatureTakeOver Feature = SecondFormat
@@ -18,18 +18,18 @@ const (
 	FeatureRetentionApprovals Feature = SecondFormat
 	// FeatureRemoveBlocks: an operator can remove blocks, with their objects.
 	FeatureRemoveBlocks Feature = SecondFormat
-	// FeatureYieldingTombstones: an imported tombstone yields to blocks that are being transferred.
+	// FeatureYieldingTombstones: an imported tombstone does not take effect for blocks that are being transferred.
 	FeatureYieldingTombstones Feature = SecondFormat
 
-	// FeaturePackedTransfers: compacted blocks wait inside their transfers, and not in the stream's index.
+	// FeaturePackedTransfers: compacted blocks are stored inside their transfers, instead of in the stream's index.
 	FeaturePackedTransfers Feature = ThirdFormat
 
 	// FeatureMoves: ranges move between groups, and groups can be removed.
 	FeatureMoves Feature = FourthFormat
 
-	// FeatureRebalancing: the directory keeps a plan that evens out the groups.
+	// FeatureRebalancing: the directory stores a plan for balancing the groups.
 	FeatureRebalancing Feature = FifthFormat
-	// FeatureFollowingCopies: a move sends changes while it still copies rows, and not only afterwards.
+	// FeatureFollowingCopies: a range move streams changes during the initial copy, instead of only after it.
 	FeatureFollowingCopies Feature = FifthFormat
 
 	// FeatureBackups: backups are scheduled and recorded, and groups are restored from them.
@@ -38,13 +38,13 @@ const (
 	FeatureComparisons Feature = SixthFormat
 	// FeatureForgetBlocks: blocks can be removed from the index without their objects.
 	FeatureForgetBlocks Feature = SixthFormat
-	// FeatureStrayHandover: a group hands tombstones outside of its ranges to their owners.
+	// FeatureStrayHandover: a group forwards tombstones that lie outside its ranges to the groups that own them.
 	FeatureStrayHandover Feature = SixthFormat
 
 	// FeatureJournal: the Raft log has a journal.
 	FeatureJournal Feature = SeventhFormat
 
-	// FeatureSuccession: a cluster names the clusters that it supersedes.
+	// FeatureSuccession: a cluster records the ids of the clusters that it supersedes.
 	FeatureSuccession Feature = EighthFormat
 	// FeatureReplacedBlocks: groups remember the ids of compacted blocks for a day.
 	FeatureReplacedBlocks Feature = EighthFormat

@@ -1,39 +1,35 @@
 package clusterv1
 
-// FirstFormat is the first version of the data formats. A record that names no
-// format (0) means this one.
+// FirstFormat is the first data format. A record whose format is 0 has this one.
 const FirstFormat = 1
 
-// SecondFormat is the second version.
+// SecondFormat adds named calls, the bucket takeover and retention approvals.
 const SecondFormat = 2
 
-// ThirdFormat is the third version.
+// ThirdFormat stores compacted blocks inside their transfers.
 const ThirdFormat = 3
 
-// FourthFormat is the fourth version: ranges move between groups.
+// FourthFormat adds moves of ranges between groups.
 const FourthFormat = 4
 
-// FifthFormat is the fifth version: clusters rebalance.
+// FifthFormat adds rebalancing.
 const FifthFormat = 5
 
-// SixthFormat is the sixth version: groups are restored, and replicas compared.
+// SixthFormat adds backups, restores and the comparison of replicas.
 const SixthFormat = 6
 
-// SeventhFormat is the seventh version: Raft logs have a journal.
+// SeventhFormat adds a journal to the Raft log.
 const SeventhFormat = 7
 
-// EighthFormat is the eighth version: clusters name those that they supersede, and
-// groups remember the ids of compacted blocks for a day.
+// EighthFormat records which clusters a cluster supersedes, and makes groups remember the ids of compacted blocks for a day.
 const EighthFormat = 8
 
-// NinthFormat is what new clusters of this release start with: short-lived blocks are not indexed, and outboxes store
-// the transfers of a job together.
+// NinthFormat leaves short-lived blocks unindexed, and stores the transfers of a job together. New clusters of this release use it.
 const NinthFormat = 9
 
-// MinFormat and MaxFormat bound the data formats (Cluster.active_version) that this
-// build works with. A release that stores or proposes something new raises MaxFormat
-// and does it only once the format is active; a later one, which does without the old
-// ways, raises MinFormat.
+// MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
+// stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
+// support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
 	MaxFormat = NinthFormat
@@ -42,7 +38,7 @@ const (
 // FormatOrFirst returns the format in use.
 func (c *Cluster) FormatOrFirst() uint32 { return max(c.GetActiveVersion(), FirstFormat) }
 
-// WorksWith tells whether the node's build works with a data format.
+// WorksWith reports whether the node's build supports a data format.
 func (n *Node) WorksWith(format uint32) bool {
 	return n.GetMinFormat() <= format && format <= max(n.GetMaxFormat(), FirstFormat)
 }

@@ -11,14 +11,14 @@ const (
 	MinJobSegments = 20
 	MaxJobSegments = 120
 	MinJobBytes    = 1 << 20
-	// DefaultJobBytes applies only to jobs that are larger than the default.
+	// DefaultJobBytes applies only if job-segments is set above its default.
 	DefaultJobBytes = 512 << 20
 )
 
 // JobSegmentsOrDefault returns the number of segments that a compaction job takes.
 func (s *Settings) JobSegmentsOrDefault() uint32 { return cmp.Or(s.GetJobSegments(), MinJobSegments) }
 
-// JobBytesOrDefault returns the bound of the objects of a job's segments, or 0 if there is none.
+// JobBytesOrDefault returns the limit on the total object size of a job's segments, or 0 if there is no limit.
 func (s *Settings) JobBytesOrDefault() uint64 {
 	if s.GetJobBytes() == 0 && s.JobSegmentsOrDefault() > MinJobSegments {
 		return DefaultJobBytes

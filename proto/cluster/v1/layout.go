@@ -15,22 +15,20 @@ const DirectoryGroup = 1
 // InitialLayout describes a new cluster.
 type InitialLayout struct {
 	ClusterID string
-	// The first node, and the others that found the cluster with it. Each has a
-	// replica of every group, so there are at most MaxReplicas of them.
+	// Node and Peers are the nodes that bootstrap the cluster. Each gets a replica of every group, so there may be at most MaxReplicas.
 	Node  *Node
 	Peers []*Node
-	// Number of data groups, from 1 up.
+	// Groups is the number of data groups, at least 1.
 	Groups int
-	// Number of groups that share the STREAM keyspace, from 1 to Groups.
-	// Every query reads every stream range, so few are better.
+	// StreamGroups is the number of groups that share the STREAM keyspace, from 1 to Groups. Fewer are better, because every query
+	// reads all of them.
 	StreamGroups int
-	// Unix nanoseconds.
+	// CreatedAt is in Unix nanoseconds.
 	CreatedAt int64
 }
 
-// NewRangeMap lays out a new cluster: the TENANT keyspace is divided equally
-// over all groups, the STREAM keyspace equally over the first StreamGroups. It
-// starts with the newest data format that this build and all nodes work with.
+// NewRangeMap returns the map of a new cluster. It divides the TENANT keyspace equally among all groups, and the STREAM keyspace among
+// the first StreamGroups. The cluster starts with the newest data format that this build and all nodes support.
 func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 	if layout.Groups < 1 || layout.StreamGroups < 1 || layout.StreamGroups > layout.Groups {
 		return nil, fmt.Errorf("cannot lay out %d groups with %d for streams: want 1 <= streams <= groups", layout.Groups, layout.StreamGroups)
@@ -63,8 +61,8 @@ func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 	return m, nil
 }
 
-// DefaultStreamGroups is the number of groups that share the streams of a new
-// cluster whose nodes are not known: one, and two from eight groups up. See CapacityOf.
+// DefaultStreamGroups returns the number of stream groups for a new cluster whose nodes are not known yet: two if there are at least
+// eight groups, and otherwise one. See also CapacityOf.
 func DefaultStreamGroups(groups int) int {
 	if groups >= 8 {
 		return 2

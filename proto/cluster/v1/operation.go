@@ -1,7 +1,6 @@
 package clusterv1
 
-// Placed returns the ranges that are in the place of those before the operation; none if
-// these are there still.
+// Placed returns the ranges that have replaced the operation's original ranges, or nil if the originals are still in place.
 func (o *Operation) Placed() []*Range {
 	switch o.GetState() {
 	case Operation_STATE_DONE, Operation_STATE_MOVED:

@@ -6,8 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// The hash space is for ever: a change of these functions needs a migration of
-// all data. H is XXH64 with seed 0.
+// The hash functions must never change, because all data would have to be migrated. H is XXH64 with seed 0.
 //
 //	TENANT  point = H(tenant) with its low 16 bits replaced by the high 16 bits
 //	        of H(shard): a tenant is a span of 65,536 points, and a huge tenant
@@ -22,8 +21,7 @@ func TenantPoint(tenant string, shard uint32) uint64 {
 	return lo | hashShard(shard)>>48
 }
 
-// TenantSpan holds all points of a tenant: from lo up to, not including, hi; a
-// hi of 0 stands for the end of the space.
+// TenantSpan returns the span [lo, hi) that holds all points of a tenant. A hi of 0 means the end of the space.
 func TenantSpan(tenant string) (lo, hi uint64) {
 	lo = xxhash.Sum64String(tenant) &^ (tenantSpanSize - 1)
 	return lo, lo + tenantSpanSize
@@ -35,7 +33,7 @@ func TenantStart(point uint64) uint64 { return point &^ (tenantSpanSize - 1) }
 // StreamPoint is the position of a data shard's segments in the STREAM keyspace.
 func StreamPoint(shard uint32) uint64 { return hashShard(shard) }
 
-// BlockPoint is where a block lives: blocks without a tenant are segments.
+// BlockPoint returns the keyspace and point of a block. A block without a tenant is a segment and belongs to its stream.
 func BlockPoint(tenant string, shard uint32) (Keyspace, uint64) {
 	if tenant == "" {
 		return Keyspace_KEYSPACE_STREAM, StreamPoint(shard)
@@ -49,29 +47,29 @@ func hashShard(shard uint32) uint64 {
 	return xxhash.Sum64(key[:])
 }
 
-// Contains tells whether a point lies in the range.
+// Contains reports whether a point lies in the range.
 func (r *Range) Contains(point uint64) bool {
 	return spanContains(r.GetLo(), r.GetHi(), point)
 }
 
-// Contains tells whether a point lies in the span.
+// Contains reports whether a point lies in the span.
 func (r *RangeRef) Contains(point uint64) bool {
 	return spanContains(r.GetLo(), r.GetHi(), point)
 }
 
-// Covers tells whether the whole span lies in the range.
+// Covers reports whether the whole span lies in the range.
 func (r *Range) Covers(ref *RangeRef) bool {
 	return r.GetKeyspace() == ref.GetKeyspace() && r.GetLo() <= ref.GetLo() &&
 		lastPoint(ref.GetHi()) <= lastPoint(r.GetHi())
 }
 
-// Overlaps tells whether the span and the range share a point.
+// Overlaps reports whether the span and the range share a point.
 func (r *Range) Overlaps(ref *RangeRef) bool {
 	return r.GetKeyspace() == ref.GetKeyspace() &&
 		r.GetLo() <= lastPoint(ref.GetHi()) && ref.GetLo() <= lastPoint(r.GetHi())
 }
 
-// Valid tells whether the span names a keyspace and holds at least one point.
+// Valid reports whether the span has a known keyspace and holds at least one point.
 func (r *RangeRef) Valid() bool {
 	return r.GetKeyspace().known() && r.GetLo() <= lastPoint(r.GetHi())
 }
@@ -84,6 +82,5 @@ func spanContains(lo, hi, point uint64) bool {
 	return lo <= point && point <= lastPoint(hi)
 }
 
-// lastPoint turns an exclusive end, with 0 for the end of the space, into the
-// last point: hi-1 wraps to the highest point.
+// lastPoint returns the last point before an exclusive end. An end of 0 means the end of the space, and wraps around to the highest point.
 func lastPoint(hi uint64) uint64 { return hi - 1 }

@@ -8,7 +8,7 @@ import (
 	"sort"
 )
 
-// Map is a validated, immutable index of a RangeMap. Share it freely.
+// Map is a validated, immutable index of a RangeMap. It is safe for concurrent use.
 type Map struct {
 	source  *RangeMap
 	tenants []*Range
@@ -23,9 +23,8 @@ type Piece struct {
 	Ref     *RangeRef
 }
 
-// NewMap checks a map: each keyspace covered without hole or overlap, every
-// range owned by a group that exists, every replica on a node that exists. The
-// message must not be changed afterwards.
+// NewMap validates and indexes a map. The ranges must cover each keyspace without gaps or overlaps, and every group and node that is
+// referred to must exist. The message must not be modified afterwards.
 func NewMap(source *RangeMap) (*Map, error) {
 	m := &Map{source: source, groups: map[uint64]*Group{}, nodes: map[string]*Node{}}
 	if source.GetCluster() == nil {
@@ -70,7 +69,7 @@ func NewMap(source *RangeMap) (*Map, error) {
 	return m, nil
 }
 
-// checkCover sorts the ranges and demands that they tile the whole space.
+// checkCover sorts the ranges and checks that they cover the whole space without gaps or overlaps.
 func checkCover(ranges []*Range) error {
 	slices.SortFunc(ranges, func(a, b *Range) int { return cmp.Compare(a.GetLo(), b.GetLo()) })
 	if len(ranges) == 0 || ranges[0].GetLo() != 0 {
@@ -94,10 +93,10 @@ func checkCover(ranges []*Range) error {
 	return nil
 }
 
-// Proto returns the message the map was made of.
+// Proto returns the message that the map was built from.
 func (m *Map) Proto() *RangeMap { return m.source }
 
-// Version grows with every change of the map.
+// Version returns the map's version, which increases with every change.
 func (m *Map) Version() uint64 { return m.source.GetCluster().GetMapVersion() }
 
 // Group returns a group's record, or nil.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Bounds of rebalancing.
+// These are the limits of a rebalance and its settings.
 const (
 	MaxPlannedMoves   = 256
 	MaxMovesAtOnce    = 16
@@ -18,20 +18,20 @@ const (
 	MaxRebalanceAfter = 24 * time.Hour
 )
 
-// Open tells whether there is a rebalance, and it has not ended.
+// Open reports whether a rebalance is running or paused.
 func (r *Rebalance) Open() bool {
 	return r.GetState() == Rebalance_STATE_RUNNING || r.GetState() == Rebalance_STATE_PAUSED
 }
 
 const rebalanceMark = "rebal"
 
-// RebalanceRequestID is the request id of an operation that a rebalance begins. It names the range, too, which the
-// operation uses up. For a group that a rebalance creates, it names the group in place of the range.
+// RebalanceRequestID returns the request id for an operation that a rebalance starts. It is unique because it includes the id of the
+// range that the operation replaces. When a rebalance creates a group, the group id takes the place of the range id.
 func RebalanceRequestID(rebalance uint32, rangeID uint64) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte(rebalanceMark), rebalance), binary.BigEndian.AppendUint64(nil, rangeID)[1:]...)
 }
 
-// Rebalance returns the one that began the operation; 0 for none.
+// Rebalance returns the id of the rebalance that started the operation, or 0 if none did.
 func (o *Operation) Rebalance() uint32 {
 	if rest, marked := bytes.CutPrefix(o.GetRequestId(), []byte(rebalanceMark)); marked && len(rest) > 4 {
 		return binary.BigEndian.Uint32(rest)
@@ -39,22 +39,22 @@ func (o *Operation) Rebalance() uint32 {
 	return 0
 }
 
-// CreatedByRebalance reports whether a rebalance created the group, so that another one may remove it.
+// CreatedByRebalance reports whether a rebalance created the group. A later rebalance may remove such a group.
 func (g *Group) CreatedByRebalance() bool {
 	return bytes.HasPrefix(g.GetRequestId(), []byte(rebalanceMark))
 }
 
-// Span returns the points that move.
+// Span returns the span of the hash space that the move transfers.
 func (m *PlannedMove) Span() *RangeRef {
 	return &RangeRef{Keyspace: m.GetKeyspace(), Lo: m.GetLo(), Hi: m.GetHi()}
 }
 
-// Word is the mode as operators write it.
+// Word returns the mode's name as it is written in settings, such as "auto".
 func (m RebalanceMode) Word() string {
 	return strings.ToLower(strings.TrimPrefix(m.String(), "REBALANCE_MODE_"))
 }
 
-// RebalanceAfterOrDefault returns how long an imbalance must last to count.
+// RebalanceAfterOrDefault returns how long an imbalance must last before it triggers a rebalance.
 func (s *Settings) RebalanceAfterOrDefault() time.Duration {
 	return min(max(cmp.Or(time.Duration(s.GetRebalanceAfter()), 5*time.Minute), MinRebalanceAfter), MaxRebalanceAfter)
 }
@@ -62,16 +62,16 @@ func (s *Settings) RebalanceAfterOrDefault() time.Duration {
 // LoadWindow returns the time over which load is averaged.
 func (s *Settings) LoadWindow() time.Duration { return s.RebalanceAfterOrDefault() / 5 }
 
-// RebalanceRateOrDefault returns the bytes that all moves of a rebalance copy in a second, at most.
+// RebalanceRateOrDefault returns the limit, in bytes per second, on the total copy rate of a rebalance's moves.
 func (s *Settings) RebalanceRateOrDefault() uint64 { return cmp.Or(s.GetRebalanceRate(), 16<<20) }
 
 // RebalanceMovesOrDefault returns how many ranges a rebalance moves at a time.
 func (s *Settings) RebalanceMovesOrDefault() uint32 { return cmp.Or(s.GetRebalanceMoves(), 2) }
 
-// GroupAddsOrDefault returns how many segments a group can take in a second.
+// GroupAddsOrDefault returns how many segments per second one group is assumed to handle.
 func (s *Settings) GroupAddsOrDefault() uint32 { return cmp.Or(s.GetGroupAdds(), 2000) }
 
-// CheckRebalancing says what is wrong with the settings of rebalancing, in a cluster of a data format.
+// CheckRebalancing validates the rebalancing settings for a cluster with the given data format.
 func (s *Settings) CheckRebalancing(format uint32) error {
 	after := time.Duration(s.GetRebalanceAfter())
 	switch {
@@ -89,7 +89,7 @@ func (s *Settings) CheckRebalancing(format uint32) error {
 	return CanRebalance(format)
 }
 
-// CanRebalance says why a cluster of a data format cannot rebalance; nil if it can.
+// CanRebalance returns an error if the data format does not support rebalancing.
 func CanRebalance(format uint32) error {
 	return NeedsFormat("rebalancing", FeatureRebalancing.Format(), format)
 }

@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// MaxReplicas bounds the replicas of a group, those that come and go included.
+// MaxReplicas limits the replicas of a group, including learners and leaving replicas.
 const MaxReplicas = 9
 
-// StateOrUp returns what is wanted of the node: records of the first releases
-// do not say, and mean UP.
+// StateOrUp returns the node's desired state. Records from early releases have no state, which means UP.
 func (n *Node) StateOrUp() NodeState {
 	if state := n.GetState(); state != NodeState_NODE_STATE_UNSPECIFIED {
 		return state
@@ -18,13 +17,13 @@ func (n *Node) StateOrUp() NodeState {
 	return NodeState_NODE_STATE_UP
 }
 
-// Gone tells whether the node never comes back: it is LOST or REMOVED.
+// Gone reports whether the node has left the cluster for good: it is LOST or REMOVED.
 func (n *Node) Gone() bool {
 	return n.GetState() == NodeState_NODE_STATE_LOST || n.GetState() == NodeState_NODE_STATE_REMOVED
 }
 
-// Newer returns the one of two records of a node that has the younger
-// addresses; a if they are of the same start. Either may be nil.
+// Newer returns whichever of two records of a node comes from the later start, and so has the current addresses. It returns a on a
+// tie. Either record may be nil.
 func Newer(a, b *Node) *Node {
 	if a == nil || b != nil && b.GetBoots() > a.GetBoots() {
 		return b
@@ -60,7 +59,7 @@ func (g *Group) find(is func(*Replica) bool) *Replica {
 	return nil
 }
 
-// Ended tells whether nothing is left to do for the operation.
+// Ended reports whether the operation is DONE or FAILED.
 func (o *Operation) Ended() bool {
 	return o.GetState() == Operation_STATE_DONE || o.GetState() == Operation_STATE_FAILED
 }
@@ -87,8 +86,8 @@ func (s *Settings) DirectoryReplicasOrDefault() int {
 	return defaultDirectoryReplicas
 }
 
-// RepairAfterOrDefault returns how long a node may be silent before its replicas
-// are made anew elsewhere: never is the longest duration.
+// RepairAfterOrDefault returns how long a node may miss heartbeats before its replicas are recreated on other nodes. For the setting
+// "never" it returns the maximum duration.
 func (s *Settings) RepairAfterOrDefault() time.Duration {
 	switch after := s.GetRepairAfter(); {
 	case after < 0:
@@ -99,7 +98,7 @@ func (s *Settings) RepairAfterOrDefault() time.Duration {
 	return defaultRepairAfter
 }
 
-// Replaced returns those of the nodes that a node has replaced which have neither come back nor been removed.
+// Replaced returns the nodes that the given node has replaced, and that have neither come back nor been removed.
 func (m *RangeMap) Replaced(by *Node) (away []*ReplacedNode) {
 	for _, replaced := range by.GetReplaces() {
 		for _, node := range m.GetNodes() {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Bounds of the settings of backups and comparisons.
+// These are the limits of the settings for backups and replica comparisons.
 const (
 	MinPeriod, MaxPeriod = time.Second, 366 * 24 * time.Hour
 	MaxBackupsKept       = 10_000
@@ -21,10 +21,11 @@ func (s *Settings) BackupEveryOrDefault() time.Duration {
 	return cmp.Or(time.Duration(s.GetBackupEvery()), time.Hour)
 }
 
-// BackupKeepOrDefault returns how many scheduled backups stay.
+// BackupKeepOrDefault returns how many scheduled backups are kept.
 func (s *Settings) BackupKeepOrDefault() uint32 { return cmp.Or(s.GetBackupKeep(), 48) }
 
-// CompareEveryOrDefault returns the time between comparisons of a group's replicas: never is the longest duration.
+// CompareEveryOrDefault returns the interval between comparisons of a group's replicas. For the setting "never" it returns the maximum
+// duration.
 func (s *Settings) CompareEveryOrDefault() time.Duration {
 	if s.GetCompareEvery() < 0 {
 		return math.MaxInt64
@@ -32,7 +33,7 @@ func (s *Settings) CompareEveryOrDefault() time.Duration {
 	return cmp.Or(time.Duration(s.GetCompareEvery()), 24*time.Hour)
 }
 
-// Check says what is wrong with the settings that came after the first release, in a cluster of a data format.
+// Check validates the settings that were added after the first release, for a cluster with the given data format.
 func (s *Settings) Check(format uint32) error {
 	if err := cmp.Or(s.CheckRebalancing(format), s.checkJobSize(format)); err != nil {
 		return err
@@ -53,7 +54,7 @@ func (s *Settings) Check(format uint32) error {
 	return NeedsFormat("a schedule of backups or comparisons", FeatureBackups.Format(), format)
 }
 
-// NeedsFormat says why something cannot be done in a cluster of a data format; nil if it can.
+// NeedsFormat returns an error if the active data format is older than the needed one. The text what names the feature in the error.
 func NeedsFormat(what string, needed, active uint32) error {
 	if active < needed {
 		return fmt.Errorf("%s takes data format %d, the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize", what, needed, active)
@@ -61,28 +62,29 @@ func NeedsFormat(what string, needed, active uint32) error {
 	return nil
 }
 
-// Loading tells whether groups are being filled from a backup.
+// Loading reports whether groups are being loaded from a backup.
 func (r *Restoration) Loading() bool { return r.GetState() == Restoration_STATE_LOADING }
 
-// Open tells whether there is a restoration, and the index has not caught up with the bucket.
+// Open reports whether a restore is unfinished, which lasts until the index has caught up with the bucket.
 func (r *Restoration) Open() bool { return r.Loading() || r.GetState() == Restoration_STATE_LOADED }
 
-// MayBeCopy reports whether the cluster was restored from another one that may still be in use: it has neither
-// superseded that one, nor caught up with the bucket.
+// MayBeCopy reports whether the cluster was restored from another cluster that may still be in use. That is the case until it
+// supersedes the original or catches up with the bucket.
 func (c *Cluster) MayBeCopy() bool {
 	r := c.GetRestoration()
 	return r.Open() && r.GetClusterId() != c.GetClusterId() && !c.Supersedes(r.GetClusterId())
 }
 
-// Differing returns what the last comparison found of replicas that the group still has.
+// Differing returns the differences from the last comparison, omitting replicas that the group no longer has.
 func (g *Group) Differing() []*Difference {
 	return slices.DeleteFunc(slices.Clone(g.GetComparison().GetDifferences()), func(d *Difference) bool { return g.Replica(d.GetReplicaId()) == nil })
 }
 
-// Repairs tells whether replicas that differ are replaced. They are not if that has just been done in vain.
+// Repairs reports whether the differing replicas will be replaced automatically. That requires a majority that agrees, and is not done
+// again if a replacement has just failed to remove the difference.
 func (c *Comparison) Repairs() bool { return c.GetMajority() && len(c.GetReplaced()) == 0 }
 
-// DescribeDifferences names nodes and tables, for people.
+// DescribeDifferences formats the nodes and tables that differ, for messages.
 func DescribeDifferences(all []*Difference) string {
 	var texts []string
 	for _, d := range all {

@@ -5,9 +5,8 @@ import "slices"
 // MaxPredecessors bounds the list of superseded clusters. The oldest are dropped.
 const MaxPredecessors = 32
 
-// Supersede makes a cluster that is about to be created the successor of an old one, and of all that the old one has
-// superseded. Their nodes and routers stop when they meet it. It reports false if the cluster's data format cannot
-// record that.
+// Supersede records, in a cluster that is about to be created, that it replaces an old cluster and all predecessors of that cluster.
+// Their nodes and routers stop when they contact the new cluster. Supersede returns false if the data format cannot record this.
 func (c *Cluster) Supersede(old *Cluster) bool {
 	if !c.Supports(FeatureSuccession) {
 		return false

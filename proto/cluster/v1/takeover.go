@@ -1,8 +1,7 @@
 package clusterv1
 
-// TakenOver tells whether the dead letters and the placement rules in the bucket are the
-// cluster's. Until then they belong to the metastore that it is to replace, if there is
-// one. Clusters of the first format have recorded nothing, and take what they find.
+// TakenOver reports whether the cluster owns the dead letters and placement rules in its bucket. Until then they belong to the
+// metastore that it is replacing, if any. Clusters of the first data format record no takeover, and always own them.
 func (c *Cluster) TakenOver() bool {
 	return c.GetTakenOverAt() != 0 || !c.Supports(FeatureTakeOver)
 }

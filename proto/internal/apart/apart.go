@@ -1,12 +1,12 @@
-// Package apart decodes messages of which one field needs a decoder of its own.
+// Package apart decodes protobuf messages in which one field needs a custom decoder.
 package apart
 
 import "google.golang.org/protobuf/encoding/protowire"
 
-// Decode gives the messages in one field to a function, and all other fields to the message.
-// It reports false at any fault: UnmarshalVT of the whole then decides, and words it.
+// Decode passes each occurrence of the field apart to take, and decodes all other fields into message. It returns false on any error.
+// The caller then falls back to UnmarshalVT, which produces the error message.
 func Decode(data []byte, message interface{ UnmarshalVT([]byte) error }, apart protowire.Number, take func([]byte) bool) bool {
-	// Consecutive other fields go to the message in one call.
+	// Consecutive other fields are collected and decoded in one call.
 	others := data[:0]
 	for len(data) > 0 {
 		number, kind, size := protowire.ConsumeField(data)

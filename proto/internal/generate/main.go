@@ -1,6 +1,5 @@
-// Command generate compiles the .proto files below a folder and runs the Go
-// plugins that go.mod pins over them. It needs no protoc: parsing is
-// protocompile's, the compiler behind buf.
+// Command generate compiles the .proto files below a folder and runs the Go plugins that go.mod pins. It uses protocompile, buf's
+// compiler, so protoc is not needed.
 //
 // Usage: generate [-out DIR] PROTO_ROOT
 //

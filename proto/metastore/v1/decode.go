@@ -2,38 +2,36 @@ package metastorev1
 
 import "sync"
 
-// DecodeBlock is UnmarshalVT into a new block with a tenth of its allocations: datasets,
-// lists and strings lie in one piece of memory each. Who keeps one string keeps all of
-// the block, and should clone it.
+// DecodeBlock is like UnmarshalVT into a new block, but makes a tenth of the allocations, because all datasets, lists and strings
+// share one allocation each. A retained string keeps the whole encoded block in memory, so clone strings that outlive the block.
 func DecodeBlock(data []byte) (*BlockMeta, error) {
 	d := &blockMemory{whole: string(data)}
 	return d.decode(data)
 }
 
-// EncodedBlock returns a message that encodes to the data, which it keeps. Its fields are not set:
-// it is for passing a block on inside of other messages.
+// EncodedBlock wraps encoded metadata in a message that encodes back to the same bytes, and keeps a reference to data. The message's
+// fields are not set. Use it to forward a block inside another message without decoding it.
 func EncodedBlock(data []byte) *BlockMeta { return &BlockMeta{unknownFields: data} }
 
-// BlockDecoder decodes blocks that are needed one after the other into the same memory:
-// a block is valid until the next one is decoded. Strings may be kept. It takes a
-// few MiB at most between calls, and is not safe for concurrent use.
+// BlockDecoder decodes blocks into reused memory. A block from Decode is valid only until the next call, but its strings may be kept.
+// The decoder retains at most a few MiB between calls, and is not safe for concurrent use.
 type BlockDecoder struct {
 	memory blockMemory
-	// Seal has DecodeMore leave the datasets of most level-1 blocks encoded. Such a block is valid and encodes to the
-	// whole block, but only its scalar fields and its tenant can be read. Whole returns the rest.
+	// Seal makes DecodeMore leave the datasets of most level-1 blocks encoded. Such a block is valid and encodes to the whole block,
+	// but only its scalar fields and its tenant can be read. Use Whole to decode the rest.
 	Seal bool
-	// Of DecodeMore.
+	// borrowed and sources track the blocks from DecodeMore until Release.
 	borrowed []*blockMemory
 	sources  map[*BlockMeta]source
 }
 
-// source is what a block was decoded from.
+// source is the encoding that a block was decoded from.
 type source struct {
 	data   []byte
 	sealed bool
 }
 
-// Decode is UnmarshalVT.
+// Decode is like UnmarshalVT. The block is valid until the next call.
 func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 	if len(data) > reusedBytes {
 		return new(blockMemory).decode(data)
@@ -41,7 +39,7 @@ func (d *BlockDecoder) Decode(data []byte) (*BlockMeta, error) {
 	return d.memory.decode(data)
 }
 
-// DecodeMore is Decode for blocks that are needed together: they are valid until Release.
+// DecodeMore is like Decode, for blocks that are needed at the same time. They stay valid until Release.
 func (d *BlockDecoder) DecodeMore(data []byte) (block *BlockMeta, err error) {
 	var memory *blockMemory
 	if len(data) > reusedBytes {
@@ -64,8 +62,8 @@ func (d *BlockDecoder) DecodeMore(data []byte) (block *BlockMeta, err error) {
 	return block, err
 }
 
-// Encode returns the encoding of a block that has not been changed. If DecodeMore made the block while Seal was set,
-// that is the data which it was decoded from, and no copy.
+// Encode returns the encoding of an unmodified block. If DecodeMore decoded the block while Seal was set, the result is the original
+// data, not a copy.
 func (d *BlockDecoder) Encode(block *BlockMeta) ([]byte, error) {
 	from, known := d.sources[block]
 	if known {
@@ -83,7 +81,7 @@ func (d *BlockDecoder) Whole(block *BlockMeta) (*BlockMeta, error) {
 	return new(blockMemory).decode(from.data)
 }
 
-// Release lets any decoder use the memory of the blocks that DecodeMore returned.
+// Release invalidates the blocks from DecodeMore and returns their memory to a shared pool.
 func (d *BlockDecoder) Release() {
 	for _, memory := range d.borrowed {
 		spareMemory.Put(memory)
@@ -94,13 +92,13 @@ func (d *BlockDecoder) Release() {
 
 var spareMemory = sync.Pool{New: func() any { return &blockMemory{} }}
 
-// reusedBytes bounds the blocks for which memory is kept.
+// reusedBytes is the encoded size up to which a block is decoded into reused memory.
 const reusedBytes = 64 << 10
 
-// blockMemory is what a block is decoded into. It goes over the data twice: to count,
-// and to fill what is there, or made.
+// blockMemory holds the memory of one decoded block. Decoding takes two passes: the first counts the elements, and the second fills
+// slices of the right size.
 type blockMemory struct {
-	// All of the data, if strings are to be parts of it.
+	// whole, if set, is a copy of the encoded block. Decoded strings are then substrings of it.
 	whole string
 
 	block    BlockMeta
@@ -117,12 +115,12 @@ func (d *blockMemory) decode(data []byte) (*BlockMeta, error) {
 	if d.fill(data) {
 		return &d.block, nil
 	}
-	// What no encoder writes, and faults: rare.
+	// Rare case: the data is malformed, or encoded in an unusual way.
 	block := &BlockMeta{}
 	return block, block.UnmarshalVT(data)
 }
 
-// room returns an empty list with room for so many.
+// room returns an empty slice with capacity for n elements, reusing list if it is large enough.
 func room[T any](list []T, n int) []T {
 	if n > cap(list) {
 		return make([]T, 0, n)
@@ -130,7 +128,7 @@ func room[T any](list []T, n int) []T {
 	return list[:0]
 }
 
-// Field numbers and wire types of the messages, as their tags.
+// These are the protobuf wire types, and the tags (field number and wire type) of BlockMeta and Dataset.
 const (
 	wireVarint = 0
 	wireBytes  = 2
@@ -145,10 +143,10 @@ const (
 	datasetLabels   = 8<<3 | wireBytes
 )
 
-// counts is how much a block holds.
+// counts holds the number of elements of each kind in a block.
 type counts struct{ datasets, strings, labels, contents int }
 
-// fill reports false for what it leaves to UnmarshalVT.
+// fill decodes a block on the fast path. It returns false if the data must be decoded by UnmarshalVT instead.
 func (d *blockMemory) fill(data []byte) bool {
 	c, ok := countBlock(data)
 	if !ok {
@@ -248,7 +246,7 @@ func (d *blockMemory) string(r *fieldReader) string {
 	return d.whole[r.from:r.at]
 }
 
-// countBlock reports false for data that is not just what an encoder writes.
+// countBlock counts the elements of a block. It returns false if the data has unknown fields or an unusual encoding.
 func countBlock(data []byte) (c counts, ok bool) {
 	r := fieldReader{data: data}
 	for r.next() {
@@ -294,8 +292,7 @@ func (c *counts) dataset(data []byte) bool {
 	return !r.failed
 }
 
-// countNumbers counts varints. It reports false if the last one does not end, or one
-// is too long.
+// countNumbers counts packed varints. It returns false if the last varint is truncated or any is too long.
 func countNumbers(packed []byte) (n int, whole bool) {
 	long := 0
 	for _, b := range packed {
@@ -308,7 +305,7 @@ func countNumbers(packed []byte) (n int, whole bool) {
 	return n, long == 0
 }
 
-// appendNumbers decodes varints that were counted.
+// appendNumbers decodes packed varints, which countNumbers must have validated.
 func appendNumbers[T int32 | uint64](to []T, packed []byte) []T {
 	for i := 0; i < len(packed); i++ {
 		b := packed[i]
@@ -327,16 +324,16 @@ func appendNumbers[T int32 | uint64](to []T, packed []byte) []T {
 	return to
 }
 
-// varintMax is the bytes of the longest number.
+// varintMax is the maximum length of a varint in bytes.
 const varintMax = 10
 
-// fieldReader goes over an encoded message whose tags have one byte.
+// fieldReader iterates over the fields of an encoded message. It supports only one-byte tags.
 type fieldReader struct {
 	data   []byte
 	at     int
 	failed bool
 
-	// The field it has come by: a number, or the data from from to at.
+	// These describe the current field. Its value is number for a varint, and data[from:at] for bytes.
 	tag    byte
 	number uint64
 	from   int
@@ -344,7 +341,7 @@ type fieldReader struct {
 
 func (r *fieldReader) bytes() []byte { return r.data[r.from:r.at] }
 
-// next reports false at the end, and at what it does not understand.
+// next advances to the next field. It returns false at the end, and also sets failed if the field is malformed or unsupported.
 func (r *fieldReader) next() bool {
 	data, at := r.data, r.at
 	if at+1 >= len(data) {

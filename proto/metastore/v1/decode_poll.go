@@ -2,20 +2,20 @@ package metastorev1
 
 import "github.com/skerrydb/skerry/proto/internal/apart"
 
-// Fields on the way from a poll to its blocks.
+// These field numbers form the path from a poll request to its blocks.
 const (
 	pollUpdates  = 1
 	updateResult = 4
 	resultBlocks = 2
 )
 
-// DecodePoll is UnmarshalVT into an empty request, with blocks as DecodeBlock makes them.
+// DecodePoll is like UnmarshalVT into an empty request, but decodes the blocks with DecodeBlock.
 func DecodePoll(data []byte, request *PollCompactionJobsRequest) error {
 	return decodePoll(data, request, DecodeBlock)
 }
 
-// DecodeSealedPoll is DecodePoll for a server that passes the new blocks on. Most blocks of level 1 are valid and encode
-// to the whole block, but only their scalar fields and their tenant can be read.
+// DecodeSealedPoll is like DecodePoll, for a server that only forwards the new blocks. Most level-1 blocks are left sealed: they
+// encode to the whole block, but only their scalar fields and their tenant can be read.
 func DecodeSealedPoll(data []byte, request *PollCompactionJobsRequest) error {
 	return decodePoll(data, request, func(data []byte) (*BlockMeta, error) {
 		memory := new(blockMemory)

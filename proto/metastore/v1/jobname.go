@@ -8,15 +8,13 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// JobName names a compaction job after what it compacts: the XXH64 of the source
-// ids, in order, then tenant, shard and level. It is safe as a directory name: bytes of the
-// tenant outside of what tenant ids allow are escaped as %XX.
+// JobName returns the name of a compaction job: the XXH64 hash of the source ids in order, followed by tenant, shard and level. The
+// name is safe as a directory name, because bytes that tenant ids do not allow are escaped as %XX.
 func JobName(sources []string, tenant string, shard, level uint32) string {
 	return fmt.Sprintf("%x-T%s-S%d-L%d", xxhash.Sum64String(strings.Join(sources, "")), escape(tenant), shard, level)
 }
 
-// ParseJobName finds tenant, shard and level in a job's name, hence the point that
-// owns it.
+// ParseJobName extracts the tenant, shard and level from a job's name. Tenant and shard determine which group owns the job.
 func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	bad := func(what string) error { return fmt.Errorf("job name %.128q: %s", name, what) }
 	atLevel := strings.LastIndex(name, "-L")
@@ -46,7 +44,7 @@ func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	return tenant, uint32(wideShard), uint32(wideLevel), nil
 }
 
-// What tenant ids consist of.
+// plain reports whether a byte is allowed in tenant ids, and so needs no escaping.
 func plain(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("!-_.*'()", c) >= 0
 }

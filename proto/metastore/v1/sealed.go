@@ -5,20 +5,20 @@ import (
 	"unicode/utf8"
 )
 
-// A block of level 1 passes through a poll, a decision and a transfer, and none of them reads its datasets. So such a
-// block is checked while it is encoded, and only its header is decoded. The result is called a sealed block.
+// A level-1 block passes through a poll, a compaction decision and a transfer, and none of them reads its datasets. So such a block is
+// validated in its encoded form, and only its header is decoded. The result is called a sealed block.
 //
-// A sealed block has its scalar fields, and its strings up to those that they refer to. The datasets and the other
-// strings are among its unknown fields, so it still encodes to the whole block. Only a block that passes ValidateBlock
-// and CheckLimits is ever sealed. Sealing changes no result, so what is sealed may differ between releases.
+// A sealed block has its scalar fields, and the start of the string table up to the last string that they refer to. The datasets and
+// the other strings are kept as unknown fields, so it still encodes to the whole block. Only blocks that would pass ValidateBlock and
+// CheckLimits are sealed. Sealing does not affect any result, so releases may differ in which blocks they seal.
 
 const (
 	sealedLevel = 1
-	// sealedBytes is too small for a block to exceed any bound of CheckLimits.
+	// sealedBytes is the largest block that is sealed. A block of this size cannot exceed any limit of CheckLimits.
 	sealedBytes = 32 << 10
 )
 
-// seal reads a block as a sealed one. It reports false for a block that must be decoded whole.
+// seal decodes data as a sealed block. It returns false if the block must be decoded fully.
 func (d *blockMemory) seal(data []byte) bool {
 	if len(data) > sealedBytes {
 		return false
@@ -26,7 +26,7 @@ func (d *blockMemory) seal(data []byte) bool {
 	d.block = BlockMeta{}
 	b := &d.block
 	d.table, d.rest = d.table[:0], room(d.rest, len(data))
-	// The block has so many strings, and refers to none above highest. The header refers to none above header.
+	// strings counts the string table. highest is the largest string reference in the datasets, and header the largest in the header.
 	var strings, highest, header uint64
 	for at := 0; at < len(data); {
 		tag, number, content, next := strictField(data, at)
@@ -52,7 +52,7 @@ func (d *blockMemory) seal(data []byte) bool {
 		case tag == blockID:
 			b.Id = string(content)
 		case tag == blockTenant || tag == blockCreatedBy:
-			// The table must have all strings up to this one, and some may have been set aside already.
+			// The decoded table must include this string. Give up if strings have already been skipped.
 			if number > header && strings > uint64(len(d.table)) {
 				return false
 			}
@@ -107,13 +107,13 @@ func highestRef(data []byte) (highest uint64, valid bool) {
 
 // highestLabel returns the highest reference in packed label sets, and whether they are an exact sequence of sets.
 func highestLabel(packed []byte) (highest uint64, whole bool) {
-	var left uint64 // references of the current set
+	var left uint64 // references left in the current label set
 	for at := 0; at < len(packed); at++ {
 		number := uint64(packed[at])
 		if number >= 0x80 {
 			at++
 			if at == len(packed) || packed[at] >= 0x80 {
-				return 0, false // no sealed block has numbers of three bytes here
+				return 0, false // blocks with varints of three or more bytes here are not sealed
 			}
 			number = number&0x7f | uint64(packed[at])<<7
 		}
@@ -126,8 +126,8 @@ func highestLabel(packed []byte) (highest uint64, whole bool) {
 	return highest, left == 0
 }
 
-// strictField reads the field at a position, and returns the position behind it, or -1. Unlike fieldReader it refuses
-// numbers of more than 64 bits: they would be passed on, and other protobuf libraries refuse them.
+// strictField reads the field at a position, and returns the position after it, or -1 on an error. Unlike fieldReader it rejects
+// varints over 64 bits, because they would be forwarded unchanged and other protobuf libraries reject them.
 func strictField(data []byte, at int) (tag byte, number uint64, content []byte, next int) {
 	if at+1 >= len(data) {
 		return 0, 0, nil, -1

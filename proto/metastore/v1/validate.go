@@ -11,17 +11,15 @@ import (
 // MaxTenantBytes bounds tenant names. Pyroscope's limit at ingest is 150.
 const MaxTenantBytes = 4 << 10
 
-// MaxBlockBytes bounds one block's encoded metadata. Real ones have about one
-// KiB; a block must fit a Raft entry.
+// MaxBlockBytes limits the encoded metadata of one block, which must fit into a Raft entry. A typical block has about 1 KiB.
 const MaxBlockBytes = 16 << 20
 
-// Bounds of one block, far above what segments of large deployments hold. They
-// keep a block's cost in memory proportional to what real ones have.
+// These limits keep the memory cost of one block reasonable. They are far above what segments hold in large deployments.
 const (
 	MaxDatasets    = 1 << 16
 	MaxStrings     = 1 << 17
 	MaxStringBytes = 1 << 16
-	// Numbers in the label lists of all datasets.
+	// MaxLabelNumbers limits the total length of the label lists of all datasets.
 	MaxLabelNumbers = 1 << 20
 )
 
@@ -45,10 +43,9 @@ func ParseID(id string) (ulid.ULID, error) {
 	return parsed, nil
 }
 
-// ValidateBlock refuses metadata that would poison readers and that no
-// producer can emit: a malformed id, references outside the string table,
-// label lists that are no exact sequence of sets, strings that are not UTF-8,
-// tenant names longer than MaxTenantBytes. Everything else passes: no datasets, no strings, odd times, any level.
+// ValidateBlock rejects metadata that would break readers and that no correct producer emits: a malformed id, references outside the
+// string table, malformed label lists, invalid UTF-8, and tenant names longer than MaxTenantBytes. It accepts everything else,
+// including blocks without datasets or strings, implausible times and any level.
 func ValidateBlock(block *BlockMeta) error {
 	if block == nil {
 		return fmt.Errorf("%w: no block", ErrInvalidBlock)
@@ -77,7 +74,7 @@ func validateStrings(table []string) error {
 	return nil
 }
 
-// validateTenants bounds the names that become keys.
+// validateTenants limits the length of tenant names, because they become parts of storage keys.
 func validateTenants(block *BlockMeta) error {
 	check := func(tenant string) error {
 		if len(tenant) > MaxTenantBytes {
@@ -96,8 +93,8 @@ func validateTenants(block *BlockMeta) error {
 	return nil
 }
 
-// CheckRefs demands that all string references of a block lie in a table of
-// the given size, and that its label lists are exact sequences of sets.
+// CheckRefs checks that all string references of a block fit a table of the given size, and that its label lists consist of complete
+// label sets.
 func CheckRefs(block *BlockMeta, strings int) error {
 	if err := validateRef("tenant", block.GetTenant(), strings); err != nil {
 		return err
@@ -124,7 +121,7 @@ func validateDataset(dataset *Dataset, strings int) error {
 		return err
 	}
 	for rest := dataset.GetLabels(); len(rest) > 0; {
-		// Compared in 64 bits: a count near 2^31 must not wrap.
+		// Compare in 64 bits, so that a count near 2^31 does not overflow.
 		pairs, refs := rest[0], rest[1:]
 		if pairs < 0 || 2*int64(pairs) > int64(len(refs)) {
 			return fmt.Errorf("labels: a set announces %d pairs, %d references follow", pairs, len(refs))
@@ -139,7 +136,7 @@ func validateDataset(dataset *Dataset, strings int) error {
 	return nil
 }
 
-// validRef accepts 0 also when the table is empty: it stands for "".
+// validRef reports whether a string reference is valid. 0 stands for "", and is valid even if the table is empty.
 func validRef(ref int32, strings int) bool { return ref == 0 || ref > 0 && int(ref) < strings }
 
 func validateRef(field string, ref int32, strings int) error {
@@ -149,10 +146,9 @@ func validateRef(field string, ref int32, strings int) error {
 	return fmt.Errorf("%s refers to string %d of %d", field, ref, strings)
 }
 
-// CheckLimits refuses blocks that are too large in any way. It is asked before
-// a block is proposed, and never when it is applied: so limits may change
-// between releases without replicas deciding differently. ValidateBlock is
-// asked at both places, and must not change what it accepts.
+// CheckLimits rejects blocks that exceed a size limit. It runs before a block is proposed and never when it is applied, so the limits
+// may change between releases without making replicas diverge. ValidateBlock runs in both places, so what it accepts must never
+// change.
 func CheckLimits(block *BlockMeta) error {
 	refuse := func(what string, got, limit int) error {
 		return fmt.Errorf("%w: block %s: %s: %d, at most %d are allowed", ErrInvalidBlock, block.GetId(), what, got, limit)
@@ -181,11 +177,10 @@ func CheckLimits(block *BlockMeta) error {
 	return nil
 }
 
-// TenantName returns the tenant of a block: the empty string for segments, and
-// for references that are not positive or outside the table.
+// TenantName returns the block's tenant. It returns "" for segments and for an invalid string reference.
 func (b *BlockMeta) TenantName() string { return b.StringAt(b.GetTenant()) }
 
-// StringAt returns the string of a reference, "" for one outside the table.
+// StringAt returns an entry of the string table, or "" if the reference is out of range.
 func (b *BlockMeta) StringAt(ref int32) string {
 	if ref <= 0 || int(ref) >= len(b.GetStringTable()) {
 		return ""

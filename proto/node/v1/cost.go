@@ -1,16 +1,16 @@
 package nodev1
 
-// CostItem is one figure of a QueryCost.
+// CostItem describes one counter of a QueryCost.
 type CostItem struct {
-	// As in the message, such as blocks_tested.
+	// Name is the field's name in the message, such as blocks_tested.
 	Name string
-	// What is counted, one sentence.
+	// Help describes the counter in one sentence.
 	Help string
-	// Of returns the figure's place in a cost.
+	// Of returns a pointer to the counter in a QueryCost.
 	Of func(*QueryCost) *uint64
 }
 
-// CostItems lists every figure of a QueryCost, for those who show or add them.
+// CostItems lists all counters of a QueryCost.
 func CostItems() []CostItem {
 	return []CostItem{
 		{"shards", "Index shards with data of the tenants and time asked for.", func(c *QueryCost) *uint64 { return &c.Shards }},

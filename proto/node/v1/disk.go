@@ -7,8 +7,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// FullFinding tells of a node that has stopped its replicas for want of space. The groups
-// that have no quorum without them are named there, and need no findings of their own.
+// FullFinding returns the finding for a node that has stopped its replicas because its disk is full. It lists the halted groups, which
+// have lost their quorum as a result, so these need no separate findings.
 func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
 	consequence := "its replicas are stopped: groups survive fewer failures"
 	if len(halted) > 0 {
@@ -23,7 +23,7 @@ func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
 	}
 }
 
-// Space tells how much room a disk has, and which one it is. Older nodes do not say that.
+// Space describes the disk's folder and free space, for messages. Older nodes do not report the folder.
 func (x *DiskReport) Space() string {
 	if x == nil {
 		return "its disk has no space left"

@@ -2,10 +2,10 @@ package nodev1
 
 import "fmt"
 
-// Groups that one finding names.
+// groupNamesMax limits how many groups one finding lists.
 const groupNamesMax = 10
 
-// GroupNames is how findings name groups; of many, only the first.
+// GroupNames formats a list of group ids for a finding, and truncates a long list.
 func GroupNames(groups []uint64) string {
 	names := "group"
 	if len(groups) > 1 {

@@ -1,17 +1,17 @@
 package nodev1
 
-// Seconds of a processor. A block's are those of its whole life in a group, with its compaction. They are fixed, so
-// that adds weigh the same on a quick node and on a slow one, before a move and after it.
+// These are estimated costs in CPU seconds. The cost of a block covers its whole life in a group, including compaction. The values are
+// constants so that the same traffic has the same weight on fast and slow nodes, and before and after a move.
 const (
 	blockSeconds = 200e-6
 	byteSeconds  = 50e-9
-	// A result block costs the job's group its check, its outbox rows and its delivery.
+	// resultSeconds covers validating a compacted block, writing its outbox rows and delivering it.
 	resultSeconds = 60e-6
-	// Beside the time that a query works in the store.
+	// querySeconds is the overhead of a query, in addition to its measured time in the store.
 	querySeconds = 100e-6
 )
 
-// Processors returns about how many the calls keep busy.
+// Processors estimates how many CPU cores the load keeps busy.
 func (l *Load) Processors() float64 {
 	return l.WriteProcessors() + l.GetQueries()*querySeconds + l.GetQuerySeconds()
 }
@@ -28,7 +28,7 @@ func (l *Load) Add(other *Load) {
 	l.AddCalls(other, 1)
 }
 
-// AddCalls adds a part of another load's calls.
+// AddCalls adds a fraction of another load's call rates.
 func (l *Load) AddCalls(other *Load, part float64) {
 	l.Adds += part * other.GetAdds()
 	l.AddedBytes += part * other.GetAddedBytes()
@@ -37,7 +37,7 @@ func (l *Load) AddCalls(other *Load, part float64) {
 	l.QuerySeconds += part * other.GetQuerySeconds()
 }
 
-// Pending returns how many moves of the rebalance are planned or under way.
+// Pending returns how many moves of the rebalance are planned or in progress.
 func (s *RebalanceStatus) Pending() (moves int) {
 	for _, stage := range s.GetStages() {
 		if stage == RebalanceStatus_STAGE_PLANNED || stage == RebalanceStatus_STAGE_MOVING {

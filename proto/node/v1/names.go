@@ -11,12 +11,11 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Names say which process is meant by a call, or has answered it. An address alone
-// does not: it may belong to another node by now, or to a node of another cluster.
-// They travel as headers.
+// Names identify the node that a call is meant for, or the node that responded. They are sent as gRPC headers. An address alone is not
+// enough, because it may have passed to another node, even one of another cluster.
 type Names struct {
 	ClusterID string
-	// Empty if only the cluster is known.
+	// NodeID is empty if only the cluster is known.
 	NodeID string
 }
 
@@ -25,7 +24,7 @@ const (
 	nodeHeader    = "skerry-node"
 )
 
-// ErrStranger means that a call reached a process that was not meant.
+// ErrStranger means that a call reached a different node than the intended one.
 var ErrStranger = errors.New("another node is at this address")
 
 func (n Names) headers() metadata.MD {
@@ -46,25 +45,22 @@ func namesIn(md metadata.MD) (names Names) {
 	return names
 }
 
-// CalledNames returns the names that a call came with; both are empty if it has none, as calls
-// of the first release.
+// CalledNames returns the names in the headers of an incoming call. Both are empty if the call has none, as in the first release.
 func CalledNames(ctx context.Context) Names {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return namesIn(md)
 }
 
-// KnowsNames tells whether a call comes from a release whose calls have names, though this one
-// may not know any yet.
+// KnowsNames reports whether the caller's release supports named calls, even if this call's names are empty.
 func KnowsNames(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(md[clusterHeader]) > 0
 }
 
-// Answer names who answers a call.
+// Answer sets the response headers that identify the responding node.
 func (n Names) Answer(ctx context.Context) error { return grpc.SetHeader(ctx, n.headers()) }
 
-// Mismatch says in what another process differs from the one that was meant, or returns
-// nil. Names that were not given fit everybody.
+// Mismatch returns an error if the actual node, is, differs from the intended node, n. An empty name in n matches any node.
 func (n Names) Mismatch(is Names) error {
 	switch {
 	case n.ClusterID != "" && is.ClusterID == "":
@@ -77,10 +73,11 @@ func (n Names) Mismatch(is Names) error {
 	return nil
 }
 
-// NamedClient returns a client whose calls say who is meant, and which takes no answer from
-// anybody else: such a call fails with UNAVAILABLE, and has changed nothing of the
-// cluster that is meant. Answers without names, as the first release gives them, pass
-// unless they are demanded: then who answered is asked who it is.
+// NamedClient returns a client whose calls carry the intended names and reject responses from any other node. Such a call fails with
+// UNAVAILABLE, and has had no effect on the intended cluster.
+//
+// The first release responds without names. Its responses are accepted unless demanded is set, in which case the client verifies the
+// node's identity with a Hello call.
 func NamedClient(channel grpc.ClientConnInterface, meant Names, demanded bool) NodeServiceClient {
 	return NewNodeServiceClient(&namedChannel{channel, meant, demanded, meant.headers()})
 }
@@ -113,14 +110,14 @@ func (c *namedChannel) NewStream(ctx context.Context, description *grpc.StreamDe
 	return &namedStream{ClientStream: stream, channel: c}, nil
 }
 
-// check returns the call's own outcome if it came from who was meant.
+// check returns the call's own result if the intended node responded, and UNAVAILABLE otherwise.
 func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome error) error {
 	is := namesIn(header)
 	if is.ClusterID == "" && is.NodeID == "" {
 		if !c.demanded || local(outcome) {
 			return outcome
 		}
-		// A program that serves the node's service by itself may know nothing of names.
+		// A program that embeds the node service may not set the name headers, so ask for its identity.
 		hello, err := NewNodeServiceClient(c.ClientConnInterface).Hello(ctx, &HelloRequest{})
 		if err != nil {
 			return status.Errorf(codes.Unavailable, "%v, or one that does not say who it is; asked for is node %s of cluster %s", ErrStranger, c.meant.NodeID, c.meant.ClusterID)
@@ -133,8 +130,8 @@ func (c *namedChannel) check(ctx context.Context, header metadata.MD, outcome er
 	return outcome
 }
 
-// local tells whether an error may be gRPC's own, or that of a guard before the node: these
-// have no names. Nobody acts on them as on a node's word.
+// local reports whether an error may come from gRPC itself or from an interceptor. Such errors carry no names. They are safe to
+// accept, because callers do not treat them as a decision by the node.
 func local(err error) bool {
 	if err == nil {
 		return false
@@ -147,7 +144,7 @@ func local(err error) bool {
 	return len(s.Proto().GetDetails()) == 0
 }
 
-// namedStream checks who answers before the first message is taken.
+// namedStream verifies the responding node before it returns the first message.
 type namedStream struct {
 	grpc.ClientStream
 	channel *namedChannel

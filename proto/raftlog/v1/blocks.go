@@ -7,7 +7,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Fields on the way to blocks.
+// These field numbers form the paths from commands to their blocks.
 const (
 	acceptTransfers  = 1
 	transferBlocks   = 6
@@ -16,11 +16,10 @@ const (
 	transferPacked   = 6
 )
 
-// Further fields of Transfer.
+// These are field numbers of Transfer.
 const transferPrevious, transferIDs, transferBytes = 1, 2, 4
 
-// DecodeTransfers is UnmarshalVT into a new message, whose blocks the decoder makes. They are valid
-// until its Release.
+// DecodeTransfers is like UnmarshalVT into a new message, but decodes blocks with the given decoder. They are valid until its Release.
 func DecodeTransfers(data []byte, blocks *metastorev1.BlockDecoder) (*AcceptTransfers, error) {
 	accept := &AcceptTransfers{}
 	if apart.Decode(data, accept, acceptTransfers, func(data []byte) bool {
@@ -34,7 +33,7 @@ func DecodeTransfers(data []byte, blocks *metastorev1.BlockDecoder) (*AcceptTran
 	return accept, accept.UnmarshalVT(data)
 }
 
-// DecodeDecision is as DecodeTransfers.
+// DecodeDecision is like DecodeTransfers, for a CompactionDecision.
 func DecodeDecision(data []byte, blocks *metastorev1.BlockDecoder) (*CompactionDecision, error) {
 	decision := &CompactionDecision{}
 	if apart.Decode(data, decision, decisionComplete, func(data []byte) bool {
@@ -56,7 +55,7 @@ func appendBlock(to *[]*metastorev1.BlockMeta, blocks *metastorev1.BlockDecoder)
 	}
 }
 
-// DecodeUnpacked is UnmarshalVT into a new transfer that leaves the packed blocks out, and counts them.
+// DecodeUnpacked decodes a transfer without its packed blocks, and returns their number.
 func DecodeUnpacked(data []byte) (transfer *Transfer, packed int, err error) {
 	transfer = &Transfer{}
 	if apart.Decode(data, transfer, transferPacked, func([]byte) bool { packed++; return true }) {
@@ -68,7 +67,7 @@ func DecodeUnpacked(data []byte) (transfer *Transfer, packed int, err error) {
 	return transfer, packed, err
 }
 
-// DecodeSharing is UnmarshalVT into a new transfer whose packed blocks are parts of the data.
+// DecodeSharing decodes a transfer without copying its packed blocks, which remain slices of data.
 func DecodeSharing(data []byte) (*Transfer, error) {
 	transfer := &Transfer{}
 	if apart.Decode(data, transfer, transferPacked, func(block []byte) bool {
@@ -81,7 +80,7 @@ func DecodeSharing(data []byte) (*Transfer, error) {
 	return transfer, transfer.UnmarshalVT(data)
 }
 
-// TransferSummary is what an ack needs of a transfer.
+// TransferSummary holds the fields of a transfer that are needed to acknowledge it.
 type TransferSummary struct{ Previous, Blocks, Bytes uint64 }
 
 // SummarizeTransfer reads an encoded Transfer without allocating.

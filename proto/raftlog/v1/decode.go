@@ -6,7 +6,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Fields of Entry and Command.
+// These are the field numbers of Entry and Command.
 const (
 	entryProposedAt  = 1
 	entryLeaderEpoch = 2
@@ -18,18 +18,18 @@ const (
 	commandPayload   = 4
 )
 
-// DecodeEntry is UnmarshalVT into a new entry, whose request ids and payloads are parts of
-// the data: an entry is as large as its payloads, so they are not copied.
+// DecodeEntry is like UnmarshalVT into a new entry, but request ids and payloads remain slices of data. That saves copying nearly the
+// whole entry.
 func DecodeEntry(data []byte) (*Entry, error) {
 	if entry := decodeEntry(data); entry != nil {
 		return entry, nil
 	}
-	// What no encoder writes, and faults: rare.
+	// Rare case: the data is malformed, or encoded in an unusual way.
 	entry := &Entry{}
 	return entry, entry.UnmarshalVT(data)
 }
 
-// decodeEntry returns nil for what it leaves to UnmarshalVT.
+// decodeEntry is the fast path. It returns nil if the data must be decoded by UnmarshalVT instead.
 func decodeEntry(data []byte) *Entry {
 	entry := &Entry{}
 	for len(data) > 0 {

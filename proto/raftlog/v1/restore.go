@@ -2,7 +2,7 @@ package raftlogv1
 
 import clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 
-// Point returns where in its keyspace the item belongs.
+// Point returns the item's point in its keyspace.
 func (s *Saved) Point() uint64 {
 	if s.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
 		return clusterv1.StreamPoint(s.GetShard())
