@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// nextAddressAfter is the head start of one address of a name over the next one, as in RFC 8305.
+	// nextAddressAfter is the delay before the next address of a name is dialled in parallel, as in RFC 8305.
 	nextAddressAfter = 250 * time.Millisecond
-	// confirmInterval is the pause between failed lookups for a connection to an earlier address.
+	// confirmInterval is the pause between failed lookups while a connection to a cached address waits for confirmation.
 	confirmInterval = 5 * time.Second
 )
 
 // DialNode makes a TCP connection to a node's HOST:PORT. The dialer's timeout starts after the lookup.
 //
-// An earlier address may have passed to another node, where the connection would stay for ever. So a connection to such an
-// address is closed if the next successful lookup does not list the address.
+// A cached address may have passed to another node, and the connection would then stay with the wrong node forever. So a connection to
+// a cached address is closed if the next successful lookup does not list that address.
 func (r *Resolver) DialNode(ctx context.Context, dialer net.Dialer, address string) (net.Conn, error) {
 	host, _, named := splitName(address)
 	if !named {
@@ -62,8 +62,8 @@ func remoteIP(conn *net.TCPConn) netip.Addr {
 	return remote.AddrPort().Addr().Unmap()
 }
 
-// HTTPDialer returns a DialContext for an http.Transport. The dialer's timeout starts after the lookup. Connections are never
-// closed because of a lookup, since the name of a cloud service lists other addresses each time.
+// HTTPDialer returns a DialContext for an http.Transport. The dialer's timeout starts after the lookup. Unlike DialNode it never
+// closes connections after a lookup, because cloud services return different addresses each time.
 func (r *Resolver) HTTPDialer(dialer net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		conn, _, err := r.dial(ctx, dialer, address, netip.Addr{})
@@ -71,7 +71,7 @@ func (r *Resolver) HTTPDialer(dialer net.Dialer) func(ctx context.Context, netwo
 	}
 }
 
-// dial connects to one of a host's addresses. If first is valid, it is tried before them.
+// dial connects to one of a host's addresses. If first is valid, it is tried before the others.
 func (r *Resolver) dial(ctx context.Context, dialer net.Dialer, address string, first netip.Addr) (conn net.Conn, unconfirmed *query, err error) {
 	host, port, named := splitName(address)
 	if !named {
@@ -94,7 +94,7 @@ func (r *Resolver) dial(ctx context.Context, dialer net.Dialer, address string, 
 	return conn, unconfirmed, err
 }
 
-// reachableFrom returns the addresses of the same family as the local address, or all if there is none.
+// reachableFrom returns the addresses of the same IP family as the local address. Without a local address it returns all.
 func reachableFrom(local net.Addr, ips []netip.Addr) []netip.Addr {
 	from, ok := local.(*net.TCPAddr)
 	if !ok || from.IP == nil || from.IP.IsUnspecified() {
@@ -103,8 +103,8 @@ func reachableFrom(local net.Addr, ips []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip.Is4() != (from.IP.To4() != nil) })
 }
 
-// dialFirst returns the first connection that succeeds, or else the first error. The next address is tried as soon as an
-// attempt fails or has had its head start.
+// dialFirst returns the first connection that succeeds, or else the first error. It dials the next address as soon as an attempt
+// fails, or after nextAddressAfter.
 func dialFirst(ctx context.Context, dialer net.Dialer, ips []netip.Addr, port string) (net.Conn, error) {
 	if dialer.Timeout > 0 {
 		dialer.Deadline = time.Now().Add(dialer.Timeout)
@@ -129,7 +129,7 @@ func dialFirst(ctx context.Context, dialer net.Dialer, ips []netip.Addr, port st
 				case ended <- attempt{conn, err}:
 				case <-returned:
 					if err == nil {
-						_ = conn.Close() // another address was quicker
+						_ = conn.Close() // another address connected first
 					}
 				}
 			}()
@@ -156,7 +156,7 @@ func (r *Resolver) confirm(conn *net.TCPConn, host string, q *query) {
 		q, _ = r.start(host)
 	}
 	if !slices.Contains(q.addresses, remoteIP(conn)) {
-		_ = conn.Close() // its user connects again
+		_ = conn.Close() // the connection's owner will reconnect
 	}
 }
 

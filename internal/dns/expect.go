@@ -15,7 +15,7 @@ const expectFor = time.Minute
 type expectation struct {
 	ip    netip.Addr // invalid if none was announced
 	until time.Time
-	// current ends when another address is announced.
+	// current is cancelled when another address is announced.
 	current context.Context
 	replace context.CancelFunc
 }
@@ -27,9 +27,8 @@ func newExpectation(ip netip.Addr, until time.Time) *expectation {
 
 func (e *expectation) holds() bool { return e.ip.IsValid() && time.Now().Before(e.until) }
 
-// Expect notes that the hosts of some HOST:PORT addresses have just moved to an IP address. For a minute DialNode tries
-// that address first, because nameservers may still answer with the old one. Repeating a call changes nothing, and
-// neither does an empty or malformed IP address.
+// Expect records that the hosts of some HOST:PORT addresses have just moved to an IP address. For a minute DialNode tries that address
+// first, because nameservers may still return the old one. Repeated calls and invalid IP addresses are ignored.
 func (r *Resolver) Expect(ip string, addresses ...string) {
 	parsed, err := netip.ParseAddr(ip)
 	if err != nil {
@@ -61,7 +60,7 @@ func (r *Resolver) expected(host string) *expectation {
 func (r *Resolver) confirmExpected(conn *net.TCPConn, host string, e *expectation) {
 	select {
 	case <-e.current.Done():
-		_ = conn.Close() // its user connects again
+		_ = conn.Close() // the connection's owner will reconnect
 	case <-time.After(time.Until(e.until)):
 		if !isClosed(conn) {
 			q, _ := r.start(host)

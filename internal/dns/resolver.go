@@ -1,8 +1,8 @@
 // Package dns keeps a slow or failing nameserver from stopping connections. Lookups run in the background, and each name
 // keeps its last good addresses.
 //
-// A caller always starts a lookup, or shares the one that is running, because names change when nodes move. If the name was
-// looked up before, the caller waits only briefly, and then goes on with the earlier result.
+// Every caller starts a lookup or joins the running one, because addresses change when nodes move. If the name was looked up before,
+// the caller waits only briefly and then uses the cached result.
 package dns
 
 import (
@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// lookupTimeout allows for a silent nameserver, which costs 5 s for each search domain.
+	// lookupTimeout allows for an unresponsive nameserver, which costs 5 s for each search domain.
 	lookupTimeout = time.Minute
-	// freshWait is how long after the start of a lookup its result is preferred to the earlier one.
+	// freshWait is how long callers wait for a lookup before they use the cached result.
 	freshWait = 100 * time.Millisecond
 	// slowLookup is the duration from which a lookup is reported as a problem.
 	slowLookup = time.Second
-	// maxNames bounds the names that are remembered. The least recently used one is forgotten first.
+	// maxNames limits the cache. The least recently used name is evicted first.
 	maxNames = 4096
 )
 
-// Default is shared by all connections of the process, so that Raft profits from the lookups of gRPC and the reverse.
+// Default is shared by all connections of the process, so that Raft and gRPC use the same cache.
 var Default = New(net.DefaultResolver.LookupNetIP)
 
 // LookupFunc has the signature of net.Resolver.LookupNetIP.
@@ -40,7 +40,7 @@ type Resolver struct {
 	names map[string]*name
 }
 
-// name is what is known of one host name. The resolver's mutex guards it.
+// name is the cache entry of one host name. The resolver's mutex guards it.
 type name struct {
 	used     time.Time
 	running  *query       // nil if no lookup is running
@@ -59,7 +59,7 @@ type query struct {
 	took      time.Duration
 }
 
-// New returns a resolver that knows no name yet.
+// New returns a resolver with an empty cache.
 func New(lookup LookupFunc) *Resolver {
 	return &Resolver{lookup: lookup, names: map[string]*name{}}
 }
@@ -112,7 +112,7 @@ func (r *Resolver) resolve(ctx context.Context, host string) (addresses []netip.
 	return before.lastGood, q, nil
 }
 
-// start returns the running lookup of a host, a new one if necessary, and what was known before it.
+// start returns the running lookup of a host, starting one if necessary, and a copy of the host's cache entry.
 func (r *Resolver) start(host string) (*query, name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +124,7 @@ func (r *Resolver) start(host string) (*query, name) {
 	return n.running, *n
 }
 
-// name returns what is known of a host, and marks it as used. The caller holds the mutex.
+// name returns the cache entry of a host, creating it if necessary, and marks it as used. The caller holds the mutex.
 func (r *Resolver) name(host string) *name {
 	n := r.names[host]
 	if n == nil {
@@ -136,7 +136,7 @@ func (r *Resolver) name(host string) *name {
 	return n
 }
 
-// makeRoom forgets a name if there are too many. The caller holds the mutex.
+// makeRoom evicts the least recently used name if the cache is full. The caller holds the mutex.
 func (r *Resolver) makeRoom() {
 	if len(r.names) < maxNames {
 		return

@@ -1,4 +1,4 @@
-// Package netfault words what gRPC says about connections for people.
+// Package netfault rewrites gRPC's connection errors into readable messages.
 package netfault
 
 import (
@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// What a server is that answers, but not as it should. Plain writes these, so a caller can
-// look for them to tell what to do.
+// These texts describe a server that speaks the wrong protocol. Plain inserts them, so callers can search for them to add advice.
 const (
 	Closed  = "the server closed the connection at once, as one does that speaks TLS"
 	NoTLS   = "the server speaks no TLS"
@@ -16,20 +15,19 @@ const (
 )
 
 var (
-	// gRPC quotes what it wraps.
+	// gRPC puts the inner error in quotes.
 	connection = regexp.MustCompile(`connection error: desc = ("(?:[^"\\]|\\.)*")`)
 	code       = regexp.MustCompile(`rpc error: code = (\w+) desc = `)
-	// With the address that the connection came from, if it was chosen.
+	// The error includes the local address if the dialer had one set.
 	dialled = regexp.MustCompile(`dial tcp (?:[^\s>]+->)?(\S+): (?:connect: )?`)
 	closed  = regexp.MustCompile(`error reading server preface: (?:EOF|connection reset by peer|read tcp \S+: read: connection reset by peer)`)
 	http1   = regexp.MustCompile(`error reading server preface: http2: .*HTTP/1\.1 header`)
 )
 
-// Plain takes gRPC's own words out of the text of an error, wherever they stand: what is
-// left says which address failed, and why.
+// Plain removes gRPC's boilerplate from an error text. What remains says which address failed, and why.
 func Plain(text string) string {
 	if !strings.Contains(text, "desc = ") && !strings.Contains(text, "dial tcp") && !strings.Contains(text, "server preface") {
-		return text // as nearly all are, in long tables
+		return text // fast path: most texts in long tables have nothing to remove
 	}
 	text = code.ReplaceAllString(text, "")
 	text = connection.ReplaceAllStringFunc(text, func(found string) string {
@@ -46,7 +44,7 @@ func Plain(text string) string {
 		"tls: first record does not look like a TLS handshake", NoTLS,
 	).Replace(text)
 	for _, found := range dialled.FindAllStringSubmatch(text, -1) {
-		// Who called may have named the address, too.
+		// The caller's own message may already name the address, so remove the duplicate.
 		text = strings.Replace(text, found[1]+": "+found[0], found[0], 1)
 	}
 	text = dialled.ReplaceAllString(text, "$1: ")
@@ -54,7 +52,7 @@ func Plain(text string) string {
 	return http1.ReplaceAllString(text, NotGRPC)
 }
 
-// OneLine is Plain for a text that must fit on one line and have no control characters.
+// OneLine is like Plain, but also replaces line breaks and other control characters.
 func OneLine(text string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

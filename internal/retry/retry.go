@@ -1,4 +1,4 @@
-// Package retry repeats gRPC calls that fail while leaders change or nodes start.
+// Package retry retries gRPC calls that fail while leaders change or nodes start.
 package retry
 
 import (
@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Transient repeats an attempt while it fails with a status that may pass, until the timeout is over or the context ends.
-// It returns the error of the last attempt.
+// Transient retries an attempt with backoff while it fails with a transient status, until the timeout expires or the context ends. It
+// returns the error of the last attempt.
 func Transient(ctx context.Context, timeout time.Duration, attempt func() error) error {
 	began := time.Now()
 	for wait := 20 * time.Millisecond; ; wait = min(2*wait, time.Second) {

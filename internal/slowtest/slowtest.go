@@ -5,8 +5,8 @@ import "testing"
 
 // Skip skips a test under -short. Call it in tests that take more than about half a second.
 //
-// It skips nothing under the race detector: CI combines -race with -short to get fewer rounds of each test, not fewer tests.
-// A test that is too slow even for that run asks testing.Short itself.
+// It skips nothing under the race detector, because CI combines -race with -short to shorten tests, not to skip them. A test that is
+// too slow even for that run should check testing.Short itself.
 func Skip(t testing.TB) {
 	t.Helper()
 	if testing.Short() && !raceDetector {

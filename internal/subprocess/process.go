@@ -1,5 +1,4 @@
-// Package subprocess starts, signals and watches the server processes of tests and of skerry bench. It knows nothing
-// of their arguments.
+// Package subprocess starts, signals and monitors server processes for tests and for skerry bench.
 package subprocess
 
 import (
@@ -20,32 +19,32 @@ import (
 	"time"
 )
 
-// Process is a command that is started again and again. The output of all
-// its lives goes to one place. Methods may be called concurrently, but for starts.
+// Process is a command that can be restarted. The output of all its runs goes to the same place. Methods may be called concurrently,
+// except that calls to Start must not overlap.
 type Process struct {
 	Name string
-	// The binary, arguments, and variables added to the environment.
+	// Path is the binary, Args its arguments, and Env the variables added to the environment.
 	Path string
 	Args []string
 	Env  []string
-	// Its limit of open files; 0 for that of the test.
+	// OpenFiles limits the process's open files; 0 inherits the parent's limit.
 	OpenFiles int
-	// The file to which standard output and error go. If it is empty they go to Stdout and Stderr, which may be nil.
+	// LogPath is the file for standard output and error. If it is empty they go to Stdout and Stderr, which may be nil.
 	LogPath        string
 	Stdout, Stderr io.Writer
-	// Bounds its memory from the next start on; nil for no limit.
+	// Memory limits the process's memory from the next start on; nil means no limit.
 	Memory MemoryLimit
-	// Answers 200 once the process is ready; empty if it never says.
+	// ReadyURL returns status 200 once the process is ready. It is empty if the process has no such endpoint.
 	ReadyURL string
-	// The time between two requests to ReadyURL; 0 for 20 ms.
+	// ReadyPoll is the interval between requests to ReadyURL; 0 means 20 ms.
 	ReadyPoll time.Duration
 
 	mu      sync.Mutex
 	command *exec.Cmd
-	exited  chan struct{} // closed after the end of the current life
-	end     error         // of the last life
+	exited  chan struct{} // closed when the current run has exited
+	end     error         // the exit error of the last run
 	lives   int
-	binary  string // of the current life, or the last
+	binary  string // the binary of the current or last run
 }
 
 // MemoryLimit makes commands whose memory is limited.
@@ -53,7 +52,7 @@ type MemoryLimit interface {
 	Command(path string, args []string) *exec.Cmd
 }
 
-// Start begins a life. It does not wait until the process is ready.
+// Start starts the process. It does not wait until the process is ready.
 func (p *Process) Start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,7 +98,7 @@ func (p *Process) Start() error {
 	return nil
 }
 
-// running tells whether the process lives. The lock is held.
+// running reports whether the process has started and not exited. The caller holds the lock.
 func (p *Process) running() bool {
 	if p.exited == nil {
 		return false
@@ -112,14 +111,14 @@ func (p *Process) running() bool {
 	}
 }
 
-// Running tells whether the process lives, stopped or not.
+// Running reports whether the process has started and not exited. A suspended process counts as running.
 func (p *Process) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.running()
 }
 
-// PID is the process of the last life; 0 before the first.
+// PID returns the process id of the current or last run, or 0 before the first start.
 func (p *Process) PID() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,21 +128,21 @@ func (p *Process) PID() int {
 	return p.command.Process.Pid
 }
 
-// Lives is the number of starts.
+// Lives returns how often the process has been started.
 func (p *Process) Lives() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.lives
 }
 
-// Binary is the path of the current life's binary, or of the last one's.
+// Binary returns the path of the binary of the current or last run.
 func (p *Process) Binary() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.binary
 }
 
-// signal sends a signal, if the process lives.
+// signal sends a signal if the process is running. It returns the channel that is closed on exit.
 func (p *Process) signal(s syscall.Signal) (<-chan struct{}, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -156,8 +155,7 @@ func (p *Process) signal(s syscall.Signal) (<-chan struct{}, error) {
 	return p.exited, nil
 }
 
-// Kill ends the process as kill -9 does, and waits for its end. One that has ended
-// already is no error.
+// Kill sends SIGKILL and waits for the process to exit. It returns nil if the process has already exited.
 func (p *Process) Kill() error {
 	exited, err := p.signal(syscall.SIGKILL)
 	if err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -169,7 +167,7 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Terminate asks the process to end, by SIGTERM, and returns how it did.
+// Terminate sends SIGTERM, waits for the process to exit, and returns its exit error or a timeout error.
 func (p *Process) Terminate(patience time.Duration) error {
 	exited, err := p.signal(syscall.SIGTERM)
 	if err != nil {
@@ -183,25 +181,24 @@ func (p *Process) Terminate(patience time.Duration) error {
 	}
 }
 
-// End is how the last life ended: nil if well, or if it goes on.
+// End returns the exit error of the last run. It is nil after a clean exit, and while the process is running.
 func (p *Process) End() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.end
 }
 
-// Exited is closed when the current life ends; nil if there was none.
+// Exited returns a channel that is closed when the current run exits, or nil before the first start.
 func (p *Process) Exited() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.exited
 }
 
-// readyPoll is the time between two looks at whether a process is ready.
+// readyPoll is the default interval between readiness checks.
 const readyPoll = 20 * time.Millisecond
 
-// AwaitReady waits until the process says that it is ready, ends, or the context
-// does.
+// AwaitReady waits until the process is ready. It returns an error if the process exits or the context ends first.
 func (p *Process) AwaitReady(ctx context.Context) error {
 	last := "never answered"
 	for {
@@ -225,7 +222,7 @@ func (p *Process) AwaitReady(ctx context.Context) error {
 	}
 }
 
-// ready returns why the process is not ready, empty if it is.
+// ready returns the reason why the process is not ready, or "" if it is ready.
 func (p *Process) ready(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -245,7 +242,7 @@ func (p *Process) ready(ctx context.Context) (string, error) {
 	return fmt.Sprintf("%d: %s", response.StatusCode, body), nil
 }
 
-// Tail is the last lines of the log file, if there is one.
+// Tail returns the last lines of the log file, if there is one.
 func (p *Process) Tail(lines int) string {
 	if p.LogPath == "" {
 		return ""
@@ -258,14 +255,13 @@ func (p *Process) Tail(lines int) string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Lines that only a crash writes.
+// crashes are the prefixes of log lines that indicate a crash.
 var crashes = []string{"panic: ", "fatal error: ", "WARNING: DATA RACE", "unexpected fault address", "SIGSEGV", "[signal SIG"}
 
-// crashLines bounds what is quoted of a crash.
+// crashLines limits the lines that are quoted for one crash.
 const crashLines = 30
 
-// Crashes returns the traces of panics and the like in the log, the first line of
-// each with some that follow.
+// Crashes returns the first lines of each panic, fatal error or data race in the log.
 func (p *Process) Crashes() ([]string, error) {
 	file, err := os.Open(p.LogPath)
 	if errors.Is(err, os.ErrNotExist) {

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// Linux kills children with a death signal when the thread that made them ends,
-// not the process. So one thread, which never ends, makes them all.
+// pinned starts all children from one OS thread that never exits. Linux sends the parent-death signal when the thread that created the
+// child exits, not when the whole process does.
 var pinned = sync.OnceValue(func() chan<- start {
 	starts := make(chan start)
 	go func() {

@@ -4,5 +4,5 @@ package subprocess
 
 import "os/exec"
 
-// startChild starts a command. Only Linux can end it together with this process.
+// startChild starts a command. Unlike on Linux, the child may outlive this process.
 func startChild(command *exec.Cmd) error { return command.Start() }

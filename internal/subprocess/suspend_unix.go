@@ -4,7 +4,7 @@ package subprocess
 
 import "syscall"
 
-// Stop suspends the process, by SIGSTOP.
+// Stop suspends the process with SIGSTOP.
 func (p *Process) Stop() error {
 	_, err := p.signal(syscall.SIGSTOP)
 	return err

@@ -6,8 +6,8 @@ import (
 	"unicode"
 )
 
-// OddSpace names the first character of a text that looks like a space or like nothing, but is not one of ASCII's.
-// Such characters come with text that was copied from a web page or a document. The result is empty if there is none.
+// OddSpace describes the first non-ASCII space or invisible character in a text, or returns "" if there is none. Such characters often
+// come from copying text out of a web page or a document.
 func OddSpace(text string) string {
 	for _, r := range text {
 		switch {
@@ -22,8 +22,8 @@ func OddSpace(text string) string {
 	return ""
 }
 
-// CheckPasted returns an error for the first line of a YAML text that is indented with a tab, has an odd space outside of its
-// comment, or is a Markdown fence. YAML allows these in some places, so callers use it to explain a text that they have refused.
+// CheckPasted looks for copy-and-paste mistakes in YAML: tab indentation, a non-ASCII space outside a comment, or a Markdown fence.
+// YAML allows these in some places, so callers use it only to explain a text that they have already rejected.
 func CheckPasted(text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		line, _, _ = strings.Cut(line, "#")

@@ -1,8 +1,6 @@
-// Package textfile reads text files as people save them: in UTF-8 or UTF-16, with
-// or without a byte-order mark.
+// Package textfile reads text files as editors save them: in UTF-8 or UTF-16, with or without a byte-order mark.
 //
-// It knows nothing of what a text means. Its errors say what to do, and never quote
-// the text: it may be secret.
+// Its errors say how to fix the file, and never quote the content, which may be secret.
 package textfile
 
 import (
@@ -18,8 +16,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Read returns the text of a file of at most so many bytes: in UTF-8 if a byte-order
-// mark tells its encoding, else as it was written. See Check.
+// Read returns the content of a text file of at most bytesMax bytes. If the file has a byte-order mark, the text is converted to
+// UTF-8. Otherwise it is returned unchanged; see Check.
 func Read(path string, bytesMax int) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil && looksLikeContent.MatchString(path) {
@@ -56,18 +54,17 @@ func decode(content []byte) ([]byte, error) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errZeros
 	}
-	// Files that were joined keep their marks, where a line begins.
+	// Concatenated files keep their byte-order marks at the start of a line, so remove those too.
 	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")), nil
 }
 
-// NewReader returns a stream in UTF-8 if a byte-order mark tells its encoding. Else it
-// is passed on as it is, and need not be text.
+// NewReader converts a stream to UTF-8 if it starts with a byte-order mark. Any other stream, including binary data, is passed through.
 func NewReader(r io.Reader) io.Reader {
 	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
 }
 
-// Check tells where a text is not in UTF-8: it is in an older encoding, which nothing
-// in it names.
+// Check returns an error that names the first line that is not valid UTF-8. Such a file usually has a legacy encoding, which cannot be
+// detected.
 func Check(text []byte) error {
 	for number, rest := 1, text; len(rest) > 0; number++ {
 		var line []byte

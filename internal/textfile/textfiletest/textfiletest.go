@@ -1,5 +1,4 @@
-// Package textfiletest writes texts as people's tools save them, for tests of those who
-// read them.
+// Package textfiletest encodes texts in the ways that editors save them, for tests of code that reads text files.
 package textfiletest
 
 import (
@@ -8,8 +7,7 @@ import (
 	"unicode/utf16"
 )
 
-// Saved returns a text as it may stand in a file, by the way in which it was saved. Each
-// means the same.
+// Saved returns equivalent encodings of a text, keyed by a description of the encoding.
 func Saved(text string) map[string]string {
 	lines := strings.ReplaceAll(text, "\n", "\r\n")
 	return map[string]string{
