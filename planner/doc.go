@@ -1,24 +1,24 @@
-// Package planner decides what a group shall do next: which blocks to compact
-// together (package compaction), what to answer a worker that polls (schedule),
-// which groups get that worker's slots (offers), which data is past its retention
-// (retention), where replicas, leaders and ranges go (placement), over how many
-// shards datasets are spread (adaptive), and what is wrong with a cluster (doctor).
-// This package holds the two words they share: a time, and the reason of a decision.
+// Package planner and its subpackages decide what a group does next: which blocks to compact together (package compaction), how
+// to respond to a worker's poll (schedule), which groups get that worker's slots (offers), which data is past its retention
+// period (retention), where replicas, leaders and ranges go (placement), and over how many shards datasets are spread (adaptive).
+// Package doctor finds problems in a cluster. This package holds the two types that they share: Time and Reason.
 //
-// Values and readers go in, a decision and its reasons come out:
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+//
+// A planner takes values and readers, and returns a decision with its reasons:
 //
 //	read view ─┐
 //	log time  ─┼─► plan ─► decision ─► Raft log ─► state machine applies or refuses it
 //	config    ─┘                          ▲
 //	                                      the log carries decisions, never requests to decide
 //
-// Nothing here does I/O, looks at a clock, starts goroutines or logs; ties are
-// broken by id. So a leader may plan with another release than its followers, a
-// simulation repeats from its seed, and a decision that comes too late is refused
-// by the preconditions it carries.
+// Planners do no I/O, read no clock, start no goroutines and do not log. They break ties by id. As a result, a leader may run a
+// different release than its followers, and a simulation is reproducible from its seed. Each decision carries preconditions, so
+// the state machine rejects a decision that has become stale.
 //
-// To add a decision: declare the few rows it must read as an interface beside its
-// use, in an order in which a sorted table serves them; say in DESIGN.md which
-// rows these are and how many of them one decision reads; give each outcome a
-// Reason; add what must never happen to the invariants of package sim.
+// To add a decision:
+//   - Declare the rows that it reads as an interface next to the caller, in an order that a sorted table can serve.
+//   - Document which rows one decision reads, and how many.
+//   - Give each outcome a Reason.
+//   - Add the decision's invariants to package sim.
 package planner

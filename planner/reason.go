@@ -5,129 +5,134 @@ import (
 	"time"
 )
 
-// Reason says why something was decided, or why it was left for later. It is made
-// for people: `skerry compaction status` and `skerry retention plan` print it. The
-// fields that a code does not mention are zero.
+// Reason explains to an operator why something was decided or postponed. `skerry compaction status` and `skerry retention plan`
+// print it. The comment of each Code says which fields that code sets; the other fields are zero.
 type Reason struct {
 	Code Code
-	// Counts: what is there, and what is wanted or allowed.
+	// Have is the actual count, and Want is the wanted or allowed count.
 	Have, Want int64
-	// A moment: when something happens or happened.
+	// At is the time of a past or future event.
 	At Time
-	// A length of time: a period, an age.
+	// For is a duration, such as a retention period or an age.
 	For time.Duration
-	// A job, a tenant, an error text.
+	// Name is a job name, a tenant or an error text.
 	Name string
 }
 
-// Code tells reasons apart.
+// Code identifies the kind of a Reason. The comments of the codes refer to the fields of Reason.
 type Code uint8
 
 // Codes of package compaction.
 const (
 	// Unknown is the zero value: no reason was given.
 	Unknown Code = iota
-	// BatchFull: a job of Have blocks, as many as the level allows.
+	// BatchFull means that the job has Have blocks, the maximum for its level.
 	BatchFull
-	// BatchAged: a job of Have blocks; the oldest waited since At.
+	// BatchAged means that the job has Have blocks, and that the oldest has waited too long, since time At.
 	BatchAged
-	// SpanClosed: a job of Have blocks; the next one is too far away in creation time.
+	// SpanClosed means that the job ends after Have blocks, because the next block's creation time is too far from theirs.
 	SpanClosed
-	// ReturnedDue: a job of the Have blocks of a failed job, for the time number Want.
+	// ReturnedDue means that the job retries Have blocks of a failed job. Want is the number of this attempt.
 	ReturnedDue
-	// CleanupDue: a job without blocks, for Have tombstones.
+	// CleanupDue means that the job has no blocks, and only deletes the objects of Have tombstones.
 	CleanupDue
-	// NothingDue: nothing waits long enough, or in sufficient number.
+	// NothingDue means that no queue is old enough or long enough for a job.
 	NothingDue
-	// WaitingForBlocks: Have blocks of Want; due at At at the latest.
+	// WaitingForBlocks means that the queue has Have blocks and a full job needs Want. The queue is due at time At at the latest.
 	WaitingForBlocks
-	// WaitingForPoll: due; the next workers that poll get it.
+	// WaitingForPoll means that the work is due, and goes to the next worker that polls.
 	WaitingForPoll
-	// BackingOff: part of a job that failed; tried for the time number Have at At.
+	// BackingOff means that the blocks come from a failed job. Attempt number Have starts at time At.
 	BackingOff
-	// Abandoned: failed Have times; waits for an operator.
+	// Abandoned means that the blocks were in Have failed jobs, and are not retried until an operator intervenes.
 	Abandoned
-	// OutboxFull: the stream of shard Have may not make new transfers.
+	// OutboxFull means that the outbox of shard Have has no room for new transfers.
 	OutboxFull
-	// CapacityUsed: as many as the poll has free slots, Want.
+	// CapacityUsed means that all free slots of the poll are filled. Want is the number of slots.
 	CapacityUsed
-	// JobQueueFull: Have jobs of at most Want.
+	// JobQueueFull means that the job queue is full: Have jobs exist, and the limit is Want.
 	JobQueueFull
-	// SkipLimit: Have rows were passed over in this plan, no more are looked at.
+	// SkipLimit means that the plan stopped searching after it had skipped Have rows.
 	SkipLimit
-	// Paused: an operator paused compaction.
+	// Paused means that an operator has paused compaction.
 	Paused
 )
 
 // Codes of package schedule.
 const (
-	// AssignedNew: nobody has the job.
+	// AssignedNew means that the job had no owner before this assignment.
 	AssignedNew Code = iota + 40
-	// AssignedAgain: the lease ended at At; failure number Have.
+	// AssignedAgain means that the job is reassigned because its lease expired at time At. Have is its failure count.
 	AssignedAgain
-	// LeaseHeld: its owner's lease lasts until At.
+	// LeaseHeld means that a worker holds the job's lease until time At.
 	LeaseHeld
-	// FailuresExhausted: Have failures of Want; given up at At, if its owner stays silent.
+	// FailuresExhausted means that the job has failed Have times and the limit is Want. Unless its worker reports, the job is
+	// given up at time At.
 	FailuresExhausted
-	// Renewed: the owner reported, the lease lasts until At.
+	// Renewed means that the job's worker reported progress, so the lease now lasts until time At.
 	Renewed
-	// Completed: the owner reported success with Have sources and Want new blocks.
+	// Completed means that the job's worker reported success, with Have source blocks and Want new blocks.
 	Completed
-	// CompletedEmpty: the owner reported success without blocks.
+	// CompletedEmpty means that the job's worker reported success without new blocks.
 	CompletedEmpty
-	// CompletedBefore: the same success was applied before.
+	// CompletedBefore means that the report repeats a success that was already applied.
 	CompletedBefore
-	// UnknownJob: there is no such job.
+	// UnknownJob means that the reported job does not exist.
 	UnknownJob
-	// StaleToken: the job has another token.
+	// StaleToken means that the report's token is not the job's current token.
 	StaleToken
-	// NotLeased: the job was taken back from its owner.
+	// NotLeased means that the job was taken away from the worker and is now unassigned.
 	NotLeased
-	// BadStatus: the status Have means nothing.
+	// BadStatus means that the report has an unknown status. Have is the status value.
 	BadStatus
-	// BadResult: the result was refused for the reason in Name; failure number Have.
+	// BadResult means that the job's result was rejected. Name is the error text, and Have is the job's failure count.
 	BadResult
-	// RepeatedUpdate: the request names the job twice.
+	// RepeatedUpdate means that the request has more than one update for the job.
 	RepeatedUpdate
-	// GivenUp: failed Have times; its blocks wait until At.
+	// GivenUp means that the job was removed after Have failures. Its blocks are retried from time At.
 	GivenUp
-	// Evicted: as GivenUp, early, since the job queue is full.
+	// Evicted is like GivenUp, but the job was removed early because the job queue is full.
 	Evicted
 )
 
 // Codes of package retention.
 const (
-	// Expired: data ends before At, the marker of a period of For.
+	// Expired means that all data ends before time At, which is the cutoff for the retention period For.
 	Expired Code = iota + 80
-	// NothingLive: segments all compacted away, partition closed since At.
+	// NothingLive means that all segments of the index shard were compacted, and that its partition closed at time At.
 	NothingLive
-	// KeptForEver: the tenant Name has no retention period.
+	// KeptForEver means that the tenant Name has no retention period.
 	KeptForEver
-	// PeriodInDoubt: nobody knows the period of a tenant, for the reason in Name.
+	// PeriodInDoubt means that a tenant's retention period is unknown. Name explains why.
 	PeriodInDoubt
-	// PartitionOpen: the partition is removed after At at the earliest.
+	// PartitionOpen means that the partition is too recent, and cannot be removed before time At.
 	PartitionOpen
-	// RecentData: data up to At, within the period of For of the tenant Name.
+	// RecentData means that the tenant Name has data up to time At, which is still within its retention period For.
 	RecentData
-	// OlderPartition: the partition of At of the same tenant and shard holds live blocks.
+	// OlderPartition means that an older partition of the same tenant and shard still has live blocks. It starts at time At.
 	OlderPartition
-	// BudgetUsed: left for the next sweep.
+	// BudgetUsed means that the sweep has used up its budget, and leaves the rest to the next sweep.
 	BudgetUsed
-	// SweepsStoodStill: past a period of For, but the last sweep was at At, too long ago.
+	// SweepsStoodStill means that data past the retention period For needs approval, because the last sweep (at time At) was too
+	// long ago.
 	SweepsStoodStill
-	// PeriodShortened: long past a period of For when the last sweep was, at At, which left it.
+	// PeriodShortened means that data past the retention period For needs approval, because the period seems to have been
+	// shortened. By this period the last sweep (at time At) should have removed the data, but kept it.
 	PeriodShortened
-	// RemovalUndone: past a period of For, but an operator undid what retention removed, at At.
+	// RemovalUndone means that data past the retention period For needs approval, because an operator undid removals at time At.
 	RemovalUndone
-	// ArrivedExpired: already past a period of For at the last sweep, at At, which did not see it. At is 0 before the first sweep.
+	// ArrivedExpired means that data needs approval, because it was already past the retention period For when it arrived. At is
+	// the time of the last sweep before its arrival, or 0 if there has been no sweep.
 	ArrivedExpired
-	// PeriodShort: past a period of For, which is shorter than a partition and was never approved.
+	// PeriodShort means that expired data needs approval, because its retention period For is shorter than a partition and was
+	// never approved.
 	PeriodShort
-	// ClockJumped: past a period of For, but the wall clock has jumped ahead by Have nanoseconds.
+	// ClockJumped means that data past the retention period For needs approval, because the wall clock jumped ahead by Have
+	// nanoseconds.
 	ClockJumped
 )
 
-// String prints the reason as a clause.
+// String formats the reason as a clause that can be part of a sentence.
 func (r Reason) String() string {
 	if text := r.compaction(); text != "" {
 		return text

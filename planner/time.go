@@ -5,16 +5,14 @@ import (
 	"time"
 )
 
-// Time is a moment of a group's log time, in Unix nanoseconds. Log time never goes
-// backwards; no clock of a worker has part in it. The zero value stands for "not
-// set", and for the earliest moment there is.
+// Time is a point in a group's log time, in Unix nanoseconds. Log time never goes backwards, and does not depend on the workers'
+// clocks. The zero value means "not set", and also serves as the earliest time.
 type Time int64
 
-// Never is later than every other moment.
+// Never is later than every other Time.
 const Never Time = math.MaxInt64
 
-// Add moves a moment; it stops at Never and at the smallest value instead of
-// wrapping around.
+// Add returns t+d. The result saturates at Never and at the smallest value instead of overflowing.
 func (t Time) Add(d time.Duration) Time {
 	sum := t + Time(d)
 	switch {
@@ -26,7 +24,7 @@ func (t Time) Add(d time.Duration) Time {
 	return sum
 }
 
-// Sub is the time from u to t, within the bounds of a duration.
+// Sub returns t-u, clamped to the range of time.Duration.
 func (t Time) Sub(u Time) time.Duration {
 	difference := t - u
 	switch {
@@ -38,7 +36,7 @@ func (t Time) Sub(u Time) time.Duration {
 	return time.Duration(difference)
 }
 
-// String prints UTC with the precision the moment has.
+// String formats the time in UTC, with up to millisecond precision.
 func (t Time) String() string {
 	switch t {
 	case 0:

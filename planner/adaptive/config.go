@@ -1,16 +1,16 @@
-// Package adaptive decides over how many shards distributors spread each dataset,
-// and how: Pyroscope's adaptive placement. It has nothing to do with the placement
-// of replicas.
+// Package adaptive implements Pyroscope's adaptive placement. It decides over how many shards distributors spread each dataset,
+// and how they balance the load. It is unrelated to the placement of replicas.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 //	bytes added ─► Statistics ─► DistributionStats ─► Ruler ─► PlacementRules
 //	               (rates)              │               │
 //	                                    └── two objects ┴─► distributors
 //
-// Rates of (tenant, dataset, shard, owner) are smoothed; their sum decides about
-// the number of shards, which grows in bursts and shrinks slowly; their spread
-// decides about load balancing.
+// The package keeps a smoothed byte rate for each (tenant, dataset, shard, owner). The sum of a dataset's rates sets its number
+// of shards, which grows quickly and shrinks slowly. The deviation between the rates selects the load balancing strategy.
 //
-// What is followed is bounded: beyond that, samples are left out and counted.
+// The number of tracked rates is limited. Samples beyond the limit are dropped and counted.
 package adaptive
 
 import (
@@ -21,29 +21,29 @@ import (
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 )
 
-// Deviation is how the standard deviation of a dataset's usages is published.
+// Deviation selects how the standard deviation of a dataset's per-shard usage is published.
 type Deviation string
 
 const (
-	// AsPyroscope feeds it into a rate, once for each time that rules are made: what
-	// is published is as many times too small as there are seconds in between.
+	// AsPyroscope imitates Pyroscope, which feeds the deviation into a per-second rate at each rule update. The published value
+	// is therefore too small, by a factor of the update interval in seconds.
 	AsPyroscope Deviation = "pyroscope"
-	// Exact publishes it.
+	// Exact publishes the true standard deviation.
 	Exact Deviation = "exact"
 )
 
-// Config is what statistics and rules follow.
+// Config holds the settings for statistics and rules.
 type Config struct {
-	// Half-life of rates.
+	// Window is the half-life of the smoothed rates.
 	Window time.Duration
-	// A rate without a sample for that long is forgotten, and a rule without a rate.
+	// A rate expires after StatsRetention without a sample. A rule expires after RulesRetention without a rate.
 	StatsRetention, RulesRetention time.Duration
 	Deviation                      Deviation
-	// Bounds of rates that are followed, and of rules.
+	// MaxRates and MaxRules limit the number of tracked rates and of rules.
 	MaxRates, MaxRules int
 }
 
-// Defaults are Pyroscope's, with bounds of our own: some 50 MB.
+// Defaults returns Pyroscope's settings, plus Skerry's own limits, which keep memory use to about 50 MB.
 func Defaults() Config {
 	return Config{
 		Window: 3 * time.Minute, StatsRetention: 15 * time.Minute, RulesRetention: 15 * time.Minute,
@@ -51,7 +51,7 @@ func Defaults() Config {
 	}
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid settings.
 func (c Config) Validate() error {
 	var faults []error
 	if c.Window < 0 || c.StatsRetention <= 0 || c.RulesRetention <= 0 {
@@ -66,20 +66,20 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Balancing is what an operator wants of a tenant's datasets.
+// Balancing is the load balancing strategy that an operator configures for a tenant's datasets.
 type Balancing string
 
 const (
-	// Dynamic lets the spread of a dataset over its shards decide. Once it is
-	// round-robin it stays so.
+	// Dynamic chooses the strategy by how unevenly a dataset loads its shards. A dataset that switches to round-robin never
+	// switches back.
 	Dynamic Balancing = "dynamic"
 	// Fingerprint keeps a series in one shard.
 	Fingerprint Balancing = "fingerprint"
-	// RoundRobin spreads each series.
+	// RoundRobin spreads each series over the dataset's shards.
 	RoundRobin Balancing = "round-robin"
 )
 
-// fixed returns what was configured, or UNSPECIFIED for Dynamic.
+// fixed returns the configured strategy as its protobuf value, or UNSPECIFIED for Dynamic.
 func (b Balancing) fixed() adaptiveplacement.LoadBalancing {
 	switch b {
 	case Fingerprint:
@@ -91,27 +91,26 @@ func (b Balancing) fixed() adaptiveplacement.LoadBalancing {
 	}
 }
 
-// Limits are those of one tenant.
+// Limits holds the placement limits of one tenant.
 type Limits struct {
-	// Shards that a tenant's data may be spread over; 0 for no limit.
+	// TenantShards is the number of shards that the tenant's data may be spread over. 0 means no limit.
 	TenantShards uint64
-	// Shards of a dataset. A minimum above the maximum counts as the maximum.
+	// MinDatasetShards and MaxDatasetShards bound the number of shards per dataset. If they conflict, the maximum wins.
 	MinDatasetShards, MaxDatasetShards uint64
-	// Bytes per second that one shard is to take of a dataset. 0: the minimum of
-	// shards stands, whatever comes.
+	// UnitBytes is the rate, in bytes per second, that one shard should receive of a dataset. With 0, a dataset always gets the
+	// minimum number of shards.
 	UnitBytes uint64
-	// Growth that follows another one within this time is a burst, and gets more
-	// than it asks for.
+	// If a dataset grows twice within BurstWindow, that counts as a burst, and the dataset gets more shards than it needs now.
 	BurstWindow time.Duration
-	// A dataset shrinks to the most that it needed in the last one to two windows.
+	// A dataset shrinks only to the most shards that it needed during the last one to two DecayWindow periods.
 	DecayWindow   time.Duration
 	LoadBalancing Balancing
-	// Segment-writers, or ingesters, that distributors give a tenant; 0 for all. A
-	// tenant may have as many shards.
+	// IngestionTenantShards is the number of segment-writers or ingesters that distributors use for the tenant; 0 means all. The
+	// tenant may have at least this many shards.
 	IngestionTenantShards uint64
 }
 
-// DefaultLimits are Pyroscope's.
+// DefaultLimits returns Pyroscope's default limits.
 func DefaultLimits() Limits {
 	return Limits{
 		MinDatasetShards: 1, MaxDatasetShards: 1024, UnitBytes: 128 << 10,
@@ -119,10 +118,10 @@ func DefaultLimits() Limits {
 	}
 }
 
-// MaxShards bounds every number of shards: Pyroscope knows shards by 32 bits.
+// MaxShards is the upper bound of every shard count, because Pyroscope's shard ids have 32 bits.
 const MaxShards = 1 << 31
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid limits.
 func (l Limits) Validate() error {
 	var faults []error
 	if l.TenantShards > MaxShards || l.IngestionTenantShards > MaxShards || l.MinDatasetShards > MaxShards || l.MaxDatasetShards > MaxShards {
@@ -145,7 +144,7 @@ func (l Limits) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Override is what a tenant has of its own; nil inherits.
+// Override holds a tenant's own limits. A nil field inherits the default.
 type Override struct {
 	TenantShards, IngestionTenantShards *uint64
 	MinDatasetShards, MaxDatasetShards  *uint64
@@ -154,9 +153,8 @@ type Override struct {
 	LoadBalancing                       *Balancing
 }
 
-// With returns limits with a tenant's own in their place. The shards of a tenant are
-// at least those that ingestion gives it, or Pyroscope's distributors would be told
-// of fewer than they use.
+// With returns the limits with a tenant's overrides applied. It raises TenantShards to at least IngestionTenantShards. Otherwise
+// the rules would give Pyroscope's distributors fewer shards than they use.
 func (l Limits) With(o Override) Limits {
 	set(&l.TenantShards, o.TenantShards)
 	set(&l.MinDatasetShards, o.MinDatasetShards)

@@ -9,27 +9,26 @@ import (
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 )
 
-// Ruler makes rules of statistics, again and again. It is not safe for concurrent
-// use.
+// Ruler turns successive statistics into placement rules. It is not safe for concurrent use.
 type Ruler struct {
 	config   Config
 	datasets map[dataset]*ruled
 	dropped  uint64
 }
 
-// ruled is what is remembered of a dataset.
+// ruled is the Ruler's state for one dataset.
 type ruled struct {
 	allocation
-	// When statistics last had it.
+	// updated is when the dataset last appeared in the statistics.
 	updated planner.Time
-	// As it was decided last, or by another before.
+	// These fields hold the dataset's latest rule, which may come from a previous Ruler.
 	tenantShards, datasetShards uint64
 	balancing                   adaptiveplacement.LoadBalancing
 }
 
-// NewRuler goes on with rules that were made before, nil for none: their numbers of
-// shards are kept for a decay window from when they were made, at least. They begin to
-// expire now: nobody could renew them before. What is damaged is left out.
+// NewRuler returns a Ruler that continues from earlier rules; before may be nil. The shard counts of those rules are kept for at
+// least one decay window from their creation. Their expiry time starts now, because nothing could renew them in the meantime.
+// Malformed rules are skipped.
 func NewRuler(config Config, before *adaptiveplacement.PlacementRules, now planner.Time) *Ruler {
 	r := &Ruler{config: config, datasets: map[dataset]*ruled{}}
 	created := min(planner.Time(before.GetCreatedAt()), now)
@@ -45,11 +44,10 @@ func NewRuler(config Config, before *adaptiveplacement.PlacementRules, now plann
 	return r
 }
 
-// Dropped counts rules that were left out since there are too many.
+// Dropped returns the number of rules that were dropped because of MaxRules.
 func (r *Ruler) Dropped() uint64 { return r.dropped }
 
-// Build makes rules of statistics. Datasets that these do not have any more keep
-// theirs until they expire.
+// Build computes rules from statistics. A dataset that is no longer in the statistics keeps its rule until the rule expires.
 func (r *Ruler) Build(stats *adaptiveplacement.DistributionStats, now planner.Time, limits func(tenant string) Limits) *adaptiveplacement.PlacementRules {
 	for name, d := range r.datasets {
 		if now.Sub(d.updated) > r.config.RulesRetention {
@@ -57,7 +55,7 @@ func (r *Ruler) Build(stats *adaptiveplacement.DistributionStats, now planner.Ti
 		}
 	}
 	b := &rulesBuilder{rules: &adaptiveplacement.PlacementRules{CreatedAt: stats.GetCreatedAt()}, tenants: map[string]uint32{}}
-	// Who has a rule keeps it, however many come.
+	// Datasets that already have a rule take priority over new datasets.
 	fresh := r.config.MaxRules
 	for _, d := range stats.GetDatasets() {
 		if r.datasets[nameOf(stats, d)] != nil {
@@ -98,8 +96,8 @@ func (d *ruled) decide(stats *adaptiveplacement.DatasetStats, now planner.Time, 
 	d.balancing = balance(d.balancing, stats, d.datasetShards, limits)
 }
 
-// absent returns the datasets that statistics do not have, sorted. If there are too
-// many, the longest absent go.
+// absent returns the sorted datasets that have a rule but are not in the statistics. If MaxRules is exceeded, it drops those that
+// have been absent longest.
 func (r *Ruler) absent(seen map[dataset]bool) []dataset {
 	var names []dataset
 	for name := range r.datasets {
@@ -138,27 +136,25 @@ func (b *rulesBuilder) add(name dataset, d *ruled) {
 	})
 }
 
-// maxMultiplier bounds what a burst adds to each growth.
+// maxMultiplier caps the factor by which a burst amplifies each increase in shards.
 const maxMultiplier = 16
 
-// allocation is the number of shards of one dataset over time. It follows usage up
-// at once, and beyond while growth follows growth: a dataset that is being rolled
-// out would otherwise move at each step. It follows usage down slowly. The zero
-// value has seen nothing.
+// allocation tracks the number of shards of one dataset over time. The number rises with usage immediately, and falls slowly.
+// During repeated growth it overshoots, because a dataset that is being rolled out would otherwise move at each step. The zero
+// value is ready to use.
 type allocation struct {
-	// As it was last returned.
+	// shards is the last result of observe.
 	shards uint64
-	// Of growth.
+	// multiplier amplifies growth during a burst.
 	multiplier uint64
-	burst      planner.Time // when it last grew
-	// The most that was needed in the decay window before, and in this one.
+	burst      planner.Time // time of the last increase
+	// previousMin and currentMin are the most shards needed in the previous and in the current decay window.
 	previousMin, currentMin uint64
-	decay                   planner.Time // when this one began
+	decay                   planner.Time // start of the current decay window
 }
 
-// resume goes on with a number of shards that was decided before. It is what was
-// returned last: otherwise the first observation would count as growth, and the
-// next one as a burst.
+// resume continues from an earlier shard count. It records the count as the last result, because otherwise the first observation
+// would count as growth, and the second as a burst.
 func resume(shards uint64, since planner.Time) allocation {
 	shards = min(shards, MaxShards)
 	return allocation{shards: shards, currentMin: shards, decay: since}
@@ -189,7 +185,7 @@ func (a *allocation) grow(target uint64, now planner.Time, limits Limits) uint64
 	return min(target, MaxShards)
 }
 
-// needed is the number of shards that take a usage in units.
+// needed returns the number of shards required for a usage, if each shard takes one unit.
 func needed(usage, unit uint64) uint64 {
 	if unit == 0 {
 		return 1
@@ -197,7 +193,7 @@ func needed(usage, unit uint64) uint64 {
 	return min(usage/unit, MaxShards-1) + 1
 }
 
-// total is the sum of usages, as far as it goes.
+// total returns the sum of the usages, saturating instead of overflowing.
 func total(usages []uint64) uint64 {
 	var sum uint64
 	for _, usage := range usages {
@@ -209,10 +205,9 @@ func total(usages []uint64) uint64 {
 	return sum
 }
 
-// Skewed tells whether series kept in one shard each load the shards of a dataset
-// so unevenly that round-robin is better for it. Shards is the number that it is
-// to have: while it moves to others, usages say little. A minimum of usage is
-// demanded, for round-robin costs queries and compaction something.
+// Skewed reports whether fingerprint balancing loads a dataset's shards so unevenly that round-robin is better. shards is the
+// target number of shards. Skewed returns false if the actual number is far from the target, because the usages mean little while
+// the dataset moves. It also requires a minimum usage, because round-robin makes queries and compaction more expensive.
 func Skewed(usages []uint64, deviation float64, shards, unit uint64) bool {
 	if len(usages) < 2 || shards == 0 {
 		return false
@@ -230,7 +225,7 @@ func Skewed(usages []uint64, deviation float64, shards, unit uint64) bool {
 	return deviation/(sum/float64(len(usages))) >= 0.5
 }
 
-// balance chooses for a dataset that was balanced in a way before.
+// balance chooses a dataset's load balancing strategy. before is its previous strategy.
 func balance(before adaptiveplacement.LoadBalancing, stats *adaptiveplacement.DatasetStats, shards uint64, limits Limits) adaptiveplacement.LoadBalancing {
 	if fixed := limits.LoadBalancing.fixed(); fixed != adaptiveplacement.LoadBalancing_LOAD_BALANCING_UNSPECIFIED {
 		return fixed
@@ -241,7 +236,7 @@ func balance(before adaptiveplacement.LoadBalancing, stats *adaptiveplacement.Da
 	return adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT
 }
 
-// deviation is the standard deviation of a whole population.
+// deviation returns the population standard deviation of the values.
 func deviation(values []float64) float64 {
 	if len(values) == 0 {
 		return 0

@@ -11,11 +11,11 @@ import (
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 )
 
-// Key is what a rate is of.
+// Key identifies a tracked byte rate.
 type Key struct {
 	Tenant, Dataset string
 	Shard           uint32
-	// Segment-writer that makes the shard's blocks.
+	// Owner is the segment-writer that writes the shard's blocks.
 	Owner string
 }
 
@@ -26,16 +26,15 @@ func (k Key) compare(other Key) int {
 
 func (k Key) dataset() dataset { return dataset{k.Tenant, k.Dataset} }
 
-// dataset names a dataset: equal names of two tenants are two.
+// dataset identifies a dataset. Dataset names are unique only within a tenant.
 type dataset struct{ tenant, name string }
 
 func (d dataset) compare(other dataset) int {
 	return cmp.Or(strings.Compare(d.tenant, other.tenant), strings.Compare(d.name, other.name))
 }
 
-// source tells apart who counts for a key. Each has a rate of its own: theirs are
-// asked at different times, and a sample from before another's last would be
-// dropped. Rates are linear, so their sum is the rate of the sum.
+// source is a key together with the node that counted its bytes. Each node needs its own rate, because nodes are polled at
+// different times, and a rate drops samples older than its last one. Rates are linear, so they can be summed.
 type source struct {
 	by string
 	Key
@@ -46,35 +45,36 @@ type followed struct {
 	updated planner.Time
 }
 
-// Statistics follows rates. It is not safe for concurrent use.
+// Statistics tracks byte rates. It is not safe for concurrent use.
 type Statistics struct {
 	config Config
 	rates  map[source]*followed
-	// Rates of each tenant.
+	// tenants counts the tracked rates of each tenant.
 	tenants    map[string]int
 	deviations map[dataset]*rate
 	dropped    uint64
 }
 
 const (
-	// One tenant may have this part of all rates.
+	// One tenant may use at most 1/tenantShare of MaxRates.
 	tenantShare = 4
-	// A rate without a sample for that long gives way when there are too many.
+	// When MaxRates is reached, a rate that has had no sample for this long is evicted.
 	givesWay = time.Minute
 )
 
-// NewStatistics returns statistics that have seen nothing.
+// NewStatistics returns empty statistics.
 func NewStatistics(config Config) *Statistics {
 	return &Statistics{config: config, rates: map[source]*followed{}, tenants: map[string]int{}, deviations: map[dataset]*rate{}}
 }
 
-// Len is the number of rates that are followed.
+// Len returns the number of tracked rates.
 func (s *Statistics) Len() int { return len(s.rates) }
 
-// Dropped counts samples that were left out since there are too many rates.
+// Dropped returns the number of samples that were dropped because there were too many rates.
 func (s *Statistics) Dropped() uint64 { return s.dropped }
 
-// Add takes what one who counts saw come between two moments. Shard 0 is none.
+// Add records the bytes that a node (by) counted for a key between the times from and to. Shard 0 means "no shard" and is
+// ignored.
 func (s *Statistics) Add(by string, key Key, bytes uint64, from, to planner.Time) {
 	if key.Shard == 0 || bytes == 0 {
 		return
@@ -84,12 +84,11 @@ func (s *Statistics) Add(by string, key Key, bytes uint64, from, to planner.Time
 		s.dropped++
 		return
 	}
-	// As if all had come at once in the beginning: at the end it has been spread
-	// over the whole time.
+	// Record all bytes at the start of the interval. When the rate is read at its end, they are spread over the whole interval.
 	f.add(float64(bytes), from, s.config.Window)
 }
 
-// follow returns the rate of a source, nil if there is no room.
+// follow returns the rate of a source, and creates it if needed. It returns nil if a limit on rates is reached.
 func (s *Statistics) follow(of source, now planner.Time) *followed {
 	f := s.rates[of]
 	if f == nil {
@@ -104,9 +103,8 @@ func (s *Statistics) follow(of source, now planner.Time) *followed {
 	return f
 }
 
-// Resume begins with what another made: rates stand still from when it made them
-// until now, since nobody saw what came. Statistics that are too old say nothing.
-// What is damaged is left out.
+// Resume initializes the rates from statistics that a previous manager published. The rates do not decay for the time since then,
+// because no samples were collected. Statistics older than StatsRetention and malformed entries are ignored.
 func (s *Statistics) Resume(stats *adaptiveplacement.DistributionStats, now planner.Time) {
 	created := min(planner.Time(stats.GetCreatedAt()), now)
 	if now.Sub(created) > s.config.StatsRetention {
@@ -134,15 +132,13 @@ func (s *Statistics) Resume(stats *adaptiveplacement.DistributionStats, now plan
 	}
 }
 
-// Built are statistics as they are published, with the true standard deviation of
-// each dataset's usages beside them.
+// Built holds the statistics to publish, and the true standard deviation of each dataset's usages.
 type Built struct {
 	*adaptiveplacement.DistributionStats
 	Deviations []float64
 }
 
-// Build forgets rates that have got no sample for too long, and makes statistics of
-// the others.
+// Build drops the rates that have had no sample for too long, and builds statistics from the rest.
 func (s *Statistics) Build(now, created planner.Time) Built {
 	retention := s.config.StatsRetention
 	if len(s.rates) >= s.config.MaxRates {
@@ -190,7 +186,7 @@ func (s *Statistics) Build(now, created planner.Time) Built {
 	return built
 }
 
-// builder puts names into tables.
+// builder builds DistributionStats, in which datasets refer to tenants and shards by table index.
 type builder struct {
 	stats  *adaptiveplacement.DistributionStats
 	shards map[owned]uint32
@@ -201,7 +197,7 @@ type owned struct {
 	owner string
 }
 
-// dataset adds the dataset of some keys, and returns it with its usages.
+// dataset adds the dataset that all the keys belong to, and returns it with its usages.
 func (b *builder) dataset(keys []Key, sums map[Key]float64) (*adaptiveplacement.DatasetStats, []float64) {
 	tenant := keys[0].Tenant
 	if n := len(b.stats.Tenants); n == 0 || b.stats.Tenants[n-1].GetTenantId() != tenant {
@@ -234,20 +230,19 @@ func whole(v float64) uint64 {
 	return uint64(math.Round(v))
 }
 
-// Samples closer together than this are gathered.
+// Samples less than resolution apart are merged.
 const resolution = time.Second
 
-// rate is a mean per second that weighs what is older less: an exponentially
-// weighted moving average. The zero value has seen nothing.
+// rate is an exponentially weighted moving average per second. The zero value is ready to use.
 type rate struct {
 	last planner.Time
-	// Per second, as of last.
+	// mean is the rate per second at the time last.
 	mean float64
-	// Of what came at last and since.
+	// sum is the total of the samples since the time last, inclusive. They are not part of mean yet.
 	sum float64
 }
 
-// add takes a sample. One from before the last is dropped.
+// add records a sample. A sample older than r.last is dropped.
 func (r *rate) add(value float64, at planner.Time, halfLife time.Duration) {
 	elapsed := at.Sub(r.last)
 	if elapsed < 0 {
@@ -259,7 +254,7 @@ func (r *rate) add(value float64, at planner.Time, halfLife time.Duration) {
 	r.sum += value
 }
 
-// at returns the rate at a moment.
+// at returns the rate at time t.
 func (r *rate) at(t planner.Time, halfLife time.Duration) float64 {
 	if elapsed := t.Sub(r.last); elapsed >= resolution {
 		return r.after(elapsed, halfLife)

@@ -1,18 +1,19 @@
-// Package compaction decides which jobs to create now: which queued blocks become
-// one block, and which objects may be deleted meanwhile.
+// Package compaction decides which jobs to create now: which queued blocks to compact together, and which objects the workers may
+// delete as part of those jobs.
 //
-// It reads the block queue, the batches that failed jobs gave back, the outboxes'
-// state and the tombstones through View, and returns a Plan. It changes nothing
-// and knows neither workers nor leases: those are package schedule's.
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+//
+// Make reads the block queue, the batches returned by failed jobs, the state of the outboxes and the tombstones through View, and
+// returns a Plan. It changes nothing. Workers and leases are handled by package schedule.
 //
 //	queue, per level and key (tenant, shard)          jobs
 //	  full key: as many blocks as a job takes  ─┐
 //	  aged key: its oldest block waited long   ─┼──► oldest first, lowest level first
 //	  given back by a failed job, back-off over┘        + up to 2 tombstones each
-//	  tombstones that waited for these in vain ─────► jobs without blocks
+//	  tombstones that found no such job in time ────► jobs without blocks
 //
-// What one Make reads does not depend on what is queued: a seek and at most
-// BlocksMax+1 rows for each job, and a few seeks for each level.
+// The cost of Make does not depend on the length of the queue. It needs one seek and at most BlocksMax+1 rows for each job, and a
+// few seeks for each level. Make skips at most SkipsMax rows per level for full outboxes.
 package compaction
 
 import (
@@ -23,42 +24,41 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Level bounds the jobs whose sources have one level.
+// Level holds the limits for jobs whose source blocks have the same compaction level.
 type Level struct {
-	// Blocks of one job, at least 1. A key with as many is due at once. The view must be able to list such keys: see
-	// View.FullKeys.
+	// BlocksMax is the maximum number of blocks in a job, at least 1. A queue with this many blocks is due immediately. The view
+	// must be able to list such queues; see View.FullKeys.
 	BlocksMax int
-	// A key whose oldest block waits longer is due with whatever it has.
+	// AgeMax is how long a queue's oldest block may wait. After that, the queue is due even if it cannot fill a job.
 	AgeMax time.Duration
 }
 
-// Config is what planning follows. The zero value plans nothing; see Defaults.
+// Config holds the settings for planning jobs. The zero value plans nothing; see Defaults.
 type Config struct {
-	// By level of the sources; blocks of level len(Levels) are final.
+	// Levels is indexed by the level of the source blocks. Blocks of level len(Levels) are not compacted further.
 	Levels []Level
-	// Block creation times (those in the ids) of one job differ by this at most.
+	// SpanMax is the largest difference between the creation times of a job's blocks. The times come from the block ids.
 	SpanMax time.Duration
-	// Age from which a tombstone may be handed out. It must exceed the longest query
-	// and the time in which writers repeat an add.
+	// TombstoneDelay is how old a tombstone must be before a worker gets it. The delay must exceed both the longest query and the
+	// time for which writers retry an add.
 	TombstoneDelay time.Duration
-	// How much longer a tombstone waits for a job with blocks before it gets one without.
-	// Workers log an error for each of those.
+	// TombstoneRide is how long a due tombstone waits to be attached to a compaction job. After that it gets a job without
+	// blocks. Such jobs are avoided because workers log an error for each of them.
 	TombstoneRide time.Duration
-	// Tombstones on one job; 0 deletes nothing.
+	// TombstonesMax is the maximum number of tombstones attached to one job. With 0, no objects are deleted.
 	TombstonesMax int
-	// Jobs of levels below this carry tombstones.
+	// Tombstones are attached only to jobs whose level is below TombstoneLevels.
 	TombstoneLevels uint32
-	// Jobs that may exist, of any state; 0 for no limit.
+	// JobsMax limits the number of existing jobs, in any state. 0 means no limit.
 	JobsMax int
-	// Rows that one plan may pass over in one level, because their stream may not
-	// make new transfers; at least 1.
+	// SkipsMax is how many rows one plan may skip per level because their stream's outbox is full. It is at least 1.
 	SkipsMax int
-	// SegmentBytesMax bounds the objects of the sources of a level-0 job, which still has at least one source. 0 means no
-	// bound. A bound needs a view that is a SizeView.
+	// SegmentBytesMax limits the total size of the source objects of a level-0 job. A job always has at least one source. 0 means
+	// no limit. With a limit, the view must implement SizeView.
 	SegmentBytesMax uint64
 }
 
-// Defaults are Pyroscope's, to which its workers and dashboards are tuned.
+// Defaults returns Pyroscope's settings, because Pyroscope's workers and dashboards are tuned to them.
 func Defaults() Config {
 	return Config{
 		Levels:          []Level{{20, 36 * time.Second}, {10, 12 * time.Minute}, {10, 3 * time.Hour}},
@@ -72,7 +72,7 @@ func Defaults() Config {
 	}
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid settings.
 func (c Config) Validate() error {
 	var faults []error
 	fault := func(bad bool, format string, args ...any) {
@@ -94,12 +94,12 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// CleanupDue tells whether a tombstone has waited long enough for a job with blocks.
+// CleanupDue reports whether a tombstone has waited so long for a compaction job that it should get a job of its own.
 func (c Config) CleanupDue(since, now planner.Time) bool {
 	return since.Add(c.TombstoneDelay).Add(c.TombstoneRide) < now
 }
 
-// Room is how many jobs may be added to those that exist.
+// Room returns how many more jobs may be created, given the number of existing jobs.
 func (c Config) Room(jobs int) int {
 	if c.JobsMax == 0 {
 		return int(^uint(0) >> 1)

@@ -6,16 +6,16 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Due is the work of one level that a poll would get now.
+// Due describes the jobs of one level that a poll would get now.
 type Due struct {
-	// Level of the sources. Jobs that only delete objects have the level len(Config.Levels), because they come last.
+	// Level is the level of the source blocks. Jobs that only delete objects use len(Config.Levels), so that they sort last.
 	Level uint32
 	Jobs  int
-	// When the oldest of this work was queued. It is meaningless without jobs.
+	// Oldest is when the oldest of this work was queued. It is undefined if Jobs is 0.
 	Oldest planner.Time
 }
 
-// Add counts jobs whose work was queued at a given time.
+// Add adds jobs to the count. queued is when their work was queued.
 func (d *Due) Add(jobs int, queued planner.Time) {
 	if d.Jobs == 0 || queued < d.Oldest {
 		d.Oldest = queued
@@ -60,8 +60,8 @@ func CountDue(view View, config Config, now planner.Time, level uint32, limit in
 	return due, nil
 }
 
-// dueKeys lists the aged keys of a level and then the full keys that are not aged, so the whole list is in the order
-// of the oldest block.
+// dueKeys lists the queues of a level that are due: first those older than AgeMax, then the remaining full ones. The whole list
+// is thus sorted by the time of each queue's oldest block.
 func (m *maker) dueKeys(level uint32) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		cutoff, queued := m.now.Add(-m.rules.AgeMax), false

@@ -13,30 +13,28 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Plan is what to create. It holds as long as its sources are where it found them:
-// whoever applies it refuses it otherwise.
+// Plan lists the jobs to create. It is valid only while its source blocks are still queued; otherwise the state machine rejects
+// it.
 type Plan struct {
-	// In the order of creation: lowest level first, then oldest first.
+	// Jobs is in creation order: lowest level first, then oldest first.
 	Jobs []Job
-	// Why there are no more: CapacityUsed, NothingDue, OutboxFull or SkipLimit.
+	// Stopped explains why the plan has no more jobs: CapacityUsed, NothingDue, OutboxFull or SkipLimit.
 	Stopped planner.Reason
 }
 
 // Job is a compaction job to create.
 type Job struct {
-	// See metastorev1.JobName.
+	// Name is computed by metastorev1.JobName.
 	Name string
-	// Tenant (empty for segments), data shard and level of all sources.
+	// Tenant (empty for segments), Shard and Level are the same for all source blocks.
 	Tenant string
 	Shard  uint32
 	Level  uint32
-	// Block ids, ascending, so that the first is the oldest. Empty for jobs that only
-	// delete.
+	// Sources holds the block ids in ascending order, so the oldest is first. It is empty for jobs that only delete objects.
 	Sources []string
-	// Names of the tombstones it carries; each is on this job only.
+	// Tombstones names the tombstones attached to this job. A tombstone is attached to at most one job.
 	Tombstones []string
-	// The sources are a batch that a failed job gave back, with this many attempts;
-	// 0 if they are queued blocks.
+	// Attempts is the number of failed jobs that the source blocks have been in. It is 0 if they come straight from the queue.
 	Attempts uint32
 	Reason   planner.Reason
 }
@@ -69,13 +67,13 @@ type maker struct {
 	jobsMax int
 	plan    Plan
 
-	// State of the level at hand.
+	// rules holds the limits of the level being planned. The fields below are also reset for each level.
 	rules Level
-	// Due batches of failed jobs, the oldest first.
+	// returned holds the batches of failed jobs that are due for a retry, oldest first.
 	returned []Batch
-	// Keys that have given a job and are due with more.
+	// open holds the queues that have already yielded a job and are still due.
 	open openKeys
-	// Rows passed over for their outbox, and what was found of each stream.
+	// skipped counts the rows skipped because of a full outbox. outboxFull caches View.OutboxFull by shard.
 	skipped    int
 	outboxFull map[uint32]bool
 }
@@ -121,7 +119,7 @@ func (m *maker) readReturned(level uint32) error {
 	return nil
 }
 
-// blocked tells whether a stream's outbox forbids new jobs. Only segments have one.
+// blocked reports whether a full outbox prevents new jobs for the shard. Only level 0 (segments) uses an outbox.
 func (m *maker) blocked(level, shard uint32) (bool, error) {
 	if level != 0 {
 		return false, nil
@@ -140,7 +138,7 @@ func (m *maker) blocked(level, shard uint32) (bool, error) {
 	return full, nil
 }
 
-// skip counts a row passed over, and tells whether it was the last.
+// skip counts a skipped row, and reports whether SkipsMax has been reached.
 func (m *maker) skip() (last bool) {
 	m.skipped++
 	if m.skipped < m.config.SkipsMax {
@@ -150,7 +148,7 @@ func (m *maker) skip() (last bool) {
 	return true
 }
 
-// visit plans what is older than a key, then the key.
+// visit plans all pending work that is older than key, and then a job for key itself.
 func (m *maker) visit(key Key) (more bool, err error) {
 	if err := m.drain(&key); err != nil || m.full() {
 		return false, err
@@ -165,7 +163,7 @@ func (m *maker) visit(key Key) (more bool, err error) {
 	return true, m.take(openKey{Key: key})
 }
 
-// drain plans the open keys and returned batches that are older than a key, or all.
+// drain plans jobs for the open queues and returned batches that are older than until. If until is nil, it plans all of them.
 func (m *maker) drain(until *Key) error {
 	for !m.full() {
 		batchFirst := len(m.returned) > 0 && (len(m.open) == 0 || m.returned[0].NotBefore <= m.open[0].Oldest)
@@ -198,7 +196,7 @@ func (m *maker) retry(batch Batch) {
 	})
 }
 
-// take plans the first job of what a key has left.
+// take plans one job from the remaining blocks of a queue.
 func (m *maker) take(key openKey) error {
 	batch, next, closed, err := m.batch(key)
 	if err != nil || len(batch) == 0 {
@@ -233,8 +231,8 @@ func (m *maker) take(key openKey) error {
 
 func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMax) < m.now }
 
-// batch reads the blocks of one job, and the block after them if there is one.
-// closed tells that this one was created too long before or after.
+// batch reads the blocks of one job, and returns the next queued block, if any. closed reports that the next block was left out
+// because its creation time would exceed SpanMax.
 func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
@@ -265,7 +263,7 @@ func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err
 	return batch, nil, false, nil
 }
 
-// countedBytes returns what a block counts towards SegmentBytesMax.
+// countedBytes returns the size that a block counts towards SegmentBytesMax.
 func (m *maker) countedBytes(key Key, place Place) (uint64, error) {
 	if m.config.SegmentBytesMax == 0 || key.Level != 0 || key.Tenant != "" {
 		return 0, nil
@@ -284,7 +282,7 @@ func (m *maker) add(job Job) {
 	m.plan.Jobs = append(m.plan.Jobs, job)
 }
 
-// openKey is a key of which this plan has taken the blocks up to after.
+// openKey is a queue that this plan has partly consumed. The field after is the last block taken.
 type openKey struct {
 	Key
 	after Place
@@ -297,23 +295,23 @@ func (o openKeys) Len() int           { return len(o) }
 func (o openKeys) Less(i, j int) bool { return compareKeys(o[i].Key, o[j].Key) < 0 }
 func (o openKeys) Swap(i, j int)      { o[i], o[j] = o[j], o[i] }
 
-// Push is for package heap.
+// Push implements heap.Interface.
 func (o *openKeys) Push(x any) { *o = append(*o, x.(openKey)) }
 
-// Pop is for package heap.
+// Pop implements heap.Interface.
 func (o *openKeys) Pop() any {
 	last := (*o)[len(*o)-1]
 	*o = (*o)[:len(*o)-1]
 	return last
 }
 
-// span is the time between the first and the last creation of some blocks.
+// span is the range of creation times of a set of blocks.
 type span struct {
 	any         bool
 	first, last uint64 // milliseconds
 }
 
-// extend adds a block, if it lies within limit of all others.
+// extend adds a block to the span, unless that would make the span longer than limit.
 func (s *span) extend(id string, limit time.Duration) (fits bool, err error) {
 	created, err := creation(id)
 	if err != nil {
@@ -330,12 +328,12 @@ func (s *span) extend(id string, limit time.Duration) (fits bool, err error) {
 	return true, nil
 }
 
-// compareKeys is the order of View.OldestKeys.
+// compareKeys sorts keys in the order of View.OldestKeys.
 func compareKeys(a, b Key) int {
 	return cmp.Or(cmp.Compare(a.Oldest, b.Oldest), cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.Tenant, b.Tenant))
 }
 
-// creation is a block's creation time in Unix milliseconds.
+// creation returns a block's creation time in Unix milliseconds.
 func creation(id string) (millis uint64, err error) {
 	parsed, err := metastorev1.ParseID(id)
 	if err != nil {
@@ -344,9 +342,8 @@ func creation(id string) (millis uint64, err error) {
 	return parsed.Time(), nil
 }
 
-// tombstones puts the due ones, oldest first, on the planned jobs, and on jobs without blocks
-// once the oldest has waited long enough for others, for as long as there is room. Each is put
-// on one job only.
+// tombstones attaches the due tombstones to the planned jobs, oldest first. Tombstones that have waited longer than TombstoneRide
+// then get jobs without blocks, while the plan has room. Each tombstone is attached to only one job.
 func (m *maker) tombstones() error {
 	due, err := m.dueTombstones()
 	if err != nil {
@@ -371,7 +368,7 @@ func (m *maker) tombstones() error {
 
 func (m *maker) carries(job Job) bool { return job.Level < m.config.TombstoneLevels }
 
-// dueTombstones reads as many as this plan can take.
+// dueTombstones reads as many due tombstones as this plan can attach to jobs.
 func (m *maker) dueTombstones() ([]Tombstone, error) {
 	jobs := m.jobsMax - len(m.plan.Jobs)
 	for _, job := range m.plan.Jobs {
@@ -399,9 +396,8 @@ func (m *maker) dueTombstones() ([]Tombstone, error) {
 	return due, nil
 }
 
-// cleanup is a job without blocks. It belongs where its first tombstone does, and
-// is named after its tombstones. No object has a level here: the lowest that fits
-// the tenant says how urgent it is.
+// cleanup returns a job without blocks, named after its tombstones. The job takes the tenant and shard of its first tombstone.
+// Its level only sets its priority, and is the lowest valid one: 0 for segments and 1 for a tenant's blocks.
 func cleanup(tombstones []Tombstone) Job {
 	first := tombstones[0]
 	job := Job{

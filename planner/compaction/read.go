@@ -7,26 +7,24 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// View is what planning reads: one consistent state of a group. Every list is lazy
-// and sorted as said, so that a sorted table serves it with one seek and a step for
-// each row taken. A list that fails yields its error last. Used by one goroutine.
+// View gives the planner a consistent snapshot of a group's state. Every list is lazy and has a documented order, so that a
+// sorted table can serve it with one seek, and one step per row. A list that fails yields the error as its last element. A View
+// is used by one goroutine only.
 type View interface {
 	// OldestKeys lists the keys of a level that have blocks queued, by the time of
 	// their oldest block, then shard, then tenant.
 	OldestKeys(level uint32) iter.Seq2[Key, error]
-	// FullKeys lists, in the same order, those keys that have at least blocksMin
-	// blocks and whose oldest block was queued at from or later. A table that keeps
-	// this order for another number than blocksMin must fail.
+	// FullKeys lists the keys that have at least blocksMin blocks and whose oldest block was queued at or after the time from.
+	// The order is that of OldestKeys. An implementation that indexes full keys by a different threshold must return an error.
 	FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[Key, error]
-	// Blocks lists the queued blocks of a key in arrival order: by time, then id;
-	// only those after a place, the zero place being before all.
+	// Blocks lists the queued blocks of a key in arrival order (by time, then id), starting after the given place. The zero Place
+	// starts at the beginning.
 	Blocks(level uint32, tenant string, shard uint32, after Place) iter.Seq2[Place, error]
-	// Returned lists the batches of a level that failed jobs gave back, by NotBefore,
-	// then the first block's id.
+	// Returned lists the batches that failed jobs of a level have returned, sorted by NotBefore, then by the first block's id.
 	Returned(level uint32) iter.Seq2[Batch, error]
-	// OutboxFull tells whether a stream's outbox has no room for transfers.
+	// OutboxFull reports whether a stream's outbox has no room for more transfers.
 	OutboxFull(shard uint32) (bool, error)
-	// Tombstones lists those that are on no job, by Since, then name.
+	// Tombstones lists the tombstones that are not attached to a job, sorted by Since, then by name.
 	Tombstones() iter.Seq2[Tombstone, error]
 }
 
@@ -36,55 +34,53 @@ type SizeView interface {
 	SegmentBytes(shard uint32, id string) (uint64, error)
 }
 
-// Key is the state of one queue: the blocks of one tenant (empty for segments), data
-// shard and level that wait.
+// Key describes one compaction queue. A queue holds the waiting blocks of one tenant (empty for segments), data shard and level.
 type Key struct {
 	Tenant string
 	Shard  uint32
 	Level  uint32
-	// When the block that waits longest was queued.
+	// Oldest is when the longest-waiting block was queued.
 	Oldest planner.Time
-	// How many wait; at least 1.
+	// Blocks is the number of queued blocks, at least 1.
 	Blocks int
 }
 
-// Place is a block's place in its queue.
+// Place is a block's position in its queue.
 type Place struct {
-	// Log time at which the block was queued.
+	// At is the log time at which the block was queued.
 	At planner.Time
-	// The block's ULID.
+	// ID is the block's ULID.
 	ID string
 }
 
-// Batch is what a failed job gave back: blocks that are tried together again.
+// Batch is a set of blocks from a failed job that will be retried together.
 type Batch struct {
 	Tenant string
 	Shard  uint32
 	Level  uint32
-	// Block ids, ascending, at least one. No block is in two batches, nor queued, nor
-	// in a job, so the first identifies the batch.
+	// Blocks holds at least one block id, in ascending order. A block in a batch is in no other batch, queue or job, so the first
+	// id identifies the batch.
 	Blocks []string
-	// Failed jobs these blocks have been in since they were queued; at least 1.
+	// Attempts is the number of failed jobs that these blocks have been in since they were queued, at least 1.
 	Attempts uint32
-	// Not planned earlier; Never for those that wait for an operator.
+	// NotBefore is the earliest time for the retry. It is Never if the batch waits for an operator.
 	NotBefore planner.Time
 }
 
-// Name is the name of the job that the batch becomes.
+// Name returns the name of the job that will retry the batch.
 func (b Batch) Name() string { return metastorev1.JobName(b.Blocks, b.Tenant, b.Shard, b.Level) }
 
-// Tombstone stands for objects to delete.
+// Tombstone marks objects that are to be deleted from the bucket.
 type Tombstone struct {
 	Name string
-	// What it deletes: of which tenant (empty for segments) and data shard.
+	// Tenant (empty for segments) and Shard are those of the objects to delete.
 	Tenant string
 	Shard  uint32
-	// Since when it waits: its creation, or when its last job failed.
+	// Since is when the tombstone was created, or when its last job failed.
 	Since planner.Time
 }
 
-// WhyKey says why the blocks of a key are not in a job yet. outboxFull is what
-// View.OutboxFull says of its shard.
+// WhyKey explains why the blocks of a queue are not in a job yet. outboxFull is the result of View.OutboxFull for its shard.
 func WhyKey(key Key, config Config, now planner.Time, outboxFull bool) planner.Reason {
 	if int(key.Level) >= len(config.Levels) {
 		return planner.Reason{Code: planner.NothingDue}
@@ -102,7 +98,7 @@ func WhyKey(key Key, config Config, now planner.Time, outboxFull bool) planner.R
 	return planner.Reason{Code: planner.WaitingForPoll}
 }
 
-// WhyBatch says why the blocks that a failed job gave back are not in a job yet.
+// WhyBatch explains why the blocks of a failed job are not being retried yet.
 func WhyBatch(batch Batch, now planner.Time, outboxFull bool) planner.Reason {
 	switch {
 	case batch.NotBefore == planner.Never:

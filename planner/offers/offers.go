@@ -1,8 +1,10 @@
 // Package offers decides which groups get the free slots of a worker's poll.
 //
-// Each group that gets slots pays a Raft entry for the assignment and another for the worker's reports. So the slots go
-// to as few groups as possible: all of them to the group with the most urgent due work, and to the next group only
-// those that the first cannot fill.
+// Each group that gets slots pays a Raft entry for the assignment and another for the worker's reports. So the slots go to as few
+// groups as possible: all of them to the group with the most urgent due work, and to the next group only those that the first
+// cannot fill.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package offers
 
 import (
@@ -13,40 +15,41 @@ import (
 )
 
 const (
-	// ageTolerance is the difference in age up to which work of one level is equally urgent. Without it all workers of
-	// all routers would queue at the one group with the oldest block, and change groups at nearly every poll.
+	// ageTolerance is the largest age difference at which work of one level counts as equally urgent. Without it, the workers of
+	// all routers would queue at the group with the oldest block, and switch groups at nearly every poll.
 	ageTolerance = 5 * time.Second
-	// A group whose work has waited for overdueAfter behind lower levels of other groups gets a slot. Such groups
-	// together get one in overdueShare slots.
+	// A group gets a slot once its work has waited for overdueAfter because other groups had work of lower levels. Such overdue
+	// groups together get one slot in every overdueShare.
 	overdueAfter = 30 * time.Second
 	overdueShare = 4
 )
 
-// Work is what is due at one level of a group.
+// Work describes the jobs that are due at one level of a group.
 type Work struct {
 	Level uint32
 	Jobs  int
-	// When the oldest of this work was queued.
+	// Oldest is when the oldest of this work was queued.
 	Oldest time.Time
 }
 
-// Group is what a router knows of a group.
+// Group is a router's view of a group's due work.
 type Group struct {
 	ID uint64
-	// Due work, lowest level first.
+	// Due lists the due work, lowest level first.
 	Due []Work
-	// Slots that other polls are offering to the group at this moment.
+	// Offered is the number of slots that other polls in flight are offering to the group.
 	Offered int
-	// Since when the group has had due work without getting an offer.
+	// WaitingSince is the time since which the group has had due work without getting an offer.
 	WaitingSince time.Time
 }
 
 // Poll is a worker's request for jobs.
 type Poll struct {
 	Slots int
-	// The group that gets the worker's reports, or 0. An offer to this group can share their Raft entry.
+	// ReportsTo is the group that gets the worker's reports, or 0. An offer to this group can share a Raft entry with the
+	// reports.
 	ReportsTo uint64
-	// A random number, which spreads polls over equally urgent groups.
+	// Seed is a random number that spreads polls over equally urgent groups.
 	Seed uint64
 }
 
@@ -76,7 +79,7 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 			offers[i].Slots += slots
 		}
 	}
-	// The seed rounds the share up or down, so that workers with few slots serve overdue groups, too.
+	// The seed randomly rounds the reserved share up or down, so that workers with few slots also serve overdue groups.
 	reserved := (poll.Slots + int(poll.Seed%overdueShare)) / overdueShare
 	late := overdue(groups, queue[0].Level, now)
 	for _, group := range late[:min(len(late), reserved)] {
@@ -88,12 +91,12 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 		}
 		give(next.group, min(next.Jobs, left))
 	}
-	// More may have become due since the groups counted, and a larger offer costs nothing.
+	// The first group gets the leftover slots: more jobs may have become due since it counted, and a larger offer costs nothing.
 	give(queue[0].group, left)
 	return offers
 }
 
-// candidate is work that no other poll is asking for. Its Oldest is shifted by up to ageTolerance.
+// candidate is due work that no other poll's offer covers. Its Oldest time is shifted by up to ageTolerance.
 type candidate struct {
 	Work
 	group uint64
@@ -122,8 +125,8 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 	return queue
 }
 
-// overdue lists the groups that have waited too long behind work of a lower level, longest first. Groups with work of
-// that level need no help: the order by age reaches them.
+// overdue lists the groups that have waited too long because all their work is above the given level, longest wait first. Groups
+// with work at that level are left out, because the order by age will reach them.
 func overdue(groups []Group, level uint32, now time.Time) []Group {
 	var late []Group
 	for _, group := range groups {

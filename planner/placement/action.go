@@ -9,34 +9,34 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Kind tells actions apart.
+// Kind is the type of an Action.
 type Kind uint8
 
-// Changes of the directory's records.
+// These actions change the directory's records.
 const (
-	// AddReplica gives the node a LEARNER of the group; the directory chooses its id.
+	// AddReplica adds a LEARNER replica of the group on the node. The directory chooses the replica's id.
 	AddReplica Kind = iota + 1
 	// SetRole changes the role of a replica.
 	SetRole
-	// RemoveReplica removes the record of a replica that is no member any more.
+	// RemoveReplica removes the record of a replica that is no longer a Raft member.
 	RemoveReplica
-	// ActivateGroup says that a new group has its identity.
+	// ActivateGroup marks a new group as active, once the group has been initialised.
 	ActivateGroup
-	// RemoveNode makes a node REMOVED.
+	// RemoveNode sets a node's state to REMOVED.
 	RemoveNode
-	// GiveUpNode makes a node LOST.
+	// GiveUpNode sets a node's state to LOST.
 	GiveUpNode
 )
 
-// Changes of a Raft group, for which the node and ConfigID are given.
+// These actions change a Raft group. Membership changes carry the node and the ConfigID.
 const (
-	// RaftAddLearner makes the replica on the node a member that does not vote.
+	// RaftAddLearner adds the replica to the Raft group as a non-voting member.
 	RaftAddLearner Kind = iota + 20
-	// RaftPromote makes it a voter.
+	// RaftPromote promotes a learner to a voter.
 	RaftPromote
-	// RaftRemove takes it out for good.
+	// RaftRemove permanently removes the replica from the Raft group.
 	RaftRemove
-	// TransferLeader asks the leader to hand over to the replica.
+	// TransferLeader asks the leader to transfer leadership to the replica.
 	TransferLeader
 )
 
@@ -46,7 +46,7 @@ var kinds = map[Kind]string{
 	RaftAddLearner: "raft add learner", RaftPromote: "raft promote", RaftRemove: "raft remove", TransferLeader: "transfer leader",
 }
 
-// String is the kind in words.
+// String returns a readable name of the kind.
 func (k Kind) String() string {
 	if words, ok := kinds[k]; ok {
 		return words
@@ -54,21 +54,21 @@ func (k Kind) String() string {
 	return fmt.Sprintf("unknown kind %d", uint8(k))
 }
 
-// Raft tells whether the group's members change, not the directory.
+// Raft reports whether the action changes a group's Raft membership.
 func (k Kind) Raft() bool { return k == RaftAddLearner || k == RaftPromote || k == RaftRemove }
 
 // Action is one step to take now. Fields that a kind does not need are zero.
 type Action struct {
 	Kind           Kind
 	Group, Replica uint64
-	// Id of the node that the replica is on.
+	// Node is the id of the replica's node.
 	Node string
-	// Membership that a Raft change was decided on. If there was another change since,
-	// the step must be refused.
+	// ConfigID identifies the membership that a Raft change is based on. If the membership has changed since, the action must be
+	// rejected.
 	ConfigID uint64
-	// Of SetRole.
+	// Role is the new role, for SetRole.
 	Role clusterv1.ReplicaRole
-	// For people.
+	// Reason explains the action to operators.
 	Reason string
 }
 
@@ -98,7 +98,7 @@ func roleName(r clusterv1.ReplicaRole) string {
 
 func stateName(s clusterv1.NodeState) string { return strings.TrimPrefix(s.String(), "NODE_STATE_") }
 
-// Ids of groups in one sentence.
+// idsMax is the maximum number of group ids listed in one message.
 const idsMax = 8
 
 func count(n int, what string) string {
@@ -115,7 +115,7 @@ func are(n int, what string) string {
 	return count(n, what) + " are"
 }
 
-// have is the subject of a sentence about groups, with its verb.
+// have returns the start of a sentence, such as "group 2 has" or "groups 2, 3 have".
 func have(groups []uint64) string {
 	if len(groups) > 1 {
 		return named(groups) + " have"
@@ -123,7 +123,7 @@ func have(groups []uint64) string {
 	return named(groups) + " has"
 }
 
-// named lists groups, the first few of many.
+// named formats a list of group ids for a message. It lists at most idsMax of them.
 func named(groups []uint64) string {
 	out := "group"
 	if len(groups) > 1 {

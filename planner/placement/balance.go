@@ -10,11 +10,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// balancer evens out what nodes have to do, when nothing is more urgent.
+// balancer evens out replicas and leaders across the nodes, when there is no more urgent work.
 type balancer struct{ *world }
 
-// gain is what a move takes off three sums of squares, in the order of their importance: of a group's replicas by zone,
-// of stream replicas by node, and of weights by node. Moves end because each of them lowers the first sum that it changes.
+// gain is how much a move reduces three sums of squares. In order of importance, they measure a group's replicas per zone, the
+// stream replicas per node, and the weight per node. Balancing terminates because each move lowers the first sum that it changes.
 type gain struct{ zones, streams, load int }
 
 func (a gain) exceeds(b gain) bool {
@@ -29,8 +29,8 @@ type move struct {
 	gain  gain
 }
 
-// balanceReplicas begins moves if nothing else goes on in the cluster: one of a large group, or several of small groups.
-// Each is chosen as if those before it were complete.
+// balanceReplicas starts replica moves if the cluster is otherwise idle: either one move of a large group, or several moves of
+// small groups. Each move is chosen as if the earlier ones had completed.
 func (w balancer) balanceReplicas() {
 	if w.Unsteady || !w.calm() {
 		return
@@ -55,7 +55,7 @@ func (w balancer) balanceReplicas() {
 	}
 }
 
-// bestMove returns the move with the highest gain; one without a group if no move gains anything.
+// bestMove returns the move with the highest gain. Its group is nil if no move gains anything.
 func (w balancer) bestMove() (best move) {
 	leastLoad, leastStreams := math.MaxInt32, math.MaxInt32
 	for _, n := range w.nodes {
@@ -74,7 +74,7 @@ func (w balancer) bestMove() (best move) {
 		for _, r := range g.rows {
 			mostLoad, mostStreams = max(mostLoad, r.node.load), max(mostStreams, r.node.streams)
 		}
-		// This bound on the gain skips nearly all groups and nodes of a cluster at rest.
+		// An upper bound on the gain lets the search skip nearly all groups and nodes of a balanced cluster.
 		promises := func(inZone, streams, load int) bool {
 			bound := gain{max(0, fullest-inZone-1), yes(g.streams) * (mostStreams - streams - 1), w.eases(g, g.burden(), mostLoad, load)}
 			return bound.exceeds(best.gain)
@@ -102,8 +102,9 @@ func (w balancer) bestMove() (best move) {
 	return best
 }
 
-// eases is half of what the sum of squares falls by if a weight goes from one node to another. Weights are
-// measured, so a node must stay a tenth lighter than the other one was; and the directory's is too small to matter.
+// eases returns half of the decrease in the sum of squared node weights if the given weight moves between two nodes. Measured
+// weights are noisy, so with them a move only counts if the target stays 10% lighter than the source was. The directory's weight
+// is then too small to be worth a move.
 func (w *world) eases(g *group, weight, from, to int) int {
 	by := from - to - weight
 	if len(w.Weights) > 0 && (by <= from/10 || g.id == DirectoryGroup) {
@@ -112,7 +113,7 @@ func (w *world) eases(g *group, weight, from, to int) int {
 	return weight * by
 }
 
-// emptiest is the least number of a group's replicas in a zone that is open for more.
+// emptiest returns the smallest number of a group's replicas in any zone that can take more replicas.
 func (w *world) emptiest(in map[string]int) int {
 	least, open := math.MaxInt, 0
 	for zone, count := range in {
@@ -126,9 +127,9 @@ func (w *world) emptiest(in map[string]int) int {
 	return least
 }
 
-// calm: everybody is there and has what is wanted. A group that has not begun is empty,
-// and perhaps never begins, if its founders are lost: nobody waits for it. LOST nodes
-// matter as far as other groups have replicas there.
+// calm reports whether all nodes are healthy and all groups have their intended voters. It ignores groups that are being created:
+// they are empty, and may never start if their initial members are lost. A LOST node only matters if a group still has a replica
+// there.
 func (w balancer) calm() bool {
 	if w.adding+w.addingSmall > 0 || len(w.actions) > 0 {
 		return false
@@ -155,8 +156,8 @@ func (w balancer) calm() bool {
 	return true
 }
 
-// displaced is the replica that would go if the node were given one; nil if it would
-// be that one.
+// displaced returns the replica that would be removed if node n got a new replica of the group. It returns nil if the new replica
+// itself would be removed.
 func (g *group) displaced(n *node) *replica {
 	added := &replica{id: ^uint64(0), node: n, nodeID: n.id, report: &nodev1.GroupReplica{}}
 	n.hold(g, 1)
@@ -167,15 +168,15 @@ func (g *group) displaced(n *node) *replica {
 	return nil
 }
 
-// weight is what a leader costs its node. Those of streams carry every query and
-// every new block.
+// weight returns the load that the group's leader puts on its node. Leaders of stream groups count double, because they take part
+// in every query and every add.
 func (g *group) weight() int { return 1 + yes(g.streams) + g.extra.Leader }
 
-// burden is what a replica costs its node.
+// burden returns the load that one replica of the group puts on its node.
 func (g *group) burden() int { return 1 + g.extra.Replica }
 
-// heir is the best voter to take over the lead from another; nil if none has caught
-// up on a node that may lead.
+// heir returns the best voter to take over leadership from the given replica. It returns nil if no other voter has caught up and
+// may lead.
 func (w *world) heir(g *group, from *replica) *replica {
 	var heirs []*replica
 	for _, r := range g.rows {
@@ -191,7 +192,7 @@ func (w *world) heir(g *group, from *replica) *replica {
 	})
 }
 
-// leadsLess orders nodes by how well they suit as the group's next leader.
+// leadsLess orders nodes by their suitability as the group's next leader, best first.
 func (g *group) leadsLess(a, b *node) int {
 	return cmp.Or(yes(g.streams)*compare(a.streamLeads, b.streamLeads), compare(a.leads, b.leads))
 }
@@ -200,7 +201,8 @@ func (w *world) mayLead(g *group, r *replica) bool {
 	return r.role == voterRole && r.voter && r.answers() && r.noLeader() == "" && g.caughtUp(r, w.c.GapMax)
 }
 
-// noLeader says why a replica must not lead; empty if it may. A leader copies its data to new replicas and other groups.
+// noLeader returns the reason why a replica must not lead, or "" if it may. A damaged replica must not lead, because a leader
+// copies its data to new replicas and to other groups.
 func (r *replica) noLeader() string {
 	if r.report.GetFailure() != nil {
 		return fmt.Sprintf("the data of replica %d is damaged", r.id)
@@ -216,8 +218,7 @@ func (w *world) transfer(g *group, to *replica, format string, args ...any) {
 	w.act(Action{Kind: TransferLeader, Group: g.id, Replica: to.id, Node: to.nodeID}, format, args...)
 }
 
-// evacuate moves leaders off nodes that must not lead. The directory's goes last:
-// the controller goes with it.
+// evacuate moves leaders off nodes that must not lead. The directory's leader moves last, because the controller runs on it.
 func (w balancer) evacuate() {
 	moved := 0
 	order := slices.Clone(w.groups)
@@ -240,7 +241,7 @@ func (w balancer) evacuate() {
 	}
 }
 
-// stepped groups have an action in this plan.
+// stepped reports whether the plan already has an action for the group.
 func (w balancer) stepped(g *group) bool {
 	return slices.ContainsFunc(w.actions, func(a Action) bool { return a.Group == g.id })
 }
@@ -249,8 +250,8 @@ func (w balancer) transferred(g *group) bool {
 	return slices.ContainsFunc(w.actions, func(a Action) bool { return a.Group == g.id && a.Kind == TransferLeader })
 }
 
-// balanceLeaders moves leaders between nodes that may lead. Each move has a gain, first in
-// stream leaders by node and then in weight, so there is a last one.
+// balanceLeaders spreads leaders over the nodes that may lead. Each transfer improves the spread of stream leaders, or else that
+// of leader weights, so balancing terminates.
 func (w balancer) balanceLeaders() {
 	if w.settings.GetLeaderBalanceOff() || !w.settled || w.Unsteady {
 		return
@@ -261,7 +262,7 @@ func (w balancer) balanceLeaders() {
 		var best gain
 		for _, g := range w.groups {
 			from := g.leading()
-			// A move of the directory's leader ends this controller's work.
+			// The directory's leader is never moved for balance, because that would stop this controller.
 			if from == nil || g.id == DirectoryGroup || g.moving || g.state == clusterv1.GroupState_GROUP_STATE_CREATING ||
 				w.stepped(g) || from.noLeader() != "" {
 				continue

@@ -9,17 +9,17 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Verdict is what becomes of an operator's wish.
+// Verdict is the result of checking an operator's request to change a node's state.
 type Verdict struct {
-	// What will happen, in order.
+	// Steps describes what will happen, in order.
 	Steps []string
-	// Why it is unwise: to be refused unless forced.
+	// Obstacles lists the reasons why the change is unsafe. The request is rejected unless it is forced.
 	Obstacles []string
-	// Why it cannot be.
+	// Impossible lists the reasons why the change cannot be made, even with force.
 	Impossible []string
 }
 
-// Check says whether a change of a node's state is wise, and what follows from it.
+// Check reports whether it is safe to change a node's state, and what the consequences are.
 func Check(p Picture, c Config, id string, to clusterv1.NodeState) Verdict {
 	v := &verdict{to: to}
 	w := newWorld(p, c)
@@ -66,7 +66,7 @@ func (v *verdict) impossible(format string, args ...any) {
 	v.Impossible = append(v.Impossible, fmt.Sprintf(format, args...))
 }
 
-// transition checks the states alone.
+// transition checks that the node may go from its current state to the requested one.
 func (v *verdict) transition(n *node) {
 	switch {
 	case n.state == v.to:
@@ -82,7 +82,7 @@ func (v *verdict) transition(n *node) {
 	}
 }
 
-// withState is the picture with a node in another state.
+// withState returns a copy of the picture in which the node has the given state.
 func withState(p Picture, id string, to clusterv1.NodeState) Picture {
 	nodes := slices.Clone(p.Map.GetNodes())
 	for i, row := range nodes {
@@ -94,11 +94,11 @@ func withState(p Picture, id string, to clusterv1.NodeState) Picture {
 	return p
 }
 
-// drain: leaders must find another place, and the groups live on while it is down.
+// drain checks that the node's leaders can move elsewhere, and that its groups keep a quorum while it is down.
 func (v *verdict) drain(w *world, n *node) {
 	leads := 0
 	var single, stuck, unknown []uint64
-	var reasons []string // why groups would have no quorum, each once
+	var reasons []string // distinct reasons why groups would lose their quorum
 	without := map[string][]uint64{}
 	for _, g := range w.groups {
 		r := g.rowOn(n.id)
@@ -142,8 +142,8 @@ func (v *verdict) drain(w *world, n *node) {
 	}
 }
 
-// missed says why a group would not do without a voter, empty if it would. Others
-// that are drained may be stopped, too.
+// missed explains why a group would lose its quorum without the voter r, or returns "" if it would not. Voters on other DRAINING
+// nodes do not count, because those nodes may be stopped too.
 func missed(g *group, r *replica) string {
 	if !r.voter {
 		return ""
@@ -173,7 +173,7 @@ func missed(g *group, r *replica) string {
 	return fmt.Sprintf("%d voters while the node is stopped: %s", voters, strings.Join(without, ", "))
 }
 
-// retire: replicas must find another place.
+// retire checks that the node's replicas can be placed on other nodes.
 func (v *verdict) retire(w, after *world, n *node) {
 	lost := v.to == clusterv1.NodeState_NODE_STATE_LOST
 	if lost && n.alive {
@@ -184,7 +184,7 @@ func (v *verdict) retire(w, after *world, n *node) {
 	}
 	moves := 0
 	fewer := map[[2]int][]uint64{}
-	nowhere := map[string][]uint64{} // by why
+	nowhere := map[string][]uint64{} // groups that have no target node, by reason
 	for i, g := range w.groups {
 		r := g.rowOn(n.id)
 		if r == nil {
@@ -197,7 +197,7 @@ func (v *verdict) retire(w, after *world, n *node) {
 			nowhere[why] = append(nowhere[why], g.id)
 		case !v.changeable(g, r, lost) || then >= now:
 		case !lost && g.id == DirectoryGroup && w.settings.GetDirectoryReplicas() == 0 && then >= max(3, Factor(w.settings, 0)):
-			// Nobody asked for the voters beyond those of a data group: the directory grew by itself.
+			// The operator did not request more directory voters than a data group has; they were added automatically.
 			v.step("the directory has %d voters instead of %d, until there are more nodes again", then, now)
 		default:
 			fewer[[2]int{now, then}] = append(fewer[[2]int{now, then}], g.id)
@@ -220,8 +220,8 @@ func (v *verdict) retire(w, after *world, n *node) {
 	v.step("then it is REMOVED, and never let in again")
 }
 
-// intended tells how to keep as many voters, or how an operator says that groups are to have
-// so many from now on. Settings are odd: groups of an even number wait for another node.
+// intended returns advice for groups that would lose voters: add a node, or lower the replica setting. The settings only take odd
+// numbers, so for an even number of voters the only advice is to add a node.
 func intended(groups []uint64, voters int) string {
 	const add = "; first add a node that takes its place"
 	if voters < 3 || voters%2 == 0 {
@@ -240,7 +240,7 @@ func intended(groups []uint64, voters int) string {
 	return add + ", or, if fewer are meant: skerry settings set " + strings.Join(settings, " ")
 }
 
-// changeable checks that a group can agree on other members.
+// changeable reports whether a group has the quorum to change its membership. If not, it records an obstacle.
 func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 	if g.members == nil {
 		v.obstacle("group %d: no node has told its members yet, so nothing can be changed: try again in some seconds", g.id)

@@ -9,8 +9,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ComparisonDue tells whether a group's replicas are to be compared: by the schedule, because somebody asked, or
-// because those that differed have gone.
+// ComparisonDue reports whether a group's replicas should be compared now. A comparison is due on schedule, on an operator's
+// request, and after the replicas that differed have been removed.
 func ComparisonDue(p Picture, g *clusterv1.Group) bool {
 	cluster, last := p.Map.GetCluster(), g.GetComparison()
 	if !cluster.Supports(clusterv1.FeatureComparisons) || cluster.GetRestoration().Loading() {
@@ -20,15 +20,15 @@ func ComparisonDue(p Picture, g *clusterv1.Group) bool {
 		time.Duration(int64(p.Now)-max(last.GetAt(), cluster.GetCreatedAt())) >= cluster.GetSettings().CompareEveryOrDefault()
 }
 
-// Complete tells whether a group has all the voters that it is to have and no other replica, each alive and caught up.
+// Complete reports whether a group has all its intended voters and no other replicas, and all of them are alive and caught up.
 func (g GroupHealth) Complete() bool {
 	return g.Leader != 0 && !g.MembersUnknown && g.Voters >= g.Goal && !slices.ContainsFunc(g.Replicas, func(r ReplicaHealth) bool {
 		return r.Role != voterRole || !r.Alive || !r.CaughtUp
 	})
 }
 
-// Differences compares the digests of replicas, table by table. With a majority that agrees in all tables it returns
-// the others; without one, all. A table that cannot be read has an empty digest, and agrees with none.
+// Differences compares the digests of replicas, table by table. If a majority agrees on all tables, it returns the replicas
+// outside that majority. Otherwise it returns all replicas. An unreadable table has an empty digest, which matches nothing.
 func Differences(replicas []*clusterv1.Replica, digests []map[string][]byte) (found []*clusterv1.Difference, majority bool) {
 	against := digests
 	for _, one := range digests {
@@ -60,8 +60,8 @@ func differing(one map[string][]byte, others ...map[string][]byte) []string {
 	return slices.Sorted(maps.Keys(tables))
 }
 
-// Replacement returns the step that has a replica leave which differs from a majority; ordinary plans do the rest.
-// There is none while any group is not complete, so replicas are replaced one at a time.
+// Replacement returns the action that marks a replica as LEAVING because it differs from the majority. Later plans add the new
+// replica. It returns false while any group is incomplete, so replicas are replaced one at a time.
 func Replacement(p Picture, c Config) (Action, bool) {
 	for _, g := range p.Map.GetGroups() {
 		if wrong := g.Differing(); len(wrong) > 0 && g.GetComparison().Repairs() && 2*len(wrong) < len(g.Voters()) {

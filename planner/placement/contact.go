@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// judgeContact marks the replicas that run but do not answer their leader. Their nodes' own reports cannot show that, because
-// reports do not travel by Raft's connections. Leaders of older releases name no silent followers.
+// judgeContact marks the replicas that run but do not respond to their leader. Their nodes' own reports cannot show this, because
+// reports do not use Raft's connections. Leaders of older releases do not report silent followers.
 func (w *world) judgeContact(g *group) {
 	leader := g.leading()
 	if leader == nil {
@@ -19,7 +19,7 @@ func (w *world) judgeContact(g *group) {
 		if r == nil || !r.member() || !r.runs() {
 			continue
 		}
-		// The time before the node came back does not count: its leader may not have reported since.
+		// Ignore silence from before the node came back, because the leader's report may be older than that.
 		r.silent, r.silence = true, time.Duration(nanoseconds)
 		if since := w.Nodes[r.nodeID].HeardSince; since != 0 {
 			r.silence = min(r.silence, w.Now.Sub(since))
@@ -29,7 +29,7 @@ func (w *world) judgeContact(g *group) {
 			alive -= yes(r.voter)
 		}
 	}
-	// A leader that misses a majority is about to step down, and may itself be the one that is cut off.
+	// A leader that cannot reach a majority is about to step down, and may itself be the node that is cut off.
 	if alive < quorum(voters) {
 		return
 	}
@@ -38,16 +38,17 @@ func (w *world) judgeContact(g *group) {
 	}
 }
 
-// answers reports whether a decision may rely on the replica. This is stricter than alive, which tolerates some seconds of silence.
+// answers reports whether the replica is alive and responds to its leader. It is stricter than alive, which tolerates a few
+// seconds of silence.
 func (r *replica) answers() bool { return r.alive() && !r.silent }
 
-// quorumWithout reports whether a majority of the remaining voters answers once a voter is removed.
+// quorumWithout reports whether a majority of the remaining voters would be responsive after a voter is removed.
 func (g *group) quorumWithout(leaving *replica) bool {
 	voters := g.voters()
 	return answering(voters, leaving) >= quorum(len(voters)-1)
 }
 
-// answering counts the voters that answer their leader, except for one.
+// answering counts the voters that respond to their leader, leaving out the replica except.
 func answering(voters []*replica, except *replica) int {
 	n := 0
 	for _, r := range voters {
@@ -56,8 +57,8 @@ func answering(voters []*replica, except *replica) int {
 	return n
 }
 
-// Undecided reports whether a voter has been silent too briefly to count as cut off, or a new leader has yet to report on
-// its followers. The next reports usually settle that.
+// Undecided reports whether the group's health is not clear yet: a voter has been silent too briefly to count as cut off, or a
+// new leader has not yet reported on its followers. The next reports usually resolve this.
 func (g GroupHealth) Undecided() bool {
 	if g.MembersUnknown {
 		return g.Alive >= g.Quorum

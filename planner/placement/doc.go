@@ -1,22 +1,19 @@
-// Package placement decides where replicas and leaders go: from one picture of the
-// cluster, which step to take next.
+// Package placement decides where replicas and leaders go. Given a snapshot of the cluster (Picture), it returns the next steps.
 //
-// What is wanted stands in the directory's map: the states of nodes, the roles of
-// replicas, settings. What is stands in the nodes' reports. Plan compares the two
-// and returns the next steps; the controller carries them out, gathers reports, and
-// asks again. Nothing is remembered between two calls, so every step may be
-// repeated, refused, or lost. A replica moves like this:
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+//
+// The directory's map holds the desired state: node states, replica roles and settings. The nodes' reports give the actual state.
+// Plan compares the two and returns the next steps. The controller executes them, collects new reports, and calls Plan again.
+// Plan keeps no state between calls, so any step may be repeated, rejected or lost. A replica moves like this:
 //
 //	AddReplica ─► (node starts it) ─► RaftAddLearner ─► (it catches up) ─► RaftPromote ─► SetRole VOTER
 //	                                                                                          │
 //	RemoveReplica ◄─ RaftRemove ◄─ TransferLeader, if it leads ◄─ SetRole LEAVING ◄───────────┘
 //
-// The new one votes before the old one goes. A group takes one step at a time, and
-// none while its members are unknown or too few of them live to agree. No step
-// reduces the failures that a group survives, unless an operator's wish leaves no
-// other way.
+// The new replica becomes a voter before the old one is removed. A group takes one step at a time. It takes none while its
+// members are unknown or it has no quorum. No step reduces the number of failures that a group survives, unless an operator's
+// request leaves no alternative.
 //
-// A move has an end by construction: the same order that would choose a surplus
-// voter to go decides whether a move begins, and each move that was not forced
-// makes the spread over zones better, or equal and that over nodes better.
+// Balancing always terminates. The ordering that selects a surplus voter also decides whether a move starts. Each optional move
+// improves the spread over zones, or keeps it and improves the spread over nodes.
 package placement

@@ -9,13 +9,11 @@ import (
 
 func compare[T cmp.Ordered](a, b T) int { return cmp.Compare(a, b) }
 
-// goal is the number of voters that a group can have on nodes that keep them: its
-// factor, or what the nodes allow. With soon, nodes count that may be eligible
-// again.
+// goal returns the number of voters that a group should have: its replication factor, or fewer if there are not enough nodes.
+// With soon, it also counts nodes that may become eligible again.
 //
-// An even number survives no more failures than the odd one below, and fails more
-// often: it is never grown to. Two voters are kept where there were more: they are
-// two copies of the data, one is one.
+// A group never grows to an even number of voters, which survives no more failures than one voter less, and fails more often. But
+// a group that had more voters keeps two, because a second copy of the data is better than none.
 func (w *world) goal(g *group, soon bool) int {
 	most := w.most(g, soon)
 	voters, _ := g.count()
@@ -25,13 +23,13 @@ func (w *world) goal(g *group, soon bool) int {
 	return most - 1
 }
 
-// most is the number of replicas that the nodes allow, at most the factor.
+// most returns the number of replicas that the nodes can hold, at most the replication factor.
 func (w *world) most(g *group, soon bool) int {
 	usable := w.eligible
 	if soon {
 		usable += w.hopeful
 	}
-	var others []*node // that keep what they have
+	var others []*node // ineligible nodes that keep their existing replicas
 	for _, r := range g.kept() {
 		if !r.node.eligible() && !(soon && r.node.hopeful()) && !slices.Contains(others, r.node) {
 			others = append(others, r.node)
@@ -40,23 +38,22 @@ func (w *world) most(g *group, soon bool) int {
 	return min(g.factor, usable+len(others))
 }
 
-// need describes a group that lacks voters, or has too many.
+// need describes a group that needs another replica, and why.
 type need struct {
 	g     *group
 	class int
 	why   string
 }
 
-// Classes of needs, most urgent first.
+// These are the priority classes of a need, most urgent first.
 const (
 	repair = iota
 	retire
 	grow
 )
 
-// resize begins to give groups the voters that they lack, and to take those that are too
-// many: what is most urgent first, within what the cluster bears. It reports whether all
-// groups have what they need.
+// resize starts to add missing voters and to remove surplus ones. It serves the most urgent groups first, within the cluster's
+// limits on concurrent copies. It reports whether all groups have enough replicas.
 func (w stepper) resize() (enough bool) {
 	if !w.settled {
 		w.note("the controller gathers reports for %v more before it begins anything", rounded(w.c.Settle-w.Now.Sub(w.Since)))
@@ -80,7 +77,7 @@ func (w stepper) resize() (enough bool) {
 	return len(needs) == 0
 }
 
-// need is what a group lacks.
+// need reports whether a group needs another replica, and why.
 func (w stepper) need(g *group) (need, bool) {
 	n := need{g: g, class: grow, why: "the group has fewer voters than wanted"}
 	for _, r := range g.rows {
@@ -101,7 +98,7 @@ func (w stepper) need(g *group) (need, bool) {
 	return n, add > 0
 }
 
-// add places one learner of a group, if one may be.
+// add adds one learner to a group, if the limits allow it and a node is available.
 func (w stepper) add(n need) {
 	adding, limit := w.adding, w.c.AddsMax
 	if n.g.small {
@@ -125,7 +122,7 @@ func (w *world) addReplica(g *group, to *node, format string, args ...any) {
 	to.hold(g, 1)
 }
 
-// target is the best node for another replica of a group; nil if there is none.
+// target returns the best node for a new replica of a group, or nil if there is none.
 func (w *world) target(g *group) *node {
 	order := func(a, b *node) int {
 		return cmp.Or(yes(g.streams)*compare(a.streams, b.streams), compare(a.load, b.load))
@@ -133,7 +130,8 @@ func (w *world) target(g *group) *node {
 	return best(w.nodes, zones(g.kept()), order, func(n *node) bool { return n.eligible() && !g.occupied(n.id) })
 }
 
-// best chooses a node: the emptiest zone, then a disk that is not slow, then by the given order.
+// best chooses among the allowed nodes. It prefers the zone with the fewest replicas, then a disk that is not slow, and then
+// follows the given order.
 func best(nodes []*node, zones map[string]int, order func(a, b *node) int, allowed func(*node) bool) *node {
 	var chosen *node
 	for _, n := range nodes {
@@ -160,10 +158,10 @@ func zones(rows []*replica) map[string]int {
 
 const noTarget = "no node can take another replica"
 
-// unfitNamed bounds the nodes that are named for each group.
+// unfitNamed limits how many ineligible nodes a message lists for one group.
 const unfitNamed = 10
 
-// noTarget says why no node can take a replica.
+// noTarget explains why no node can take a replica of the group.
 func (w *world) noTarget(g *group) string {
 	out, named := noTarget, 0
 	for _, n := range w.refusing {
@@ -179,10 +177,9 @@ func (w *world) noTarget(g *group) string {
 	return out
 }
 
-// ChooseNodes picks the nodes for a new group: as many as voters are wanted and
-// possible, an odd number, spread over zones and then over nodes. For another group,
-// call it with a map that has this one. It fails without any node that may be given
-// replicas.
+// ChooseNodes picks the nodes for a new group. It returns the largest odd number of nodes that the replication factor and the
+// cluster allow, spread over zones first and then over nodes. To place a further group, pass a map that includes this one. It
+// fails if no node can take a replica.
 func ChooseNodes(p Picture, c Config) ([]string, error) {
 	w := newWorld(p, c)
 	if w == nil {
@@ -215,7 +212,7 @@ func (w *world) nodesForGroup(streams bool) []string {
 	return out
 }
 
-// unfit says of each node that may come back why it is given nothing.
+// unfit lists why each node cannot take replicas. It skips nodes that are leaving or have left the cluster.
 func (w *world) unfit() string {
 	out := ""
 	for _, n := range w.nodes {

@@ -10,47 +10,47 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// group is one Raft group: what the map wants and what the reports say.
+// group combines a Raft group's desired state, from the map, with its actual state, from the reports.
 type group struct {
 	id    uint64
 	state clusterv1.GroupState
-	// In order of their ids.
+	// rows holds the replicas that have a record in the map, sorted by id.
 	rows []*replica
-	// By id; those without a row, too.
+	// replicas holds all replicas by id, including Raft members that have no record in the map.
 	replicas map[uint64]*replica
-	// The youngest that was reported; nil if none was.
+	// members is the newest reported Raft membership, or nil if none was reported.
 	members *nodev1.Membership
-	// As reported with the highest term; 0 if unknown.
+	// leader is the replica id reported with the highest term, or 0 if unknown.
 	leader uint64
-	// Has its identity.
+	// initialised is set once any replica reports that the group has been initialised.
 	initialised bool
-	// It has streams, or the rebalance is about to give it some.
+	// streams is set if the group has stream ranges, or if the current rebalance will give it some.
 	streams bool
-	// It has so few blocks that a copy takes a moment.
+	// small is set if the group has so few blocks that copying it is quick.
 	small bool
-	// The newest replica of a group that has more than its goal; nil otherwise.
+	// arriving is the newest replica if the group has more replicas than its goal, and nil otherwise.
 	arriving *replica
-	// A range comes or goes.
+	// moving is set while a range moves into or out of the group.
 	moving bool
-	// For its load and size.
+	// extra is the group's additional weight, from its measured load and size.
 	extra Weight
-	// Voters wanted, nodes permitting.
+	// factor is the desired number of voters, given enough nodes.
 	factor int
 }
 
-// replica is one replica, from its row, its membership and its report.
+// replica combines what the map, the Raft membership and the node's report say about one replica.
 type replica struct {
 	id uint64
-	// Nil if the map knows no node of the id.
+	// node is nil if nodeID is not in the map.
 	node   *node
 	nodeID string
-	// Unspecified without a row.
+	// role is unspecified if the replica has no record in the map.
 	role           clusterv1.ReplicaRole
 	voter, learner bool
 	removed        bool
-	// Nil if its node never reported it.
+	// report is nil if the node has never reported this replica.
 	report *nodev1.GroupReplica
-	// The replica runs but has not answered its leader lately, and has not for so long that it is cut off. See judgeContact.
+	// A silent replica runs, but has not responded to its leader recently. If that lasts, it is also cutOff. See judgeContact.
 	silent, cutOff bool
 	silence        time.Duration
 }
@@ -63,11 +63,11 @@ const (
 
 func (r *replica) member() bool { return r.voter || r.learner }
 
-// alive replicas run, and take part in their group.
+// alive reports whether the replica runs and is not cut off from its leader.
 func (r *replica) alive() bool { return r.runs() && !r.cutOff }
 
-// runs is false for a replica that its node has yet to start: that would count as
-// caught up in a young group, and be given a vote that it cannot cast.
+// runs reports whether the replica is running on a live node. A replica that has not started must not count: in a new group it
+// would look caught up, and be promoted although it cannot vote.
 func (r *replica) runs() bool {
 	return r.node != nil && r.node.alive && r.report.GetState() == nodev1.ReplicaState_REPLICA_STATE_RUNNING
 }
@@ -76,13 +76,13 @@ func (r *replica) failed() bool {
 	return r.node != nil && r.node.alive && r.report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED
 }
 
-// gone: an operator wants no replica on its node.
+// gone reports whether the replica's node is unknown, or is leaving or has left the cluster.
 func (r *replica) gone() bool { return r.node == nil || r.node.gone() }
 
-// broken: it will not come back by itself.
+// broken reports whether the replica will not recover by itself: its node is dead, or it has failed.
 func (r *replica) broken() bool { return r.node != nil && r.node.dead || r.failed() }
 
-// trouble says why the replica must be replaced; empty if it stays.
+// trouble returns the reason why the replica must be replaced, or "" if it stays.
 func (r *replica) trouble() string {
 	switch {
 	case r.node == nil:
@@ -131,8 +131,8 @@ func (g *group) replica(id uint64, on string, nodes map[string]*node) *replica {
 	return r
 }
 
-// readReports finds the youngest membership and leader. A membership that somebody
-// has applied is committed, whoever it is and however long ago it was.
+// readReports finds the newest membership and leader in the reports. Any replica's report of a membership can be trusted, however
+// old, because an applied membership is committed.
 func (g *group) readReports(reports map[uint64]*nodev1.GroupReplica, nodes map[string]*node) {
 	term := uint64(0)
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
@@ -140,14 +140,14 @@ func (g *group) readReports(reports map[uint64]*nodev1.GroupReplica, nodes map[s
 		if m := r.GetMembership(); len(m.GetVoters()) > 0 && (g.members == nil || m.GetConfigId() > g.members.GetConfigId()) {
 			g.members = m
 		}
-		// Of one term there is one leader.
+		// A term has at most one leader, so the highest term decides.
 		if r.GetLeaderReplicaId() != 0 && r.GetTerm() >= term {
 			term, g.leader = r.GetTerm(), r.GetLeaderReplicaId()
 		}
 	}
 }
 
-// voters are the members that vote, in order of their ids.
+// voters returns the voting members, sorted by id.
 func (g *group) voters() []*replica {
 	var out []*replica
 	for _, id := range slices.Sorted(maps.Keys(g.members.GetVoters())) {
@@ -156,7 +156,7 @@ func (g *group) voters() []*replica {
 	return out
 }
 
-// count is how many voters there are, and how many of them live.
+// count returns the number of voters, and how many of them are alive.
 func (g *group) count() (voters, alive int) {
 	for id := range g.members.GetVoters() {
 		voters++
@@ -169,10 +169,10 @@ func (g *group) count() (voters, alive int) {
 
 func quorum(voters int) int { return voters/2 + 1 }
 
-// slack is how many voters may still fail; negative without a quorum.
+// slack returns how many more voters may fail before the quorum is lost. It is negative if there is no quorum.
 func slack(voters, alive int) int { return alive - quorum(voters) }
 
-// slackWithout is what the slack would be without a voter.
+// slackWithout returns how many voters could still fail after the voter r is removed.
 func (g *group) slackWithout(r *replica) int {
 	voters, alive := g.count()
 	if r.alive() {
@@ -181,7 +181,7 @@ func (g *group) slackWithout(r *replica) int {
 	return slack(voters-1, alive)
 }
 
-// leading is the leader, if it reports itself as such; nil otherwise.
+// leading returns the leader, if it is alive and reports itself as the leader. Otherwise it returns nil.
 func (g *group) leading() *replica {
 	r := g.replicas[g.leader]
 	if r == nil || !r.alive() || r.report.GetLeaderReplicaId() != r.id {
@@ -190,8 +190,8 @@ func (g *group) leading() *replica {
 	return r
 }
 
-// caughtUp tells whether a replica is near its leader in the log. One that has applied
-// nothing may not be reached at all, however short the log is.
+// caughtUp reports whether a replica is at most gap log entries behind its leader. A replica that has applied nothing does not
+// count, even if the log is short, because it may be unreachable.
 func (g *group) caughtUp(r *replica, gap uint64) bool {
 	leader := g.leading()
 	if leader == nil || !r.alive() {
@@ -201,7 +201,7 @@ func (g *group) caughtUp(r *replica, gap uint64) bool {
 	return applied+gap >= goal && (applied > 0 || goal == 0)
 }
 
-// kept are the rows that stay: not LEAVING, on nodes that keep what they have.
+// kept returns the replicas that will stay: they are not LEAVING or failed, and their node is not dead or leaving the cluster.
 func (g *group) kept() []*replica {
 	var out []*replica
 	for _, r := range g.rows {
@@ -212,7 +212,7 @@ func (g *group) kept() []*replica {
 	return out
 }
 
-// setArriving changes which replica is to take the place of another one; nil for none.
+// setArriving records r as the replica that will replace another one, and updates the nodes' counters. r may be nil.
 func (g *group) setArriving(r *replica) {
 	count := func(r *replica, count int) {
 		if r != nil {
@@ -225,8 +225,8 @@ func (g *group) setArriving(r *replica) {
 	g.arriving = r
 }
 
-// crowding returns what a replica's node holds, without the undecided moves of other groups. The stream replicas count
-// only for a group with streams.
+// crowding returns the stream replicas and the weight on a replica's node, without the undecided moves of other groups. Stream
+// replicas are counted only for a group with streams.
 func (g *group) crowding(r *replica) (streams, load int) {
 	streams, load = r.node.streams-r.node.arrivingStreams, r.node.load-r.node.arrivingLoad
 	if r == g.arriving {
@@ -244,7 +244,7 @@ func (g *group) rowOn(id string) *replica {
 	return nil
 }
 
-// occupied tells whether a node has, or is to have, a replica of the group.
+// occupied reports whether a node has a replica of the group, either in the map or as a Raft member.
 func (g *group) occupied(id string) bool {
 	for _, r := range g.replicas {
 		if r.nodeID == id && (r.role != 0 || r.member()) {

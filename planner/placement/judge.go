@@ -8,75 +8,76 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Judgement is a picture as a plan sees it, for those who describe it.
+// Judgement is the planner's assessment of a cluster's health, for status output and diagnosis.
 type Judgement struct {
-	// Sorted by id.
+	// Nodes and Groups are sorted by id.
 	Nodes  []NodeHealth
 	Groups []GroupHealth
-	// Everybody had time to report.
+	// Settled is set once all nodes have had time to report to this controller.
 	Settled bool
-	// How long syncs take on the better half of the nodes; 0 if that is not known.
+	// UsualSync is the median disk sync time of the live nodes, or 0 if it is unknown.
 	UsualSync time.Duration
 }
 
-// NodeHealth is what a plan thinks of a node.
+// NodeHealth is the planner's assessment of a node.
 type NodeHealth struct {
 	ID    string
 	State clusterv1.NodeState
-	// Alive: heard of lately. Dead: silent for so long that it is replaced.
+	// Alive means that the node has reported recently. Dead means that it has been silent for so long that its replicas are
+	// replaced.
 	Alive, Dead bool
-	// One of its replicas is cut off.
+	// CutOff is set if one of the node's replicas runs, but has stopped responding to its leader.
 	CutOff bool
-	// Since the last report, or since the controller began.
+	// Silent is the time since the node's last report, or since the controller started.
 	Silent time.Duration
-	// May be given replicas.
+	// Eligible is set if the node can take new replicas.
 	Eligible bool
-	// May be given leaders, too.
+	// MayLead is set if the node can also take leaders.
 	MayLead bool
-	// The disk is much slower than most.
+	// SlowDisk is set if the node's disk is much slower than most others.
 	SlowDisk bool
-	// Replicas that stay there, and the weight of the groups that are led there.
+	// Replicas counts the replicas that stay on the node. Leaders is the total weight of the groups that it leads.
 	Replicas, Leaders int
-	// The last report; nil for none.
+	// Report is the node's last report, or nil.
 	Report *nodev1.NodeReport
 }
 
-// GroupHealth is what a plan thinks of a group.
+// GroupHealth is the planner's assessment of a group.
 type GroupHealth struct {
 	ID       uint64
 	Creating bool
-	// Voters wanted, and those that the nodes allow.
+	// Factor is the configured number of voters. Goal is the number that the available nodes allow.
 	Factor, Goal int
-	// No report tells the members; Replicas then are those of the map.
+	// MembersUnknown is set if no report includes the Raft membership. Replicas then comes from the map alone.
 	MembersUnknown bool
-	// Voters, of them alive, and how many must be.
+	// Voters is the number of voters, Alive counts the live ones, and Quorum is how many must be alive.
 	Voters, Alive, Quorum int
-	// The replica that reports to lead; 0 if none does.
+	// Leader is the id of the replica that reports itself as the leader, or 0.
 	Leader uint64
-	// In order of their ids: rows of the map and members.
+	// Replicas holds the replicas in the map and the Raft members, sorted by id.
 	Replicas []ReplicaHealth
-	// Voters could be in more zones than they are.
+	// Crowded is set if the voters could be spread more evenly over zones.
 	Crowded bool
 }
 
-// ReplicaHealth is what a plan thinks of a replica.
+// ReplicaHealth is the planner's assessment of a replica.
 type ReplicaHealth struct {
 	ID    uint64
 	Node  string
 	Role  clusterv1.ReplicaRole
 	Voter bool
-	// Runs and is not cut off, and is near its leader in the log.
+	// Alive means that the replica runs and is not cut off. CaughtUp means that its applied index is close to the leader's.
 	Alive, CaughtUp bool
-	// A Silent replica runs, but has not answered its leader for the time of Silence. After some seconds it is also CutOff.
+	// A Silent replica runs, but has not responded to its leader for the duration Silence. After a few seconds it is also CutOff.
 	Silent, CutOff bool
 	Silence        time.Duration
-	// Entries behind the leader.
+	// Behind is the number of log entries by which the replica lags its leader.
 	Behind uint64
-	// Nil if there is none.
+	// Report is nil if the node has not reported this replica.
 	Report *nodev1.GroupReplica
 }
 
-// Judge works a picture out without planning anything.
+// Judge assesses the health of all nodes and groups, without planning any action.
 func Judge(p Picture, c Config) Judgement {
 	w := newWorld(p, c)
 	if w == nil {
@@ -124,7 +125,7 @@ func (w *world) judge(g *group) GroupHealth {
 	return h
 }
 
-// crowded: a node in an emptier zone could take over from one in the fullest.
+// crowded reports whether a replica in the group's fullest zone could move to a zone with fewer of its replicas.
 func (w *world) crowded(g *group) bool {
 	kept := g.kept()
 	if len(kept) == 0 {

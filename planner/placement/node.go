@@ -11,37 +11,36 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// node is one node, judged.
+// node is the planner's view of one node.
 type node struct {
 	id     string
 	state  clusterv1.NodeState
 	zone   string
 	report *nodev1.NodeReport
-	// Since the last report, as far as this controller and the one before know.
+	// silent is the time since the last report, including the silence that the previous controller observed.
 	silent time.Duration
-	// Heard of lately; silent for so long that it will not come back.
+	// alive means that the node has reported recently. dead means that it has been silent for too long to be expected back.
 	alive, dead bool
-	// An empty node has taken its address, so its data is gone.
+	// replaced is set if an empty node has taken this node's address, which means that its data is gone.
 	replaced bool
-	// One of its replicas runs, but does not answer its leader.
+	// cutOff is set if one of the node's replicas runs, but does not respond to its leader.
 	cutOff bool
-	// Reports for long enough to be given leaders for balance.
+	// seasoned is set if the node has been reporting for long enough to receive leaders for balance.
 	seasoned bool
-	// Its disk is slow, and most are much quicker: it leads what no other can, and gets
-	// replicas if there is no other place.
+	// slow is set if the disk is much slower than most others. The node then gets leaders and replicas only as a last resort.
 	slow bool
-	// Replicas in the map that stay, what they weigh, and what they weigh that lead here.
+	// replicas counts the replicas that stay on the node, and load is their total weight. leads is the weight of its leaders.
 	replicas, load, leads int
-	// Of those replicas, the ones of groups with streams, and the ones of these that lead.
+	// streams counts the node's replicas of stream groups, and streamLeads counts the leaders among them.
 	streams, streamLeads int
-	// The parts of load and streams that belong to replicas which are to take the place of another one.
+	// arrivingLoad and arrivingStreams are the parts of load and streams that come from replica moves in progress.
 	arrivingLoad, arrivingStreams int
 }
 
 func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration, replaced bool) *node {
 	n := &node{id: row.GetNodeId(), state: row.StateOrUp(), zone: row.GetZone()}
 	if n.zone == "" {
-		// No zone has a name with this byte.
+		// A node without a zone gets a zone of its own. No real zone name contains this byte.
 		n.zone = "\x00" + n.id
 	}
 	view, heard := p.Nodes[n.id]
@@ -54,37 +53,38 @@ func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration
 	}
 	n.replaced = replaced && !n.alive
 	n.dead = !n.alive && n.silent >= repairAfter || n.replaced && repairAfter != math.MaxInt64
-	// The wait is for nodes that come and go. A node that has reported ever since it joined has not done that.
+	// The waiting time guards against flapping nodes. It is skipped for a node that has reported continuously since it joined.
 	fresh := row.GetJoinedAt() != 0 && view.HeardSince.Sub(planner.Time(row.GetJoinedAt())).Abs() <= 2*c.AliveWithin
 	n.seasoned = n.alive && (view.HeardSince == 0 || fresh || p.Now.Sub(view.HeardSince) >= c.Seasoned)
 	return n
 }
 
-// clockWrong nodes can serve, but must not decide what is deleted.
+// clockWrong reports whether the node's clock is wrong. Such a node can serve, but must not lead, because leaders decide what is
+// deleted.
 func (n *node) clockWrong() bool {
 	return n.report.GetClock().GetVerdict() == nodev1.ClockReport_VERDICT_WRONG
 }
 
-// hold counts a replica of a group on the node, or with a count of -1 takes one away.
+// hold adds a replica of the group to the node's counters. A count of -1 subtracts it.
 func (n *node) hold(g *group, count int) {
 	n.replicas += count
 	n.load += count * g.burden()
 	n.streams += count * yes(g.streams)
 }
 
-// lead counts the leader of a group on the node, or with a count of -1 takes it away.
+// lead adds the group's leader to the node's counters. A count of -1 subtracts it.
 func (n *node) lead(g *group, count int) {
 	n.leads += count * g.weight()
 	n.streamLeads += count * yes(g.streams)
 }
 
-// eligible nodes may be given replicas.
+// eligible reports whether the node can take new replicas.
 func (n *node) eligible() bool { return n.unfit() == "" }
 
-// welcomes tells whether the node is given replicas that have a place elsewhere.
+// welcomes reports whether replicas may move to the node for balance. That excludes nodes with a slow disk.
 func (n *node) welcomes() bool { return n.eligible() && !n.slow }
 
-// unfit says why the node is given nothing; empty if it may be given something.
+// unfit returns the reason why the node cannot take new replicas, or "" if it can.
 func (n *node) unfit() string {
 	switch {
 	case n.state != clusterv1.NodeState_NODE_STATE_UP:
@@ -103,19 +103,19 @@ func (n *node) unfit() string {
 	return ""
 }
 
-// gone nodes are to have no replicas: so an operator says.
+// gone reports whether the node's state requires all its replicas to leave.
 func (n *node) gone() bool {
 	return n.state != clusterv1.NodeState_NODE_STATE_UP && n.state != clusterv1.NodeState_NODE_STATE_DRAINING
 }
 
-// hopeful nodes may be eligible again soon.
+// hopeful reports whether an ineligible node may become eligible again soon.
 func (n *node) hopeful() bool {
 	return n.state == clusterv1.NodeState_NODE_STATE_DRAINING && !n.dead ||
 		n.state == clusterv1.NodeState_NODE_STATE_UP && (n.report.GetStopping() && n.alive || !n.alive && !n.dead) ||
 		n.state == clusterv1.NodeState_NODE_STATE_UP && n.cutOff && !n.diskShort() && !n.diskStalled()
 }
 
-// trouble says why replicas leave the node; empty if they stay.
+// trouble returns the reason why replicas must leave the node, or "" if they can stay.
 func (n *node) trouble() string {
 	switch {
 	case n.gone():
@@ -128,7 +128,7 @@ func (n *node) trouble() string {
 	return ""
 }
 
-// noLeader says why the node must not lead; empty if it may.
+// noLeader returns the reason why the node must not lead, or "" if it may.
 func (n *node) noLeader() string {
 	switch {
 	case n.state != clusterv1.NodeState_NODE_STATE_UP:
@@ -149,15 +149,15 @@ func (n *node) noLeader() string {
 
 func rounded(d time.Duration) time.Duration { return d.Round(time.Second) }
 
-// settled tells whether everybody had time to report.
+// settled reports whether all nodes have had time to report to this controller.
 func settled(p Picture, c Config) bool { return p.Since == 0 || p.Now.Sub(p.Since) >= c.Settle }
 
-// slowBy is how much longer syncs take on a slow disk than on most.
+// A disk counts as slow only if its syncs take at least slowBy times the median.
 const slowBy = 4
 
-// compareDisks finds the disks that are slow, and much slower than those of half of the
-// living nodes: a write waits for the disks of a majority, so nothing is won by leading
-// elsewhere if most are alike. Nodes of the first release do not tell how slow they are.
+// compareDisks marks the nodes whose disk is slow, and also much slower than the median of the live nodes. If most disks are
+// equally slow, moving leaders gains nothing, because a write waits for a majority of disks. Nodes of the first release do not
+// report their sync time, so their own verdict is used.
 func (w *world) compareDisks() {
 	var syncs []time.Duration
 	for _, n := range w.nodes {
@@ -174,14 +174,14 @@ func (w *world) compareDisks() {
 	}
 }
 
-// sync is how long syncs take; 0 if that is not known.
+// sync returns the node's reported disk sync time, or 0 if it is unknown.
 func (n *node) sync() time.Duration { return time.Duration(n.report.GetDisk().GetSync()) }
 
 func (n *node) diskHealth() nodev1.DiskReport_Health { return n.report.GetDisk().GetHealth() }
 
 func (n *node) diskStalled() bool { return n.diskHealth() == nodev1.DiskReport_HEALTH_STALLED }
 
-// diskLevel is worse than normal if new data must not go there.
+// diskLevel returns the disk's free space level. At any level worse than normal, the node must not get new replicas.
 func (n *node) diskLevel() nodev1.DiskReport_Level { return n.report.GetDisk().GetLevel() }
 
 func (n *node) diskShort() bool {

@@ -12,8 +12,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Plan returns the steps to take now, in this order, and what would be done but for
-// a reason. There is at most one step for each group.
+// Plan returns the actions to take now, in order, with at most one for each group. The notes explain why other actions must wait.
 func Plan(p Picture, c Config) (actions []Action, notes []string) {
 	w := newWorld(p, c)
 	if w == nil {
@@ -32,34 +31,34 @@ func Plan(p Picture, c Config) (actions []Action, notes []string) {
 	return w.actions, w.notes
 }
 
-// world is a picture, worked out, and the plan as it grows.
+// world holds the state derived from a Picture, and the plan under construction.
 type world struct {
 	Picture
 	c        Config
 	settings *clusterv1.Settings
 	settled  bool
-	// How long syncs take on the better half of the nodes; 0 if that is not known.
+	// usualSync is the median disk sync time of the live nodes, or 0 if it is unknown.
 	usualSync time.Duration
-	// Sorted by id.
+	// nodes and groups are sorted by id.
 	nodes  []*node
 	byID   map[string]*node
 	groups []*group
-	// How many nodes are eligible, and how many others may be soon.
+	// eligible counts the nodes that can take replicas, and hopeful counts those that may be able to soon.
 	eligible, hopeful int
-	// Nodes that are to have replicas, but are given none.
+	// refusing lists the nodes that remain in the cluster but cannot take new replicas.
 	refusing []*node
-	// Zones of nodes that get replicas for balance.
+	// open holds the zones that have a node to which replicas may move for balance.
 	open map[string]bool
 
 	actions []Action
 	notes   []string
-	// Groups that have their step, or wait for one that was begun.
+	// busy marks the groups that already have an action in this plan, or are waiting for an earlier step.
 	busy map[uint64]bool
-	// Learners that catch up, of large groups and of small ones.
+	// adding and addingSmall count the learners that are catching up, in large and in small groups.
 	adding, addingSmall int
 }
 
-// newWorld is nil without a map.
+// newWorld derives the planner's state from a picture. It returns nil if the picture has no map yet.
 func newWorld(p Picture, c Config) *world {
 	if p.Map.GetCluster() == nil {
 		return nil
@@ -117,7 +116,8 @@ func newWorld(p Picture, c Config) *world {
 	return w
 }
 
-// countPlaces looks at each node once, for all groups: there may be thousands of these.
+// countPlaces counts the available nodes and zones once per plan instead of once per group, because there may be thousands of
+// groups.
 func (w *world) countPlaces() {
 	for _, n := range w.nodes {
 		switch {
@@ -135,13 +135,14 @@ func (w *world) countPlaces() {
 	}
 }
 
-// weigh counts what a group costs its nodes.
+// weigh adds a group's replicas and leader to the counters of their nodes.
 func (w *world) weigh(g *group) {
 	for _, r := range g.rows {
 		if r.node != nil && r.role != leavingRole {
 			r.node.hold(g, 1)
 		}
-		// One that catches up, or has yet to start. One that is cut off receives nothing, and must not hold up repairs.
+		// Count learners that are catching up or have not started. A cut-off learner receives nothing, so it must not delay
+		// repairs.
 		if r.role == learnerRole && r.trouble() == "" && !r.cutOff && !(r.member() && g.caughtUp(r, w.c.GapMax)) {
 			w.countLearner(g)
 		}
@@ -182,7 +183,7 @@ func (w *world) raft(kind Kind, g *group, r *replica, format string, args ...any
 	w.act(Action{Kind: kind, Group: g.id, Replica: r.id, Node: r.nodeID, ConfigID: g.members.GetConfigId()}, format, args...)
 }
 
-// removeNodes ends what a decommission, a loss or a replacement began.
+// removeNodes completes the decommission, loss or replacement of nodes that have no replicas left.
 func (w stepper) removeNodes() {
 	if !w.settled {
 		return
@@ -195,69 +196,68 @@ func (w stepper) removeNodes() {
 		case leaves:
 			w.act(Action{Kind: RemoveNode, Node: n.id}, "it is %s and has no replica any more", stateName(n.state))
 		default:
-			// LOST is for ever, so it waits until no group could need the node's data.
+			// LOST is permanent, so it is set only when no group could still need the node's data.
 			w.act(Action{Kind: GiveUpNode, Node: n.id}, "an empty node has taken its place, and it has no replica any more")
 		}
 	}
 }
 
-// Picture is the cluster as the controller sees it at one moment. Times are its own
-// clock. Nothing in it is changed.
+// Picture is the controller's snapshot of the cluster. All times are by the controller's clock. The planner does not modify it.
 type Picture struct {
 	Map *clusterv1.RangeMap
-	// By node id. A node that is missing was not heard of since Since.
+	// Nodes is keyed by node id. It lacks the nodes that have not reported to this controller.
 	Nodes map[string]NodeView
 	Now   planner.Time
-	// Since when the controller gathers reports: silence counts from there on.
+	// Since is when this controller started collecting reports. A node's silence is measured from then at the earliest.
 	Since planner.Time
-	// How long nodes had been silent before Since, by node id. It counts until a node is heard of.
+	// SilentBefore is how long each node had been silent under earlier controllers. It applies until the node reports.
 	SilentBefore map[string]time.Duration
-	// Groups between which a range moves.
+	// Moving marks the groups that are the source or target of a range move.
 	Moving map[uint64]bool
-	// The last one; nil for none.
+	// Rebalance is the most recent rebalance, or nil.
 	Rebalance *clusterv1.Rebalance
-	// Of groups with much load or data. Without any, replicas and leaders are balanced by their numbers.
+	// Weights holds the extra weight of groups with much load or data. If it is empty, replicas and leaders are balanced by
+	// count.
 	Weights map[uint64]Weight
-	// The weights are about to change: nothing is moved for balance.
+	// Unsteady is set while the weights are about to change. Nothing is then moved for balance.
 	Unsteady bool
 }
 
-// NodeView is what was heard of a node.
+// NodeView is what the controller has heard from a node.
 type NodeView struct {
 	LastHeard planner.Time
-	// Since when it reports without a gap; 0 if that is not known, which counts as
-	// long ago.
+	// HeardSince is the time since which the node has reported without a gap. 0 means unknown, and counts as long ago.
 	HeardSince planner.Time
-	// The last report.
+	// Report is the node's last report.
 	Report *nodev1.NodeReport
 }
 
-// Config is what a plan follows; see Defaults. What operators change while the
-// cluster runs are the Settings of the map.
+// Config holds the planner's fixed settings; see Defaults. Settings that operators change at run time are in the map.
 type Config struct {
-	// A node that was heard of within that time lives, and so does a replica that answered its leader within it.
+	// A node is alive if it has reported within AliveWithin. A replica is alive if it has responded to its leader within that
+	// time.
 	AliveWithin time.Duration
-	// A learner whose node is silent for that long is given up.
+	// LearnerSilence is how long a learner's node may be silent before the learner is removed.
 	LearnerSilence time.Duration
-	// Nothing new is begun for that long after Picture.Since, so that everybody can
-	// report first. What was begun goes on.
+	// Settle is how long a new controller waits for reports before it starts any change. Changes in progress continue.
 	Settle time.Duration
-	// Leaders are not balanced to a node that reports for less than that, unless it has just joined.
+	// Seasoned is how long a node must have been reporting before it receives leaders for balance, unless it has just joined.
 	Seasoned time.Duration
-	// Log entries that a replica may be behind its leader to become a voter or to lead.
+	// GapMax is how many log entries a replica may lag its leader and still become a voter or the leader.
 	GapMax uint64
-	// Learners that catch up at the same time in the whole cluster.
+	// AddsMax limits the learners that catch up at the same time in the whole cluster.
 	AddsMax int
-	// Groups with at most SmallBlocks are copied in a moment, so SmallAddsMax of their learners may catch up besides.
-	// With a SmallAddsMax of 0 no group counts as small.
+	// A group with at most SmallBlocks blocks is small, and quick to copy. Up to SmallAddsMax learners of small groups may catch
+	// up in addition to AddsMax. If SmallAddsMax is 0, no group counts as small.
 	SmallBlocks  uint64
 	SmallAddsMax int
-	// Leaders moved in one plan: off nodes that must not lead, and for balance.
+	// EvacuationsMax limits the leaders that one plan moves off nodes that must not lead. BalanceMax limits those moved for
+	// balance.
 	EvacuationsMax int
 	BalanceMax     int
 }
 
-// Defaults suit nodes that report every second.
+// Defaults returns settings that suit nodes that report every second.
 func Defaults() Config {
 	return Config{
 		AliveWithin:    5 * time.Second,
@@ -273,7 +273,7 @@ func Defaults() Config {
 	}
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid settings.
 func (c Config) Validate() error {
 	var faults []error
 	fault := func(bad bool, format string, args ...any) {
@@ -290,10 +290,10 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// DirectoryGroup is the group that keeps the map.
+// DirectoryGroup is the id of the group that stores the cluster map.
 const DirectoryGroup = clusterv1.DirectoryGroup
 
-// Factor is the number of voters wanted of a group, nodes permitting.
+// Factor returns the configured number of voters for a group.
 func Factor(s *clusterv1.Settings, group uint64) int {
 	if group == DirectoryGroup {
 		return s.DirectoryReplicasOrDefault()

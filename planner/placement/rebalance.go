@@ -7,19 +7,19 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Ranges are placed on groups as replicas are on nodes; ../internal/rebalance/DESIGN.md explains how.
+// These aliases expose the planner that places ranges on groups; see ../internal/rebalance/DESIGN.md.
 type (
-	// Ranges is a picture as those see it who move ranges.
+	// Ranges is the snapshot of the cluster that the rebalancer works on.
 	Ranges = rebalance.Cluster
-	// Survey is what the nodes measured.
+	// Survey holds the load and sizes that the nodes measured.
 	Survey = rebalance.Survey
-	// Pilot decides when ranges move, and has them moved.
+	// Pilot decides when ranges move, and returns the steps that move them.
 	Pilot = rebalance.Pilot
-	// Weight is what a group costs a node beyond an empty one.
+	// Weight is the load that a group puts on a node, beyond that of an empty group.
 	Weight = rebalance.Weight
 )
 
-// JudgeRanges works out which groups may give ranges, and which may take them.
+// JudgeRanges determines which groups can give up ranges, and which can receive them.
 func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges {
 	out := Ranges{Map: p.Map, Operations: operations, Rebalance: p.Rebalance, Now: p.Now, Groups: map[uint64]rebalance.Group{}, Room: map[string]uint64{}}
 	w := newWorld(p, c)
@@ -27,7 +27,7 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 		return out
 	}
 	for _, n := range w.nodes {
-		// What is copied lies in the log and in the store, for a while. Half of what is free stays so.
+		// Copied data is temporarily in both the log and the store, and half of the free space is kept in reserve.
 		if disk := n.report.GetDisk(); disk.GetTotalBytes() > 0 {
 			out.Room[n.id] = disk.GetFreeBytes() / 4
 		}
@@ -59,7 +59,7 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 	return out
 }
 
-// unfit says why no range comes or goes; empty if one may.
+// unfit returns the reason why the group can neither give up nor receive ranges, or "" if it can.
 func (g *group) unfit() string {
 	switch voters, alive := g.count(); {
 	case g.state == clusterv1.GroupState_GROUP_STATE_CREATING:
@@ -74,7 +74,8 @@ func (g *group) unfit() string {
 	return ""
 }
 
-// closed says why a range would be worse off in the group than in one with so many voters; empty if it would not.
+// closed returns the reason why a range would be worse off in this group than in a healthy group with the given number of voters,
+// or "" if it would not be.
 func (g *group) closed(most int) string {
 	voters, alive := g.count()
 	slow := 0
@@ -85,7 +86,7 @@ func (g *group) closed(most int) string {
 		slow += yes(r.node != nil && r.node.slow)
 	}
 	switch {
-	case voters == 0: // nobody has told
+	case voters == 0: // the membership has not been reported yet
 	case voters < most:
 		return fmt.Sprintf("%s, where others have %d", count(voters, "voter"), most)
 	case alive < most:

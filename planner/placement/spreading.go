@@ -7,8 +7,9 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Spreading says what is left to do until replicas and leaders are spread as far as they can be now. It is empty when
-// there is nothing to wait for. Blocked then names a fault that keeps replicas from being spread further, if there is one.
+// Spreading describes the work that is left until replicas and leaders are as evenly spread as currently possible. left is empty
+// when there is nothing to wait for. blocked names a problem that prevents further spreading, if there is one. `skerry rebalance
+// start -wait` uses it.
 func Spreading(p Picture, c Config) (left, blocked string) {
 	w := newWorld(p, c)
 	if w == nil {
@@ -41,8 +42,8 @@ func Spreading(p Picture, c Config) (left, blocked string) {
 	return left, blocked
 }
 
-// waitsForNodes reports whether the group cannot go on without nodes that are down, or replicas that cannot be started.
-// It goes by the map, because only a leader reports the members.
+// waitsForNodes reports whether the group is blocked by nodes that are down, or by replicas that cannot start. It uses the map,
+// because only a leader reports the membership.
 func (g *group) waitsForNodes() bool {
 	voters, usable := 0, 0
 	for _, r := range g.rows {
@@ -56,7 +57,7 @@ func (g *group) waitsForNodes() bool {
 	return usable < quorum(voters)
 }
 
-// balanceBlocker names a lasting reason why no replica moves for balance; empty if there is none.
+// balanceBlocker returns a persistent reason why no replica moves for balance, or "" if there is none.
 func (w *world) balanceBlocker() string {
 	for _, n := range w.nodes {
 		lost := n.state == clusterv1.NodeState_NODE_STATE_REMOVED || n.state == clusterv1.NodeState_NODE_STATE_LOST

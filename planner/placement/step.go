@@ -10,17 +10,16 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// stepper takes each group a step towards the voters that it is to have.
+// stepper moves each group one step towards its intended set of voters.
 type stepper struct{ *world }
 
-// step continues what was begun in a group: the map and the members are brought
-// together again.
+// step continues a change in progress, by reconciling the group's records in the map with its Raft membership.
 func (w stepper) step(g *group) {
 	if g.state == clusterv1.GroupState_GROUP_STATE_CREATING {
 		if g.initialised {
 			w.act(Action{Kind: ActivateGroup, Group: g.id}, "it has its identity")
 		}
-		// Its founders must meet first.
+		// Change nothing until the initial members have formed the group.
 		w.busy[g.id] = true
 		return
 	}
@@ -42,7 +41,7 @@ func (w stepper) step(g *group) {
 	_ = w.expelStrangers(g) || w.finishLeaving(g) || w.advanceLearners(g)
 }
 
-// missing names the voters that do not answer.
+// missing lists the nodes of the voters that do not respond.
 func (g *group) missing() string {
 	var out []string
 	for _, r := range g.voters() {
@@ -53,7 +52,7 @@ func (g *group) missing() string {
 	return "missing: " + strings.Join(out, ", ")
 }
 
-// correctRows takes over in the map what is certain about the members.
+// correctRows updates one replica record in the map to match the Raft membership. It reports whether it planned an action.
 func (w stepper) correctRows(g *group) bool {
 	for _, r := range g.rows {
 		switch {
@@ -75,15 +74,15 @@ func (w stepper) correctRows(g *group) bool {
 	return false
 }
 
-// otherVoterRow: the directory keeps one.
+// otherVoterRow reports whether the map has another VOTER besides r. The directory requires at least one per group.
 func (g *group) otherVoterRow(r *replica) bool {
 	return slices.ContainsFunc(g.rows, func(o *replica) bool { return o != r && o.role == voterRole })
 }
 
 func (w stepper) hopeless(r *replica) bool { return w.hopelessness(r) != "" }
 
-// hopelessness says why a learner is given up. One that cannot be started stays
-// until there is another, or the choice would fall on its node again.
+// hopelessness returns the reason to give up on a learner, or "". A learner that cannot start is kept until it has a replacement,
+// because otherwise the same node would be chosen again.
 func (w stepper) hopelessness(r *replica) string {
 	switch {
 	case r.node == nil || r.node.trouble() != "":
@@ -94,7 +93,7 @@ func (w stepper) hopelessness(r *replica) string {
 	return ""
 }
 
-// expelStrangers removes members that the map does not know any more.
+// expelStrangers removes Raft members that no longer have a record in the map.
 func (w stepper) expelStrangers(g *group) bool {
 	for _, id := range slices.Sorted(maps.Keys(g.replicas)) {
 		r := g.replicas[id]
@@ -123,7 +122,7 @@ func (w stepper) finishLeaving(g *group) bool {
 	return false
 }
 
-// expel removes a member, after it has handed over the lead; false if that must wait.
+// expel removes a Raft member, or first transfers leadership away from it. It returns false if the removal must wait.
 func (w stepper) expel(g *group, r *replica, why string) bool {
 	if !r.voter {
 		w.raft(RaftRemove, g, r, "%s", why)
@@ -152,7 +151,7 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 	return true
 }
 
-// advanceLearners makes replicas members, and voters once they have caught up.
+// advanceLearners adds new replicas to the Raft group as learners, and promotes them once they have caught up.
 func (w stepper) advanceLearners(g *group) bool {
 	ready := 0
 	for _, r := range g.rows {
@@ -183,7 +182,8 @@ func (w stepper) advanceLearners(g *group) bool {
 	return false
 }
 
-// awaitsPair: a group that grows goes from one odd number of voters to the next.
+// awaitsPair reports whether a learner must wait for a second one, so that the group grows from one odd number of voters to the
+// next.
 func (w stepper) awaitsPair(g *group) bool {
 	voters, _ := g.count()
 	if voters%2 == 0 || w.goal(g, false) < voters+2 {
@@ -192,7 +192,7 @@ func (w stepper) awaitsPair(g *group) bool {
 	return !slices.ContainsFunc(g.voters(), func(r *replica) bool { return r.role == leavingRole || r.trouble() != "" })
 }
 
-// behind says what a replica lacks.
+// behind explains why a replica has not caught up.
 func (g *group) behind(r *replica) string {
 	leader := g.leading()
 	switch {
@@ -206,8 +206,7 @@ func (g *group) behind(r *replica) string {
 	return fmt.Sprintf("%d entries to go", leader.report.GetAppliedIndex()-min(r.report.GetAppliedIndex(), leader.report.GetAppliedIndex()))
 }
 
-// dismiss begins to remove a replica that is replaced or not wanted; false if there
-// is none, or if it must wait.
+// dismiss starts to remove a replica that has been replaced or is surplus. It returns false if no replica can be removed now.
 func (w stepper) dismiss(g *group) bool {
 	if slices.ContainsFunc(g.rows, func(r *replica) bool { return r.role == leavingRole }) {
 		return false
@@ -221,9 +220,9 @@ func (w stepper) dismiss(g *group) bool {
 	for _, r := range g.troubled() {
 		after := g.slackWithout(r)
 		switch {
-		case r.report.GetFailure() != nil && !r.gone() && !g.outlives(r): // its data may be the best that is left
+		case r.report.GetFailure() != nil && !r.gone() && !g.outlives(r): // keep it: its data may be the best copy left
 		case !r.voter:
-			// One that cannot be started, and is not needed any more.
+			// A learner that cannot start is removed once the group has enough voters.
 			if voting >= goal {
 				w.setRole(g, r, leavingRole, "%s", r.trouble())
 				return true
@@ -235,7 +234,7 @@ func (w stepper) dismiss(g *group) bool {
 			if goal > w.goal(g, false) {
 				w.note("group %d: replica %d is to go since %s; %s", g.id, r.id, r.trouble(), w.noTarget(g))
 			}
-		// Silent ones may come back: only if somebody is there in their place.
+		// A voter on a silent node may come back, so remove it only after its replacement votes.
 		case after > now:
 			w.setRole(g, r, leavingRole, "%s", r.trouble())
 			return true
@@ -244,12 +243,12 @@ func (w stepper) dismiss(g *group) bool {
 	r := w.surplus(g)
 	switch {
 	case r == nil:
-	case !r.voter && r.alive() && w.Unsteady: // it may have been chosen by weights that this controller lacks so far
+	case !r.voter && r.alive() && w.Unsteady: // wait: the learner may have been chosen by weights that this controller does not have yet
 	case !r.voter:
 		w.setRole(g, r, leavingRole, "it is not needed any more")
 		g.decideMove(r)
 		return true
-	// A voter goes only when those that take its place vote.
+	// A voter is removed only after its replacement has become a voter.
 	case voting < len(kept) || !g.otherVoterRow(r):
 	case g.slackWithout(r) >= min(now, slack(goal, goal)):
 		w.setRole(g, r, leavingRole, "%d voters are enough, and the others are spread best", goal)
@@ -259,8 +258,9 @@ func (w stepper) dismiss(g *group) bool {
 	return false
 }
 
-// dismissFailed begins to remove a replica that has stopped for good or is damaged, so that the group gets a new one, if need be
-// on the same node. It does so only once for a group and a process: a bad disk or release would fail the next replica, too.
+// dismissFailed starts to remove a replica that has stopped permanently or is damaged, so that the group gets a new one, on the
+// same node if necessary. This happens only once per group and node process, because a bad disk or release would also break the
+// next replica.
 func (w stepper) dismissFailed(g *group) bool {
 	for _, r := range g.rows {
 		failure := r.report.GetFailure()
@@ -272,8 +272,8 @@ func (w stepper) dismissFailed(g *group) bool {
 	return false
 }
 
-// outlives reports whether a majority of the voters is whole, and has applied the entry at which a replica has failed.
-// Until then the others may be about to fail at the same entry.
+// outlives reports whether a majority of the voters is healthy and has applied the entry at which a replica failed. Until then,
+// the other replicas may be about to fail at the same entry.
 func (g *group) outlives(failed *replica) bool {
 	voters, whole := g.voters(), 0
 	for _, r := range voters {
@@ -282,7 +282,7 @@ func (g *group) outlives(failed *replica) bool {
 	return whole >= quorum(len(voters))
 }
 
-// decideMove counts a surplus replica as gone, so that the next group of the same plan decides on what remains.
+// decideMove subtracts a surplus replica from its node's counters, so that later groups in the same plan see the result.
 func (g *group) decideMove(leaving *replica) {
 	leaving.node.hold(g, -1)
 	g.setArriving(nil)
@@ -296,7 +296,7 @@ func votersOf(rows []*replica) int {
 	return n
 }
 
-// retire begins to remove a voter that an operator wants gone.
+// retire starts to remove a voter whose node is leaving the cluster.
 func (w stepper) retire(g *group, r *replica, after int) bool {
 	if after < 0 {
 		w.note("group %d: replica %d is to go since %s, but the rest would have no quorum; %s", g.id, r.id, r.trouble(), g.missing())
@@ -309,7 +309,7 @@ func (w stepper) retire(g *group, r *replica, after int) bool {
 	return true
 }
 
-// troubled are the rows that have to go, those first that do not answer.
+// troubled returns the replicas that must be replaced, with those that are not alive first.
 func (g *group) troubled() []*replica {
 	var out []*replica
 	for _, r := range g.rows {
@@ -321,8 +321,8 @@ func (g *group) troubled() []*replica {
 	return out
 }
 
-// surplus is the kept row to go if there are more than the goal; nil otherwise. A
-// learner that is chosen is not worth waiting for.
+// surplus returns the replica to remove if the group has more than its goal, and nil otherwise. If that replica is a learner,
+// there is no need to wait for it to catch up.
 func (w *world) surplus(g *group) *replica {
 	kept, goal := g.kept(), w.goal(g, false)
 	if len(kept) <= goal {
@@ -336,15 +336,15 @@ func (w *world) surplus(g *group) *replica {
 	return g.worst(kept)
 }
 
-// movable: a single voter that moves between the only two nodes would look like two
-// voters to be kept, once both vote.
+// movable reports whether the group's replicas may move for balance. A single voter must not move in a two-node cluster: halfway
+// through the move, the group would look like one that should keep two voters.
 func (w *world) movable(g *group) bool { return w.most(g, false) != 2 || w.goal(g, false) == 2 }
 
-// worst is a damaged replica, or else the one whose leaving leaves the best spread: over zones, then
-// of stream replicas, then of weight. It decides about moves before they begin and when they end.
+// worst returns the replica that should be removed first. That is a damaged replica, or else the one whose removal gives the best
+// spread: over zones, then of stream replicas, then of weight. The same choice is used to start a move and to finish it.
 func (g *group) worst(kept []*replica) *replica {
 	in := zones(kept)
-	// Without its leader the directory needs a new controller, which begins nothing for a while.
+	// Avoid removing the directory's leader, because a new controller starts no changes for a while.
 	controls := func(r *replica) int { return yes(g.id == DirectoryGroup && r.id == g.leader) }
 	return slices.MinFunc(kept, func(a, b *replica) int {
 		streamsA, loadA := g.crowding(a)

@@ -6,9 +6,8 @@ import (
 	"strings"
 )
 
-// StopObstacle says why a node should not stop yet, or returns the empty string if it may. A node should wait if a group
-// has a quorum with it and none without it. Waiting cannot help a group of one or two voters, and nobody waits if all
-// living nodes want to stop.
+// StopObstacle returns the reason why a node should not stop yet, or "" if it may. A node should wait if a group has a quorum
+// with it and none without it. Waiting cannot help a group of one or two voters. No node waits if all live nodes want to stop.
 func StopObstacle(p Picture, c Config, id string) string {
 	w := newWorld(p, c)
 	if w == nil {
@@ -37,8 +36,8 @@ func StopObstacle(p Picture, c Config, id string) string {
 	return fmt.Sprintf("%s would lose the quorum: %s", named(groups), strings.Join(slices.Compact(reasons), ", "))
 }
 
-// missingWithout describes the voters that a group misses, if it needs a node's voter for its quorum. Otherwise it
-// returns nil.
+// missingWithout describes a group's unavailable voters, if the group needs the voter on the given node for its quorum. Otherwise
+// it returns nil.
 func (w *world) missingWithout(g *group, id string) (missing []string) {
 	voters := g.voters()
 	if len(voters) < 3 || !slices.ContainsFunc(voters, func(r *replica) bool { return r.nodeID == id && r.runs() }) {

@@ -8,76 +8,77 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Record is how far retention has come, and what an operator lets go beyond that.
+// Record holds the progress of retention, and the operator's approvals.
 //
-// Time passes slowly, and so do periods end: what a sweep finds is due since the last
-// one. Where that is not so, a clock has jumped, nobody swept for long, or a period has
-// become shorter, and what is removed may not be meant to be. So a sweep asks first.
+// Normally a sweep finds only data that has expired since the last pass over all index shards. If it finds more, a clock may have
+// jumped, sweeps may have stopped for a long time, or a period may have been shortened. The removal may then be unintended, so
+// the sweep requires an approval first.
 type Record struct {
-	// When all was looked at last, and what had to go was gone; 0 if that never was.
+	// At is the time of the last complete pass that removed all expired data, or 0 if there has been none.
 	At planner.Time
-	// Index shards up to this entry were there then.
+	// Seen is a Raft log index. The last pass saw all index shards created up to that entry.
 	Seen      uint64
 	Approvals []Approval
-	// When an operator undid removals since then; 0 if nobody did.
+	// Undone is when an operator undid removals after the last pass, or 0 if there was no undo.
 	Undone planner.Time
-	// How far the wall clock has jumped ahead of the monotonic clock since the last pass.
+	// Jump is how far the wall clock has jumped ahead of the monotonic clock since the last pass.
 	Jump time.Duration
-	// Periods shorter than a partition that were approved before the last pass; see Plan.Standing.
+	// Standing lists the periods shorter than a partition that were approved before the last pass; see Plan.Standing.
 	Standing []Approval
 }
 
 const (
 	// jumpMax is the largest jump of the clock that needs no approval. Time daemons correct clocks by small steps.
 	jumpMax = 10 * time.Minute
-	// firstPassSlack is how long data may have been due at a group's first pass without an approval. A cluster that
-	// leaves data format 1 has data that became due since its last sweep.
+	// firstPassSlack is how long data may have been expired at a group's first pass without needing an approval. A cluster that
+	// upgrades from data format 1 has no record of a pass, but has data that expired since its last sweep.
 	firstPassSlack = time.Hour
 	// standingMax bounds Plan.Standing.
 	standingMax = 100
 )
 
-// Approval lets data go that ended before a moment, by a period, of one tenant or of all.
+// Approval permits removing data that has the retention period Period and ended by Until. An empty Tenant means all tenants.
 type Approval struct {
 	Period time.Duration
 	Until  planner.Time
 	Tenant string
 }
 
-// Question is what stays until an operator approves that it goes: what ended before a
-// moment, by a period.
+// Question is a request for an operator's approval. It covers the expired data that has the retention period Period and ended by
+// Until. The data is kept until the approval is given.
 type Question struct {
 	Period time.Duration
 	Until  planner.Time
-	// By name. Segments are of all tenants in them.
+	// Tenants is sorted by name. Segments count for every tenant that has data in them.
 	Tenants []string
-	// What was seen of it.
+	// Shards, Blocks and Bytes measure the affected data that this sweep saw.
 	Shards, Blocks, Bytes uint64
 	Reason                planner.Reason
 }
 
-// claim is why an index shard may go: data of a tenant that ended, and its period. Empty
-// segments are nobody's.
+// claim is a reason to remove an index shard: one tenant's data in it is past that tenant's retention period. For an index shard
+// whose segments were all compacted, the tenant is empty.
 type claim struct {
 	tenant string
 	period time.Duration
-	// End of the data, or when its partition closed if that was later.
+	// ended is the end of the data, or the time when its partition closed, whichever is later.
 	ended planner.Time
 }
 
 func (c claim) due() planner.Time { return c.ended.Add(c.period) }
 
-// stoodStill reports whether the last pass is no basis for this one: it was too long ago, the clock has jumped since,
-// or removals were undone.
+// stoodStill reports whether this pass cannot rely on the last one: the last pass was too long ago, the clock has jumped since
+// then, or removals were undone.
 func (s *sweep) stoodStill() bool {
 	r := s.config.Record
 	return r != nil && (r.Undone != 0 || r.Jump > jumpMax || r.At != 0 && r.At.Add(s.config.Leap) < s.Now)
 }
 
-// confirmed tells whether the time may be believed after a sweep that went to the end: an
-// operator said so, or there is a partition that no marker has passed, written by clocks
-// that agree. What comes back after an undo has a day for that. After a jump only an operator
-// confirms the time, since the writers' clocks may have jumped too.
+// confirmed reports whether the clock can be trusted after a complete sweep. That is so if an operator gave an approval, or if
+// some partition is too recent to expire, which shows that the writers' clocks agree.
+//
+// For a day after an undo only an approval counts, because index shards may still be coming back. The same holds after a clock
+// jump, because the writers' clocks may have jumped too.
 func (s *sweep) confirmed() bool {
 	r := s.config.Record
 	if len(r.Approvals) > 0 {
@@ -86,8 +87,8 @@ func (s *sweep) confirmed() bool {
 	return r.Jump <= jumpMax && s.Stopped.Code == planner.PartitionOpen && (r.Undone == 0 || r.Undone.Add(s.config.Leap) < s.Now)
 }
 
-// leaps returns why a claim needs an approval, or Unknown if it needs none. If the index shard had to wait for an older
-// partition, waited is when that one became due.
+// leaps returns the reason why a removal needs an approval, or Unknown if it needs none. If the index shard had to wait for an
+// older partition, waited is the time when that partition expired.
 func (s *sweep) leaps(row Row, c claim, waited planner.Time) planner.Reason {
 	r := s.config.Record
 	if r == nil {
@@ -111,7 +112,7 @@ func (s *sweep) leaps(row Row, c claim, waited planner.Time) planner.Reason {
 	return planner.Reason{}
 }
 
-// matches reports whether an approval is for the claim's period and tenant, whatever its moment.
+// matches reports whether an approval is for the claim's period and tenant. It ignores the approval's Until.
 func (c claim) matches(a Approval) bool {
 	return a.Period == c.period && (a.Tenant == "" || a.Tenant == c.tenant)
 }
@@ -139,8 +140,8 @@ func (s *sweep) approved(c claim) bool {
 	})
 }
 
-// asks tells why an index shard whose data is past its period has to stay until that is
-// approved; Unknown if it may go. It may not if an older one of its chain has to stay.
+// asks returns the reason why an expired index shard needs an approval, or Unknown if it can be removed. A shard also needs an
+// approval if an older partition of the same tenant and data shard does.
 func (s *sweep) asks(row Row, before progress) planner.Reason {
 	counted, first := map[time.Duration]bool{}, planner.Reason{}
 	for _, c := range s.claims {
@@ -161,7 +162,7 @@ func (s *sweep) asks(row Row, before progress) planner.Reason {
 	return first
 }
 
-// question collects the claims of a period.
+// question accumulates the Question for one retention period.
 type question struct {
 	Question
 	tenants map[string]bool
@@ -171,7 +172,7 @@ func (s *sweep) ask(row Row, c claim, why planner.Reason, count bool) {
 	q := s.questions[c.period]
 	if q == nil {
 		at, _ := marker(s.Now, c.period)
-		// What people are shown, and say, has whole seconds.
+		// Round up to whole seconds, because operators see and type this time in seconds.
 		q = &question{Question{Period: c.period, Until: (at/second + 1) * second, Reason: why}, map[string]bool{}}
 		s.questions[c.period] = q
 	}
@@ -187,7 +188,7 @@ func (s *sweep) ask(row Row, c claim, why planner.Reason, count bool) {
 
 const second = planner.Time(time.Second)
 
-// asked returns the questions of the sweep, the shortest period first.
+// asked returns the sweep's requests for approval, shortest retention period first.
 func (s *sweep) asked() []Question {
 	var all []Question
 	for _, period := range slices.Sorted(maps.Keys(s.questions)) {

@@ -8,19 +8,17 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Periods says how long tenants keep their data. A period of 0 is for ever.
+// Periods holds the tenants' retention periods. A period of 0 keeps data forever.
 type Periods struct {
-	// For tenants without an override.
+	// Default applies to tenants without an override.
 	Default time.Duration
-	// By tenant. An override of 0 keeps for ever; one that equals the default changes
-	// nothing.
+	// Overrides holds periods by tenant. An override of 0 keeps data forever. An override equal to Default has no effect.
 	Overrides map[string]time.Duration
-	// Why nobody knows the period of a tenant. Its data stays until somebody does,
-	// whatever the overrides say.
+	// Doubts maps each tenant whose period is unknown to the reason. Such a tenant's data is kept, regardless of Overrides.
 	Doubts map[string]string
 }
 
-// Of is the period of a tenant; 0 is for ever.
+// Of returns a tenant's retention period. 0 means forever.
 func (p Periods) Of(tenant string) time.Duration {
 	if _, doubtful := p.Doubts[tenant]; doubtful {
 		return 0
@@ -31,7 +29,7 @@ func (p Periods) Of(tenant string) time.Duration {
 	return p.Default
 }
 
-// Shortest is the shortest period that ends; 0 if none does.
+// Shortest returns the shortest finite period, or 0 if all data is kept forever.
 func (p Periods) Shortest() time.Duration {
 	shortest := p.Default
 	for tenant := range p.Overrides {
@@ -42,7 +40,7 @@ func (p Periods) Shortest() time.Duration {
 	return shortest
 }
 
-// overridesWith reports whether some tenant has the period as its own.
+// overridesWith reports whether any tenant has an override with this period.
 func (p Periods) overridesWith(period time.Duration) bool {
 	for _, own := range p.Overrides {
 		if own == period {
@@ -70,13 +68,13 @@ func (p Periods) Validate() error {
 	return nil
 }
 
-// marker is the moment before which data with a period is past it; none for 0.
+// marker returns the cutoff for a retention period: data before the cutoff has expired. ends is false for a period of 0.
 func marker(now planner.Time, period time.Duration) (at planner.Time, ends bool) {
 	return now.Add(-period), period > 0
 }
 
-// endsBefore tells whether data up to a time in Unix milliseconds, inclusive, lies
-// before a moment. Data times come from clients: they may be anything.
+// endsBefore reports whether data that ends at millis (Unix milliseconds, inclusive) lies entirely before moment. Data times come
+// from clients, so it must not overflow for any value.
 func endsBefore(millis int64, moment planner.Time) bool {
 	const perMilli = int64(time.Millisecond)
 	whole, rest := int64(moment)/perMilli, int64(moment)%perMilli
@@ -86,7 +84,7 @@ func endsBefore(millis int64, moment planner.Time) bool {
 	return millis < whole
 }
 
-// fromMillis is for printing: beyond what Time can tell, its ends.
+// fromMillis converts Unix milliseconds to a Time, clamped to the range of Time.
 func fromMillis(millis int64) planner.Time {
 	const last = int64(planner.Never) / int64(time.Millisecond)
 	return planner.Time(min(max(millis, -last), last) * int64(time.Millisecond))

@@ -9,30 +9,29 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Config is what a sweep follows; see Defaults.
+// Config holds the settings of a sweep; see Defaults.
 type Config struct {
 	Periods Periods
-	// How long a partition stays after its end and its period, for what comes late.
+	// Grace is how long a partition is kept beyond its end plus the retention period, to allow for late blocks.
 	Grace time.Duration
-	// Segments that were all compacted away leave an empty index shard. It goes so long
-	// after the end of its partition, plus Grace; 0 keeps it as if it held its data.
-	// Its tombstone deletes what else lies in the folder: it must exceed the time in
-	// which segments that were never indexed are recovered.
+	// EmptyAfter applies to index shards whose segments have all been compacted. Such a shard is removed EmptyAfter plus Grace
+	// after its partition ends. With 0, it is kept as if it still held its data. Its tombstone deletes all remaining objects in
+	// the shard's folder, so EmptyAfter must exceed the time allowed for recovering segments that were never indexed.
 	EmptyAfter time.Duration
-	// Work of one sweep: index shards removed, blocks in them, and rows read (of
-	// tenants in segments, too). At least 1 each; one index shard is always judged.
+	// RemovalsMax, BlocksMax and RowsMax limit one sweep: the index shards removed, the blocks in them, and the rows read
+	// (including the per-tenant rows of segments). Each is at least 1. A sweep always evaluates at least one index shard.
 	RemovalsMax int
 	BlocksMax   uint64
 	RowsMax     int
-	// Keep the reason of each index shard that stays: for a dry run.
+	// Explain records why each remaining index shard is kept. Dry runs use it.
 	Explain bool
-	// How far retention has come; nil if a sweep asks nobody.
+	// Record is the progress of retention. If it is nil, the sweep never requires an approval.
 	Record *Record
-	// How much later than expected data may go without being asked for.
+	// Leap is how long a removal may be overdue before it needs an approval.
 	Leap time.Duration
 }
 
-// Defaults are Pyroscope's where it has the notion.
+// Defaults returns the default settings. They equal Pyroscope's, where Pyroscope has such a setting.
 func Defaults() Config {
 	return Config{
 		Periods:     Periods{Default: 31 * 24 * time.Hour},
@@ -45,7 +44,7 @@ func Defaults() Config {
 	}
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid settings.
 func (c Config) Validate() error {
 	faults := []error{c.Periods.Validate()}
 	fault := func(bad bool, format string, args ...any) {
@@ -60,45 +59,45 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Plan is one sweep. A removal holds as long as its index shard has its revision;
-// others are refused one by one.
+// Plan is the result of one sweep. Each removal is valid only while its index shard keeps its revision. The state machine rejects
+// stale removals individually.
 type Plan struct {
 	Now planner.Time
-	// In the order of removal: oldest partition first.
+	// Remove is in the order of removal: oldest partition first.
 	Remove []Removal
-	// With Explain only: what was looked at and stays.
+	// Keep lists the index shards that were evaluated and kept. It is filled only with Config.Explain.
 	Keep []Kept
-	// Rows read, for metrics.
+	// RowsRead is reported in metrics.
 	RowsRead int
-	// Where the next sweep goes on, and why this one stopped; the zero place if it saw
-	// all there is to see.
+	// Next is where the next sweep resumes, or the zero Place if this sweep reached the end. Stopped explains why this sweep
+	// stopped.
 	Next    Place
 	Stopped planner.Reason
-	// What an operator has to approve, the shortest period first.
+	// Questions lists the removals that need an operator's approval, shortest retention period first.
 	Questions []Question
-	// More time has passed since the last pass than may, and nothing confirms that it
-	// really has: a pass with this sweep is none to go on from.
+	// Doubtful means that too much time seems to have passed since the last pass, and that nothing confirms the clock. A pass
+	// that includes this sweep must not be recorded as the last pass.
 	Doubtful bool
-	// Approvals of periods shorter than a partition, for the next Record. Such a period is asked about once, and again
-	// only after it has been out of use.
+	// Standing lists the approved periods that are shorter than a partition, for the next Record. Such a period needs an approval
+	// once, and again only after it has been out of use.
 	Standing []Approval
 }
 
-// Removal is an index shard to remove, with everything that waits for its blocks.
+// Removal is an index shard to remove. Its blocks also leave the compaction queue.
 type Removal struct {
 	Row
-	// Name of the tombstone to add; its span is PartitionDuration from the partition on.
+	// Tombstone is the name of the tombstone to add. It covers PartitionDuration from the start of the partition.
 	Tombstone string
 	Reason    planner.Reason
 }
 
-// Kept is an index shard that stays.
+// Kept is an index shard that the sweep does not remove.
 type Kept struct {
 	Row
 	Reason planner.Reason
 }
 
-// Make plans a sweep over the index shards after a place, see Plan.Next.
+// Make plans a sweep over the index shards that come after the given place; see Plan.Next.
 func Make(view View, config Config, now planner.Time, after Place) (Plan, error) {
 	s := sweep{view: view, config: config, chains: map[chain]progress{}, questions: map[time.Duration]*question{}, Plan: Plan{Now: now}}
 	if err := s.run(after); err != nil {
@@ -143,28 +142,28 @@ type sweep struct {
 	blocks    uint64
 	chains    map[chain]progress
 	questions map[time.Duration]*question
-	// Of the index shard that is judged.
+	// claims holds the reasons to remove the index shard that is being evaluated.
 	claims []claim
 }
 
-// chain is the partitions of one tenant and data shard: they go in order.
+// chain identifies the partitions of one tenant and data shard. They must be removed oldest first.
 type chain struct {
 	tenant string
 	shard  uint32
 }
 
-// progress of a chain in this sweep.
+// progress is the state of one chain (the partitions of a tenant and data shard) during a sweep.
 type progress struct {
-	// Whether a partition with live blocks stays, and which.
+	// stuck is set if a partition with live blocks is kept, which blocks all newer ones. at is that partition.
 	stuck bool
 	at    planner.Time
-	// Why it stays, if that is for want of an approval.
+	// asks is the reason why that partition needs an approval, if it does.
 	asks planner.Reason
-	// When the last of those that go had to, at the latest.
+	// due is the latest expiry time among the partitions removed so far.
 	due planner.Time
 }
 
-// horizon is the latest marker there is: partitions that close later all stay.
+// horizon returns the latest cutoff of any retention period. Partitions that close after it are all kept.
 func (s *sweep) horizon() (last planner.Time, some bool) {
 	shortest := s.config.Periods.Shortest()
 	if empty := s.config.EmptyAfter; empty > 0 && (shortest == 0 || empty < shortest) {
@@ -173,7 +172,7 @@ func (s *sweep) horizon() (last planner.Time, some bool) {
 	return marker(s.Now, shortest)
 }
 
-// closes is when a partition takes no more blocks, for all that is known.
+// closes returns the time after which a partition is assumed to get no more blocks.
 func (s *sweep) closes(partition planner.Time) planner.Time {
 	return partition.Add(PartitionDuration).Add(s.config.Grace)
 }
@@ -196,7 +195,8 @@ func (s *sweep) judge(row Row) error {
 		if err != nil {
 			return err
 		}
-		// Imported data is asked about even while it waits for an older partition: later it would look like any other.
+		// Request approval for imported data now, even if it must wait for an older partition. A later sweep could no longer
+		// recognize it as imported.
 		arrived := func(c claim) bool { return s.leaps(row, c, before.due).Code == planner.ArrivedExpired }
 		if !before.stuck || before.asks.Code != planner.Unknown || slices.ContainsFunc(s.claims, arrived) {
 			asks = s.asks(row, before)
@@ -227,8 +227,8 @@ func (s *sweep) judge(row Row) error {
 	return nil
 }
 
-// before tells whether a partition must wait for an older one. What this sweep saw
-// is in chains; what lies before its first place it asks for, once for each chain.
+// before returns the chain's state, which says whether a partition must wait for an older one. Partitions that this sweep has
+// seen are tracked in s.chains. For partitions before the sweep's start, it queries the view once per chain.
 func (s *sweep) before(link chain, partition planner.Time) (progress, error) {
 	known, asked := s.chains[link]
 	if asked {
@@ -259,7 +259,7 @@ func (s *sweep) expired(row Row) (bool, planner.Reason, error) {
 	return s.segmentsExpired(row)
 }
 
-// tenantExpired judges the data of one tenant in a partition.
+// tenantExpired reports whether one tenant's data in a partition has expired, and why.
 func (s *sweep) tenantExpired(partition planner.Time, tenant string, dataEnd int64) (bool, planner.Reason) {
 	period := s.config.Periods.Of(tenant)
 	marker, ends := marker(s.Now, period)
@@ -280,7 +280,7 @@ func (s *sweep) tenantExpired(partition planner.Time, tenant string, dataEnd int
 	return true, planner.Reason{Code: planner.Expired, At: marker, For: period}
 }
 
-// segmentsExpired demands that no tenant in the segments would keep its data.
+// segmentsExpired reports whether the data of every tenant in an index shard's segments has expired.
 func (s *sweep) segmentsExpired(row Row) (bool, planner.Reason, error) {
 	var reason planner.Reason
 	for tenant, err := range s.view.TenantsOf(row.Partition, row.Shard) {
@@ -294,7 +294,7 @@ func (s *sweep) segmentsExpired(row Row) (bool, planner.Reason, error) {
 		}
 	}
 	if reason.Code == planner.Unknown {
-		// Segments without datasets: by the default period, as nobody's data.
+		// The segments have no datasets, and so no tenant. The default period applies.
 		expired, reason := s.tenantExpired(row.Partition, "", row.DataEnd)
 		return expired, reason, nil
 	}

@@ -1,22 +1,21 @@
-// Package retention decides which parts of the index one sweep removes: whole
-// index shards, (partition, tenant, data shard), whose data is past its tenant's
-// period.
+// Package retention decides which parts of the index one sweep removes. It removes whole index shards (partition, tenant, data
+// shard) whose data is past the tenant's retention period.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 //	marker of a tenant = now − its period
 //
 //	─────┬──────────────┬─────────────┬───────────────────► creation time
 //	     │  partition   │    grace    │ marker: removed, if its data also ends before
 //
-// A shard removed leaves a tombstone that makes a worker delete everything in the
-// shard's folder that was created before the partition's end. So for one tenant and
-// shard the partitions go oldest first, and none goes while an older one still
-// holds live blocks.
+// A removed shard leaves a tombstone, which makes a worker delete all objects in the shard's folder that were created before the
+// partition's end. So the partitions of one tenant and shard are removed oldest first, and none is removed while an older one
+// still has live blocks.
 //
-// Segments hold data of many tenants, most of which live in other groups. They are
-// judged by what they hold themselves, not by which tenants this group knows: they
-// stay as long as one tenant in them would.
+// Segments hold data of many tenants, most of which belong to other groups. A sweep therefore uses the tenants recorded for the
+// segments, not the tenants that this group owns. Segments are kept while any tenant in them would keep its data.
 //
-// Nothing here looks at blocks: bounds of data time per index shard are enough.
+// A sweep reads no blocks. It only needs the data time bounds of each index shard.
 package retention
 
 import (
@@ -27,57 +26,55 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// View is what a sweep reads: one consistent state of a group's index. Lists are
-// lazy and sorted as said. A list that fails yields its error last.
+// View gives a sweep a consistent snapshot of a group's index. Lists are lazy and have a documented order. A list that fails
+// yields the error as its last element.
 type View interface {
-	// Rows lists the index shards after a place, by partition, and within one in an
-	// order that is always the same; the zero place is before all.
+	// Rows lists the index shards that come after the given place, sorted by partition, and in a stable order within a partition.
+	// The zero Place starts at the beginning.
 	Rows(after Place) iter.Seq2[Row, error]
-	// TenantsOf lists the tenants of the segments of an index shard without tenant, by
-	// name, with the end of their data. A tenant whose segments were all compacted may
-	// still be listed.
+	// TenantsOf lists the tenants that have data in the segments of an index shard, sorted by name, each with the end time of its
+	// data. A tenant whose segments were all compacted may still be listed.
 	TenantsOf(partition planner.Time, shard uint32) iter.Seq2[TenantEnd, error]
 	// OldestLive finds the oldest partition in which a tenant (empty for segments) and
 	// data shard has live blocks.
 	OldestLive(tenant string, shard uint32) (partition planner.Time, found bool, err error)
 }
 
-// Place is where an index shard stands in the order of View.Rows.
+// Place is the position of an index shard in the order of View.Rows.
 type Place struct {
-	// Start of the partition.
+	// Partition is the start time of the partition.
 	Partition planner.Time
-	// Empty for segments.
+	// Tenant is empty for segments.
 	Tenant string
 	Shard  uint32
 }
 
-// Row is what is known of an index shard.
+// Row is the summary of an index shard.
 type Row struct {
 	Place
-	// End of its data, Unix milliseconds, inclusive. It never shrinks.
+	// DataEnd is the end of the shard's data, in Unix milliseconds, inclusive. It never decreases.
 	DataEnd int64
-	// Live blocks and the bytes of their objects. There may be none.
+	// Blocks counts the live blocks, and Bytes is the size of their objects. Both may be 0.
 	Blocks, Bytes uint64
-	// Changes with every change of the index shard.
+	// Revision changes whenever the index shard changes.
 	Revision uint64
-	// The entry since which the index shard is there, or a later one.
+	// Born is the index of the Raft entry that created the index shard, or of a later entry.
 	Born uint64
 }
 
 // TenantEnd is the end of one tenant's data in some segments.
 type TenantEnd struct {
-	// Empty for datasets without a tenant.
+	// Tenant is empty for datasets without a tenant.
 	Tenant string
-	// Unix milliseconds, inclusive.
+	// DataEnd is in Unix milliseconds, inclusive.
 	DataEnd int64
 }
 
-// PartitionDuration is the length of a partition. It is for ever.
+// PartitionDuration is the length of a partition. It must never change.
 const PartitionDuration = 6 * time.Hour
 
-// TombstoneName names the tombstone of an index shard. Segments have the empty
-// tenant, which no tenant has; and no job's name, which names the tombstone of the
-// job's sources, has a space.
+// TombstoneName returns the name of an index shard's tombstone. Names cannot collide: segments use the empty tenant, which is not
+// a valid tenant, and the name contains a space, unlike the job names that compaction tombstones use.
 func TombstoneName(place Place) string {
 	start := time.Unix(0, int64(place.Partition)).UTC().Format("2006-01-02 15:04:05")
 	return fmt.Sprintf("%s (%v)-T%s-S%d", start, PartitionDuration, place.Tenant, place.Shard)

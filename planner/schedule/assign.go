@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/planner/compaction"
 )
 
-// assign fills the free slots: lowest level first, in it unassigned jobs first, then
-// those whose owners fell silent; of these, those with the fewest failures first.
+// assign fills the free slots, lowest level first. Within a level, unassigned jobs come before jobs whose lease has expired, and
+// jobs with fewer failures come first.
 func (p *poll) assign() error {
 	for level := range p.config.Compaction.Levels {
 		if err := p.assignWaiting(uint32(level)); err != nil {
@@ -50,7 +50,7 @@ func (p *poll) assignWaiting(level uint32) error {
 	return nil
 }
 
-// assignSilent looks at the first leases of each number of failures.
+// assignSilent reassigns the jobs of a level whose lease has expired, in order of increasing failure count.
 func (p *poll) assignSilent(level uint32) error {
 	for failures := uint32(0); !p.assigned() && !p.config.exhausted(failures) && failures <= FailuresCap; {
 		next, err := p.assignClass(level, failures)
@@ -62,8 +62,8 @@ func (p *poll) assignSilent(level uint32) error {
 	return nil
 }
 
-// assignClass goes through the jobs with the least failures from a number on, and
-// tells the number to go on with.
+// assignClass reassigns the expired jobs of one failure count: the lowest existing count that is at least failures. It returns
+// the failure count to continue with.
 func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 	class, found := failures, false
 	for job, err := range p.view.Jobs(level, InProgress, failures) {
@@ -94,8 +94,8 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 	return class + 1, nil
 }
 
-// skips reports whether a job must not be assigned by this poll. While nothing may be deleted, that includes the jobs
-// that got their tombstones earlier.
+// skips reports whether this poll must not assign the job. That is the case if the poll already changes the job, or if the job
+// has tombstones while deletion is disabled.
 func (p *poll) skips(job Job) (bool, error) {
 	if p.touched[job.Name] || p.config.Compaction.TombstonesMax > 0 {
 		return p.touched[job.Name], nil
@@ -115,8 +115,8 @@ func (p *poll) grant(job Job, failures uint32, reason planner.Reason) {
 	})
 }
 
-// giveUp takes jobs apart that have failed too often and whose owner stays silent.
-// Otherwise they would fill the queue, and their blocks wait for ever.
+// giveUp removes the jobs that have failed too often and whose worker has stopped reporting. Otherwise such jobs would fill the
+// job queue, and their blocks would never be compacted.
 func (p *poll) giveUp() error {
 	if p.config.FailuresMax == 0 || p.room() == 0 {
 		return nil
@@ -137,7 +137,7 @@ func (p *poll) giveUp() error {
 	return nil
 }
 
-// silent finds jobs to give up: at most limit.
+// silent returns at most limit jobs that have failed too often and whose lease expired more than GiveUpAfter ago.
 func (p *poll) silent(level uint32, status Status, limit int) ([]Job, error) {
 	var found []Job
 	for failures := p.config.FailuresMax; failures <= FailuresCap && len(found) < limit; failures++ {
@@ -157,8 +157,8 @@ type failedJobs struct {
 	jobs     []Job
 }
 
-// failedClass finds those jobs with the least failures, from a number on, whose
-// lease ended before a moment: at most limit.
+// failedClass returns at most limit jobs whose lease expired before the given time. It only looks at one failure count: the
+// lowest existing count that is at least failures.
 func (p *poll) failedClass(level uint32, status Status, failures uint32, before planner.Time, limit int) (failedJobs, error) {
 	class := failedJobs{failures: FailuresCap}
 	any := false
@@ -179,9 +179,8 @@ func (p *poll) failedClass(level uint32, status Status, failures uint32, before 
 	return class, nil
 }
 
-// evictable finds jobs that may make room in a full queue, worst first: most
-// failures, then longest silent, then lowest level, then name. At most limit; only
-// failed ones, and none whose owner still has a lease.
+// evictable returns at most limit jobs that may be evicted from a full job queue: those that have failed too often and whose
+// lease has expired. They are sorted by most failures, then oldest lease, then lowest level, then name.
 func (p *poll) evictable(limit int) ([]Job, error) {
 	if p.config.FailuresMax == 0 || limit <= 0 {
 		return nil, nil
@@ -206,7 +205,7 @@ func (p *poll) evictable(limit int) ([]Job, error) {
 	return found[:min(limit, len(found))], nil
 }
 
-// takeApart removes a job and gives its sources and tombstones back.
+// takeApart removes a job, and releases its source blocks and tombstones for later jobs.
 func (p *poll) takeApart(job Job, code planner.Code) error {
 	plan, err := p.view.JobPlan(job.Name)
 	if err != nil {
@@ -222,8 +221,8 @@ func (p *poll) takeApart(job Job, code planner.Code) error {
 	return nil
 }
 
-// halves gives sources back as two batches, so that after a few rounds a block that
-// cannot be compacted is alone and holds up no other.
+// halves splits the source blocks of a failed job into two batches. After a few rounds, a block that cannot be compacted is alone
+// in its batch and no longer delays other blocks.
 func (p *poll) halves(plan compaction.Job) []compaction.Batch {
 	attempts := plan.Attempts + 1
 	notBefore := p.Now.Add(p.config.backoff(attempts))

@@ -1,7 +1,8 @@
-// Package schedule decides what one poll of a worker does: which of its reports
-// count, which jobs it gets, which failed jobs are taken apart, and, by package
-// compaction, which jobs are new. All of it is one Decision, for one Raft entry; a
-// poll that changes nothing has an empty one, for none.
+// Package schedule decides the outcome of one worker's poll: which of its reports are accepted, which jobs it gets, which failed
+// jobs are given up, and which jobs are created (see package compaction). The outcome is one Decision, which becomes one Raft
+// entry. A poll that changes nothing has an empty Decision and needs no entry.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 //	           create                assign: new token, lease
 //	queue ───────────► unassigned ───────────────────────────► in progress ──┐ renew
@@ -11,8 +12,7 @@
 //	  │ back-off, in halves │                        success: gone ◄┘        │ assign again,
 //	  └─────────────────────┴──────── given up after FailuresMax ◄───────────┘ failure + 1
 //
-// It never looks at a worker's clock and knows no worker by name: a job's token is
-// all that tells its owner from others.
+// The scheduler never uses a worker's clock or name. It identifies the owner of a job only by the job's token.
 package schedule
 
 import (
@@ -23,36 +23,34 @@ import (
 	"github.com/skerrydb/skerry/planner/compaction"
 )
 
-// FailuresCap is where failures stop counting. Jobs are sorted by failures, and an
-// assignment looks at each number there is: it must be small.
+// FailuresCap is the highest failure count that is recorded. It must be small, because jobs are sorted by failure count, and an
+// assignment needs one seek for each count that occurs.
 const FailuresCap = 16
 
-// Config is what scheduling follows; see Defaults.
+// Config holds the scheduler's settings; see Defaults.
 type Config struct {
 	Compaction compaction.Config
-	// How long an assignment or a renewal lasts.
+	// Lease is how long an assignment or a renewal lasts.
 	Lease time.Duration
-	// A job with as many failures is not assigned again, at most FailuresCap; 0 for
-	// no limit.
+	// A job that has failed FailuresMax times is not assigned again. The value is at most FailuresCap; 0 means no limit.
 	FailuresMax uint32
-	// How long the owner of such a job may stay silent after its lease, before the
-	// job is taken apart.
+	// GiveUpAfter is how long a job that has reached FailuresMax is kept after its lease expires, in case its worker still
+	// reports.
 	GiveUpAfter time.Duration
-	// Jobs that one poll takes apart at most, other than to make room; at least 1.
+	// GiveUpsMax limits the jobs that one poll gives up, not counting evictions. It is at least 1.
 	GiveUpsMax int
-	// Wait before the blocks of a failed job are tried again: BackoffMin after the
-	// first failed job, twice as long after each further one, at most BackoffMax.
+	// The blocks of a failed job are retried after a back-off. It starts at BackoffMin, and doubles with each further failed job,
+	// up to BackoffMax.
 	BackoffMin, BackoffMax time.Duration
-	// Failed jobs after which a block waits for an operator; 0 for no limit.
+	// AttemptsMax is the number of failed jobs after which a block is not retried until an operator intervenes. 0 means no limit.
 	AttemptsMax uint32
-	// Jobs assigned, and jobs created, in one poll at most, whatever the worker asks
-	// for; at least 1.
+	// PollJobsMax limits both the jobs assigned and the jobs created in one poll, whatever the worker requests. It is at least 1.
 	PollJobsMax int
-	// Nothing is assigned or created; reports still count.
+	// Paused stops assigning and creating jobs. Workers' reports are still accepted.
 	Paused bool
 }
 
-// Defaults are Pyroscope's where it has the notion.
+// Defaults returns the default settings. They equal Pyroscope's, where Pyroscope has such a setting.
 func Defaults() Config {
 	return Config{
 		Compaction:  compaction.Defaults(),
@@ -67,7 +65,7 @@ func Defaults() Config {
 	}
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid settings.
 func (c Config) Validate() error {
 	faults := []error{c.Compaction.Validate()}
 	fault := func(bad bool, format string, args ...any) {
@@ -85,12 +83,12 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// exhausted tells whether a job with so many failures is not assigned any more.
+// exhausted reports whether a job with this many failures must not be assigned again.
 func (c Config) exhausted(failures uint32) bool {
 	return c.FailuresMax > 0 && failures >= c.FailuresMax
 }
 
-// backoff is the wait after a block's attempts-th failed job.
+// backoff returns how long blocks wait after they have been in the given number of failed jobs.
 func (c Config) backoff(attempts uint32) time.Duration {
 	wait := c.BackoffMin
 	for ; attempts > 1 && wait < c.BackoffMax; attempts-- {

@@ -8,23 +8,20 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Decision is all that one poll does. It is applied as a whole or, if one of its
-// preconditions does not hold any more, not at all; then the poll is decided anew.
-// The preconditions:
-//
-//   - LastToken is the highest token handed out;
-//   - every Ref finds its job with its revision;
-//   - no job has the name of a created one; the sources of a created job are queued
-//     under its key, or, with Attempts above 0, are a batch of that name; its
-//     tombstones are on no job;
-//   - a job that is given up, or completes without some of its sources, carries the
-//     tombstones and sources named: that follows from its revision.
+// Decision holds all changes of one poll. It is applied atomically. If one of its preconditions no longer holds, nothing is
+// applied and the poll is decided again. The preconditions are:
+//   - LastToken is the highest token issued.
+//   - The job of every Ref exists and has the same revision. This implies that a job that is given up, or completes without some
+//     of its sources, still has the tombstones and sources that the decision names.
+//   - No existing job has the name of a created job.
+//   - The sources of a created job are still in their queue or, if Attempts is above 0, are a batch of that name.
+//   - The tombstones of a created job are not attached to another job.
 type Decision struct {
-	// The log time it was made at; all times below follow from it.
+	// Now is the log time of the decision. All times below are derived from it.
 	Now       planner.Time
 	LastToken uint64
 
-	// Changes, in the order of application.
+	// The changes are applied in the order of these fields.
 	Renew    []Grant
 	Complete []Completion
 	Fail     []Failure
@@ -32,27 +29,28 @@ type Decision struct {
 	Assign   []Grant
 	Create   []compaction.Job
 
-	// What became of each report, in request order.
+	// Reports holds the outcome of each status update, in request order.
 	Reports []Report
-	// Slots that were to be filled: the worker's free ones and those of refused reports.
+	// Slots is the number of slots to fill: the worker's free slots, plus those of jobs that it must drop after a rejected
+	// report.
 	Slots int
-	// Why not more jobs were created.
+	// Stopped explains why no more jobs were created.
 	Stopped planner.Reason
 }
 
-// Empty tells that nothing changes: there is nothing to propose.
+// Empty reports whether the decision changes nothing, and so need not be proposed.
 func (d Decision) Empty() bool {
 	return len(d.Renew)+len(d.Complete)+len(d.Fail)+len(d.GiveUp)+len(d.Assign)+len(d.Create) == 0
 }
 
-// Ref names a job in the state in which the decision saw it.
+// Ref identifies a job and the revision of it that the decision is based on.
 type Ref struct {
 	Name     string
 	Level    uint32
 	Revision uint64
 }
 
-// Grant makes a job in progress, with the values given.
+// Grant assigns a job or renews its lease: it marks the job as in progress, with the given values.
 type Grant struct {
 	Was       Ref
 	Token     uint64
@@ -61,48 +59,47 @@ type Grant struct {
 	Reason    planner.Reason
 }
 
-// Completion removes a job whose owner reported success, and the tombstones it
-// carried.
+// Completion removes a job whose worker reported success, together with the tombstones attached to it.
 type Completion struct {
 	Was   Ref
 	Token uint64
-	// The job's tenant and data shard.
+	// Tenant and Shard are those of the job.
 	Tenant string
 	Shard  uint32
-	// The sources that the new blocks replace; they get a tombstone with the job's
-	// name. Both are empty if the worker found nothing to do.
+	// Sources are the blocks that NewBlocks replace. They get a tombstone with the job's name. Both lists are empty if the worker
+	// found nothing to do.
 	Sources   []string
 	NewBlocks []*metastorev1.BlockMeta
-	// Planned sources that were not replaced: back into the queue. Those that are not
-	// in the index (any more) are left out when applying.
+	// Return holds the planned source blocks that were not replaced, and will be retried. The state machine leaves out blocks
+	// that are no longer in the index.
 	Return []compaction.Batch
-	// Planned sources whose objects are known to be missing: removed from the index.
+	// Missing lists the source blocks whose objects are known to be missing. They are removed from the index.
 	Missing []string
-	// Tombstones that were carried out.
+	// Tombstones names the tombstones whose objects the worker has deleted.
 	Tombstones []string
 	Reason     planner.Reason
 }
 
-// Failure takes a job back from an owner that reported nonsense: unassigned, no
-// lease, its token stays.
+// Failure takes a job away from a worker that reported an invalid result. The job becomes unassigned and loses its lease, but
+// keeps its token.
 type Failure struct {
 	Was      Ref
 	Failures uint32
 	Reason   planner.Reason
 }
 
-// GiveUp removes a job; its sources and tombstones wait again.
+// GiveUp removes a failed job, and releases its source blocks and tombstones for later jobs.
 type GiveUp struct {
 	Was Ref
-	// As in Completion.
+	// Return holds the source blocks to retry, as in Completion.
 	Return []compaction.Batch
-	// Tombstones that are on no job again, since the decision's Now.
+	// Tombstones names the tombstones that are detached from the job. Their waiting time restarts at the decision's Now.
 	Tombstones []string
-	// GivenUp, Evicted or BadResult.
+	// Reason has the code GivenUp, Evicted or BadResult.
 	Reason planner.Reason
 }
 
-// Report is what became of one status update.
+// Report is the outcome of one status update.
 type Report struct {
 	Name   string
 	Reason planner.Reason
@@ -110,9 +107,8 @@ type Report struct {
 
 func (j Job) ref() Ref { return Ref{Name: j.Name, Level: j.Level, Revision: j.Revision} }
 
-// Answer is what the worker gets once the decision was applied: the leases it keeps
-// first, then each new one with its job. Nothing about reported successes. job
-// finds what the worker needs to know of a job.
+// Answer builds the response that the worker gets after the decision is applied. It lists the renewed leases first, then each new
+// assignment with its job. It does not mention completed jobs. The function job looks up a job's details by name.
 func (d Decision) Answer(job func(name string) (*metastorev1.CompactionJob, error)) (*metastorev1.PollCompactionJobsResponse, error) {
 	answer := &metastorev1.PollCompactionJobsResponse{}
 	for _, grant := range d.Renew {
@@ -133,7 +129,7 @@ func (g Grant) assignment() *metastorev1.CompactionJobAssignment {
 	return &metastorev1.CompactionJobAssignment{Name: g.Was.Name, Token: g.Token, LeaseExpiresAt: int64(g.ExpiresAt)}
 }
 
-// WhyJob says why a job is not assigned now.
+// WhyJob explains why a job is not being assigned now.
 func WhyJob(job Job, config Config, now planner.Time) planner.Reason {
 	switch {
 	case config.Paused:

@@ -49,8 +49,8 @@ func (p *poll) roomToCreate(limit int) (int, error) {
 	return free + len(evictable), err
 }
 
-// countExisting adds the jobs of a level that a poll would assign or take apart, until due has limit jobs. It runs the
-// steps of a poll on a decision that is thrown away, so that the two cannot disagree.
+// countExisting adds to due the existing jobs of its level that a poll would assign or give up, until due has limit jobs. It runs
+// the real steps of a poll and discards the decision, so that the count always agrees with a poll.
 func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if int(due.Level) >= len(p.config.Compaction.Levels) {
 		return nil
@@ -72,7 +72,7 @@ func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if due.Jobs > 0 || p.config.FailuresMax == 0 {
 		return nil
 	}
-	// Only a poll with free slots takes exhausted jobs apart, so the first of them asks for one slot.
+	// Only a poll with free slots gives up exhausted jobs. So count one such job, to make a router offer a slot.
 	for _, status := range []Status{Unassigned, InProgress} {
 		exhausted, err := p.silent(due.Level, status, 1-due.Jobs)
 		if err != nil {

@@ -12,11 +12,11 @@ import (
 
 // Request is a worker's poll.
 type Request struct {
-	// Jobs that the worker can start.
+	// Capacity is the number of jobs that the worker can start.
 	Capacity uint32
 	Updates  []Update
-	// Nothing is assigned, created or given up: whoever asks offers the slots
-	// (Decision.Slots) elsewhere first.
+	// ReportsOnly means that no job is assigned, created or given up. The caller first offers the slots (Decision.Slots) to other
+	// groups.
 	ReportsOnly bool
 }
 
@@ -25,14 +25,14 @@ type Update struct {
 	Name   string
 	Token  uint64
 	Status metastorev1.CompactionJobStatus
-	// With success only; may be nil.
+	// Result is set only on success, and may be nil even then.
 	Result *metastorev1.CompactedBlocks
-	// Sources whose objects are known to be missing, by whoever could look: nobody
-	// else knows why a success is without blocks. May be empty.
+	// Missing lists the source blocks whose objects the caller found to be missing from the bucket, if it checked. The scheduler
+	// has no other way to learn why a job succeeded without new blocks.
 	Missing []string
 }
 
-// FromPoll translates a request.
+// FromPoll converts a worker's RPC request into a Request.
 func FromPoll(request *metastorev1.PollCompactionJobsRequest) Request {
 	r := Request{Capacity: request.GetJobCapacity()}
 	for _, update := range request.GetStatusUpdates() {
@@ -43,8 +43,11 @@ func FromPoll(request *metastorev1.PollCompactionJobsRequest) Request {
 	return r
 }
 
-// Poll decides a poll: first the reports, then assignments, then failed jobs, then
-// new jobs, which are not assigned yet.
+// Poll decides the outcome of a poll. It handles the reports, assigns jobs, gives up failed jobs and creates new jobs, in that
+// order. The new jobs are assigned by a later poll.
+//
+// The cost does not depend on the number of queued blocks: about 30 seeks and up to 200 rows for 8 slots. TestCost in package sim
+// has the details.
 func Poll(view View, config Config, now planner.Time, request Request) (Decision, error) {
 	lastToken, err := view.LastToken()
 	if err != nil {
@@ -77,9 +80,9 @@ type poll struct {
 	config      Config
 	reportsOnly bool
 	Decision
-	// Jobs that the decision changes already.
+	// touched holds the names of the jobs that the decision already changes.
 	touched map[string]bool
-	// Called with each job that is assigned; may be nil.
+	// granted, if not nil, is called for each job that is assigned.
 	granted func(Job)
 }
 
@@ -105,7 +108,7 @@ func (p *poll) create() error {
 		return err
 	}
 	jobs -= len(p.Complete) + len(p.GiveUp)
-	// Jobs are evicted only if there are others to take their place.
+	// Jobs are evicted only if there are new jobs to take their place.
 	free := min(want, p.config.Compaction.Room(jobs))
 	candidates, err := p.evictable(want - free)
 	if err != nil {
@@ -122,7 +125,7 @@ func (p *poll) create() error {
 	}
 	p.Stopped = plan.Stopped
 	for _, job := range plan.Jobs {
-		// One of the same tombstones may exist still: what it is for comes with it.
+		// A job with the same name, made for the same tombstones, may still exist. That job already covers the work.
 		if _, exists, err := p.view.Job(job.Name); err != nil {
 			return err
 		} else if !exists {
@@ -140,49 +143,47 @@ func (p *poll) create() error {
 	return nil
 }
 
-// View is what one poll reads: one consistent state of a group, with the same
-// contract as compaction.View.
+// View is the consistent snapshot of a group's state that one poll reads. It has the same contract as compaction.View.
 type View interface {
 	compaction.View
 	// Job finds a job's state by name.
 	Job(name string) (job Job, found bool, err error)
-	// JobPlan finds what a job that exists consists of.
+	// JobPlan returns the sources and tombstones of an existing job.
 	JobPlan(name string) (compaction.Job, error)
-	// Completed finds the token with which a job succeeded. It is remembered for as
-	// long as the tombstone of its sources at least.
+	// Completed returns the token with which a job succeeded. The token is kept at least as long as the tombstone of the job's
+	// sources.
 	Completed(name string) (token uint64, found bool, err error)
-	// Jobs lists the jobs of a level and status that have at least so many failures,
-	// by failures, then LeaseExpiresAt, or CreatedAt of those that nobody has, then
-	// name. So nobody's jobs are begun in the order in which they were created.
+	// Jobs lists the jobs of a level and status that have at least failuresMin failures. They are sorted by failure count, then
+	// by LeaseExpiresAt (CreatedAt for unassigned jobs), then by name. Unassigned jobs therefore start in creation order.
 	Jobs(level uint32, status Status, failuresMin uint32) iter.Seq2[Job, error]
-	// JobsCount is how many jobs exist, of any level and status.
+	// JobsCount returns the number of existing jobs, of any level and status.
 	JobsCount() (int, error)
-	// LastToken is the highest token that was ever handed out.
+	// LastToken returns the highest token ever issued.
 	LastToken() (uint64, error)
 }
 
 // Job is the state of a job.
 type Job struct {
 	Name string
-	// Level of its sources.
+	// Level is the compaction level of the job's source blocks.
 	Level  uint32
 	Status Status
-	// The token of the last assignment; 0 if there was none.
+	// Token is that of the last assignment, or 0 if the job was never assigned.
 	Token uint64
-	// When it was created, by the table's clock. It does not change.
+	// CreatedAt is the log time at which the job was created. It never changes.
 	CreatedAt planner.Time
-	// Until when its owner may be silent; 0 if unassigned.
+	// LeaseExpiresAt is when the worker's lease ends, or 0 if the job is unassigned.
 	LeaseExpiresAt planner.Time
-	// Owners that fell silent or reported nonsense, at most FailuresCap.
+	// Failures counts expired leases and invalid results, up to FailuresCap.
 	Failures uint32
-	// Changes with every change of the job.
+	// Revision changes whenever the job changes.
 	Revision uint64
 }
 
-// Status tells whether a job has an owner.
+// Status says whether a job is assigned to a worker.
 type Status uint8
 
-// The states of a job; there is no third, success removes it.
+// A job has only these two states. A job that succeeds is removed.
 const (
 	Unassigned Status = iota
 	InProgress

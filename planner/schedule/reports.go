@@ -10,8 +10,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// reports decides about each update. None makes the poll fail: that would cost the
-// worker its other leases.
+// reports handles each status update. A bad update never fails the poll, because the worker would then lose its other leases.
 func (p *poll) reports(updates []Update) error {
 	seen := map[string]bool{}
 	for _, update := range updates {
@@ -27,7 +26,7 @@ func (p *poll) reports(updates []Update) error {
 		p.Reports = append(p.Reports, Report{update.Name, reason})
 		switch reason.Code {
 		case planner.UnknownJob, planner.StaleToken, planner.NotLeased, planner.BadStatus:
-			// The worker drops the job. That of a success it counts as free already.
+			// The worker will drop the job, which frees a slot. If it reported success, it has already counted that slot as free.
 			if update.Status != metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				p.Slots++
 			}
@@ -53,7 +52,7 @@ func (p *poll) report(update Update) (planner.Reason, error) {
 	case job.Status != InProgress:
 		return planner.Reason{Code: planner.NotLeased}, nil
 	case job.Token != update.Token:
-		// Also a larger one: none was handed out, so it is a guess.
+		// A larger token is rejected too, because it was never issued.
 		return planner.Reason{Code: planner.StaleToken}, nil
 	}
 	p.touched[job.Name] = true
@@ -66,8 +65,8 @@ func (p *poll) report(update Update) (planner.Reason, error) {
 	return reason, nil
 }
 
-// repeated tells a success whose answer was lost from one of a job that never was,
-// or that somebody else finished.
+// repeated handles a success report for a job that does not exist. It distinguishes a retry after a lost response from a job that
+// never existed or that another worker finished.
 func (p *poll) repeated(update Update) (planner.Reason, error) {
 	token, found, err := p.view.Completed(update.Name)
 	switch {
@@ -81,7 +80,7 @@ func (p *poll) repeated(update Update) (planner.Reason, error) {
 	return planner.Reason{Code: planner.CompletedBefore}, nil
 }
 
-// success decides about a success of the job's owner.
+// success handles a success report from the job's current owner.
 func (p *poll) success(job Job, update Update) (planner.Reason, error) {
 	plan, err := p.view.JobPlan(job.Name)
 	if err != nil {
@@ -98,7 +97,7 @@ func (p *poll) success(job Job, update Update) (planner.Reason, error) {
 	}
 	c.Reason = planner.Reason{Code: planner.Completed, Have: int64(len(c.Sources)), Want: int64(len(c.NewBlocks))}
 	if len(c.NewBlocks) == 0 {
-		// Without results nothing was replaced, whatever the list says.
+		// Without new blocks, no source was replaced, even if the result lists some.
 		c.Sources = nil
 		c.Reason = planner.Reason{Code: planner.CompletedEmpty}
 	}
@@ -114,8 +113,8 @@ func (p *poll) success(job Job, update Update) (planner.Reason, error) {
 	return c.Reason, nil
 }
 
-// badResult takes the job from a worker whose result is refused: the next one may
-// do better, and if not, other blocks shall not suffer.
+// badResult takes a job away from a worker whose result was rejected, so that another worker can try. After too many failures it
+// splits the job, so that one bad block does not delay the others.
 func (p *poll) badResult(job Job, fault error) (planner.Reason, error) {
 	failures := failed(job)
 	reason := planner.Reason{Code: planner.BadResult, Have: int64(failures), Name: fault.Error()}
@@ -128,11 +127,11 @@ func (p *poll) badResult(job Job, fault error) (planner.Reason, error) {
 	return reason, err
 }
 
-// failed is a job's failures after one more.
+// failed returns the job's failure count after one more failure.
 func failed(job Job) uint32 { return min(job.Failures+1, FailuresCap) }
 
-// checkResult demands that a result is what the job asked for. A result without
-// new blocks is always taken: the worker found nothing to do.
+// checkResult checks that a result matches the job. A result without new blocks is always accepted: it means that the worker
+// found nothing to do.
 func checkResult(plan compaction.Job, result *metastorev1.CompactedBlocks) error {
 	if len(result.GetNewBlocks()) == 0 {
 		return nil
@@ -155,7 +154,7 @@ func checkResult(plan compaction.Job, result *metastorev1.CompactedBlocks) error
 		if err := checkBlock(plan, block); err != nil {
 			return err
 		}
-		// Objects lie under their tenants: only there an id must be of one block.
+		// Object paths include the tenant, so a block id needs to be unique only within a tenant.
 		ids = append(ids, block.TenantName()+"/"+block.GetId())
 	}
 	if repeated := repeats(ids); repeated != "" {

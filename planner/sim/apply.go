@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 )
 
-// Apply applies a decision as a whole, or refuses it and changes nothing.
+// Apply applies a decision atomically. If a precondition fails, it returns an error and changes nothing.
 func (t *Tables) Apply(d schedule.Decision) error {
 	if err := t.check(d); err != nil && !t.Trust {
 		return fmt.Errorf("stale decision: %w", err)
@@ -81,7 +81,7 @@ func refs(d schedule.Decision) (all []schedule.Ref) {
 	return all
 }
 
-// holds tells whether a job's sources wait.
+// holds reports whether all source blocks of a job are still queued.
 func (t *Tables) holds(job compaction.Job) bool {
 	if job.Attempts > 0 {
 		return slices.ContainsFunc(t.returned[job.Level].rows, func(batch compaction.Batch) bool { return batch.Name() == job.Name })

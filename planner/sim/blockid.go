@@ -6,8 +6,7 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// BlockID makes the ULID of a block: its creation time, to the millisecond, and a
-// number that tells it from others of that time.
+// BlockID builds a block's ULID from its creation time (in milliseconds) and a number that makes the id unique.
 func BlockID(created planner.Time, number uint64) string {
 	const digits = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 	var id [26]byte

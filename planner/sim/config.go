@@ -7,16 +7,16 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 )
 
-// What the witness demands, whatever the planner believes.
+// The invariant checker enforces these limits, regardless of the planner's configuration.
 const (
-	// Delay is the age that tombstones must exceed.
+	// Delay is the minimum age of a tombstone that is given to a worker.
 	Delay = 15 * time.Minute
 	// JobsMax is the number of jobs that may exist.
 	JobsMax = 12
 )
 
-// Config is what runs follow: small jobs and a short queue, so that all limits are
-// met in a few steps.
+// Config returns the planner settings for simulations. Jobs are small and the job queue is short, so that a run reaches all
+// limits in a few steps.
 func Config() schedule.Config {
 	config := schedule.Defaults()
 	config.Compaction.Levels = []compaction.Level{{BlocksMax: 5, AgeMax: 36 * time.Second}, {BlocksMax: 3, AgeMax: 12 * time.Minute}, {BlocksMax: 3, AgeMax: 3 * time.Hour}}

@@ -1,11 +1,12 @@
-// Package sim runs the planner against a plain model of the tables it reads and a
-// fleet of workers that crash, are slow, repeat themselves and fail.
+// Package sim runs the planner against a simple model of its tables, and a fleet of workers that crash, stall, repeat requests
+// and fail.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 //	fleet ──poll──► schedule.Poll ──decision──► Tables.Apply ──► invariants
 //	  ▲                  ▲                           │
 //	  └── answer, lost or late          stale decisions are refused
 //
-// Tables is also a reference: it says in a few lines what a state machine does with
-// a decision, and counts what is read, so that tests can bound it. Everything comes
-// from a seed; a failing seed fails again.
+// Tables also serves as a short reference for how a state machine applies a decision. It counts reads, so that tests can bound
+// them. A run is deterministic, so a failing seed always reproduces the failure.
 package sim

@@ -11,22 +11,21 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Planner decides a poll: schedule.Poll, or what a test puts in its place.
+// Planner decides a poll. It is schedule.Poll, or a test's replacement for it.
 type Planner func(schedule.View, schedule.Config, planner.Time, schedule.Request) (schedule.Decision, error)
 
 // Options describe a run.
 type Options struct {
 	Seed uint64
-	// Things that happen before the fleet recovers.
+	// Steps is the number of random events before the recovery phase.
 	Steps  int
 	Config schedule.Config
 	Poll   Planner
-	// See Tables.Trust.
+	// Trust disables the precondition checks; see Tables.Trust.
 	Trust bool
 }
 
-// Run lets a fleet work through a bad time and then recover, and returns the first
-// violation of an invariant.
+// Run simulates a fleet of workers through a period of failures and a recovery. It returns the first violation of an invariant.
 func Run(o Options) error {
 	f := newFleet(o)
 	for step := range o.Steps {
@@ -48,13 +47,13 @@ type fleet struct {
 	numbers uint64
 	workers []*worker
 	release release
-	// Decisions of deposed or slow leaders, still to be applied.
+	// late holds the decisions of deposed or slow leaders that have not been applied yet.
 	late []schedule.Decision
-	// Requests that may arrive once more.
+	// old holds past requests, which may be delivered again.
 	old     []schedule.Request
 	blocks  []added
 	witness *witness
-	// Whether the tables changed in this step.
+	// changed is set if the tables changed in this step.
 	changed bool
 }
 
@@ -63,7 +62,7 @@ type added struct {
 	shard, level uint32
 }
 
-// release is what the workers' software does to jobs.
+// release is the simulated version of the workers' software, which determines how they handle jobs.
 type release uint8
 
 const (
@@ -86,7 +85,7 @@ func newFleet(o Options) *fleet {
 	return f
 }
 
-// chance is true once in n times.
+// chance returns true with probability 1/n.
 func (f *fleet) chance(n int) bool { return f.random.IntN(n) == 0 }
 
 func (f *fleet) between(low, high time.Duration) time.Duration {
@@ -101,7 +100,7 @@ func (f *fleet) step() error {
 	return f.witness.state()
 }
 
-// event is one thing that happens.
+// event simulates one random event.
 func (f *fleet) event() error {
 	switch n := f.random.IntN(100); {
 	case n < 30:
@@ -115,7 +114,7 @@ func (f *fleet) event() error {
 	case n < 91:
 		f.clock = f.clock.Add(f.between(0, 8*time.Hour))
 	case n < 93:
-		f.workers[f.random.IntN(len(f.workers))].held = nil // a crash
+		f.workers[f.random.IntN(len(f.workers))].held = nil // the worker crashes and loses its jobs
 	case n < 95:
 		shard := uint32(1 + f.random.IntN(3))
 		f.tables.Full[shard] = !f.tables.Full[shard]
@@ -135,7 +134,7 @@ func (f *fleet) event() error {
 	return nil
 }
 
-// add adds blocks, some of them once more.
+// add adds n blocks. Some of them are repeats of earlier adds.
 func (f *fleet) add(n int) {
 	f.tables.Now, f.changed = max(f.tables.Now, f.clock), true
 	for range n {
@@ -160,14 +159,14 @@ func (f *fleet) add(n int) {
 
 func (f *fleet) tenant() string { return string(rune('a' + f.random.IntN(3))) }
 
-// fate is what the network and the leaders do to a poll.
+// fate is the failure, if any, that the simulation injects into a poll.
 type fate uint8
 
 const (
 	fine    fate = iota
 	dropped      // decided by a leader that was deposed
-	lost         // applied, but the answer is lost
-	delayed      // applied later, if then it still may
+	lost         // applied, but the response is lost
+	delayed      // applied later, if its preconditions still hold
 )
 
 func (f *fleet) fate() fate {
@@ -217,7 +216,7 @@ func (f *fleet) apply(d schedule.Decision, mayBeStale bool) error {
 	return f.witness.applied(d, before)
 }
 
-// worker is one compaction worker, with what it believes.
+// worker is a simulated compaction worker, with the jobs that it assumes it holds.
 type worker struct {
 	capacity int
 	held     []held
@@ -230,7 +229,7 @@ type held struct {
 	doneAt planner.Time
 }
 
-// poll is a worker's poll, and what it makes of the answer.
+// poll sends a worker's poll and handles the response.
 func (f *fleet) poll(w *worker, fate fate) error {
 	if f.release == silent {
 		w.held = slices.DeleteFunc(w.held, func(h held) bool { return h.doneAt <= f.clock })
@@ -246,7 +245,7 @@ func (f *fleet) poll(w *worker, fate fate) error {
 	return f.decide(request, fate, func(d schedule.Decision) { f.hear(w, d) })
 }
 
-// hear makes the worker keep what it was granted, and nothing else.
+// hear applies a poll's response to the worker, which keeps only the jobs that were granted to it.
 func (f *fleet) hear(w *worker, d schedule.Decision) {
 	var kept []held
 	for _, grant := range d.Renew {
@@ -275,7 +274,7 @@ func (f *fleet) hear(w *worker, d schedule.Decision) {
 	w.held = kept
 }
 
-// report is what a worker says of a job.
+// report returns the worker's status update for a job.
 func (f *fleet) report(h held) schedule.Update {
 	update := schedule.Update{Name: h.name, Token: h.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 	if h.doneAt > f.clock {
@@ -295,7 +294,7 @@ func (f *fleet) report(h held) schedule.Update {
 func (f *fleet) result(job *metastorev1.CompactionJob) *metastorev1.CompactedBlocks {
 	sources := job.SourceBlocks
 	if len(sources) > 1 && f.release != healthy && f.chance(4) {
-		sources = sources[1:] // the rest had no metadata
+		sources = sources[1:] // as if the first source had no metadata
 	}
 	result := &metastorev1.CompactedBlocks{
 		SourceBlocks: &metastorev1.BlockList{Tenant: job.Tenant, Shard: job.Shard, Blocks: slices.Clone(sources)},
@@ -317,7 +316,7 @@ func (f *fleet) result(job *metastorev1.CompactionJob) *metastorev1.CompactedBlo
 	return result
 }
 
-// recover heals everything and demands that in bounded time nothing is left to do.
+// recover ends all injected failures, and checks that all work finishes in bounded time.
 func (f *fleet) recover() error {
 	f.release, f.late = healthy, nil
 	clear(f.tables.Full)
@@ -333,7 +332,7 @@ func (f *fleet) recover() error {
 	return fmt.Errorf("no progress: %s", f.witness.left())
 }
 
-// drain lets all workers poll as they do, until they have nothing to do.
+// drain lets all workers poll until they have no more jobs.
 func (f *fleet) drain() error {
 	for busy := true; busy; {
 		busy = false

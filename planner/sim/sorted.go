@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// sorted is a table: rows in the order of compare, no two of them equal.
+// sorted is a table of unique rows, ordered by compare.
 type sorted[T any] struct {
 	compare func(a, b T) int
 	rows    []T
 	reads   *Reads
 }
 
-// Reads counts what was read.
+// Reads counts the read operations on the tables.
 type Reads struct {
-	// Lists opened, and single rows looked up.
+	// Seeks counts the lists opened and the single rows looked up.
 	Seeks int
-	// Rows taken from lists.
+	// Rows counts the rows read from lists.
 	Rows int
 }
 
@@ -41,7 +41,7 @@ func (s *sorted[T]) drop(row T) (found bool) {
 	return found
 }
 
-// from lists the rows from a place on.
+// from lists the rows starting at index at.
 func (s *sorted[T]) from(at int) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		s.reads.Seeks++

@@ -10,16 +10,15 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 )
 
-// Tables is a group's state, as far as planning is concerned. It satisfies
-// schedule.View.
+// Tables models the part of a group's state that the planner uses. It implements schedule.View.
 type Tables struct {
-	// Log time.
+	// Now is the log time.
 	Now planner.Time
-	// Reads counts what views read.
+	// Reads counts the planner's read operations.
 	Reads Reads
-	// Trust makes Apply skip the preconditions, to see what they are for.
+	// Trust makes Apply skip the preconditions, so that a test can show that they are needed.
 	Trust bool
-	// Streams whose outbox is full.
+	// Full marks the streams whose outbox is full.
 	Full map[uint32]bool
 
 	levels    []compaction.Level
@@ -55,7 +54,7 @@ type jobRow struct {
 
 var _ schedule.View = (*Tables)(nil)
 
-// NewTables makes empty tables for levels.
+// NewTables returns empty tables for the given compaction levels.
 func NewTables(levels []compaction.Level) *Tables {
 	t := &Tables{
 		levels: levels, Full: map[uint32]bool{}, queues: map[queueID]*queue{}, jobs: map[string]*jobRow{},
@@ -101,12 +100,12 @@ func jobTime(job schedule.Job) planner.Time {
 	return job.CreatedAt
 }
 
-// OldestKeys is for planning.
+// OldestKeys implements compaction.View.
 func (t *Tables) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 	return t.oldest[level].from(0)
 }
 
-// FullKeys is for planning.
+// FullKeys implements compaction.View.
 func (t *Tables) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
 	if blocksMin != t.levels[level].BlocksMax {
 		return func(yield func(compaction.Key, error) bool) {
@@ -117,7 +116,7 @@ func (t *Tables) FullKeys(level uint32, blocksMin int, from planner.Time) iter.S
 	return t.full[level].from(at)
 }
 
-// Blocks is for planning.
+// Blocks implements compaction.View.
 func (t *Tables) Blocks(level uint32, tenant string, shard uint32, after compaction.Place) iter.Seq2[compaction.Place, error] {
 	queue, found := t.queues[queueID{level, tenant, shard}]
 	if !found {
@@ -130,21 +129,21 @@ func (t *Tables) Blocks(level uint32, tenant string, shard uint32, after compact
 	return queue.places.from(at)
 }
 
-// Returned is for planning.
+// Returned implements compaction.View.
 func (t *Tables) Returned(level uint32) iter.Seq2[compaction.Batch, error] {
 	return t.returned[level].from(0)
 }
 
-// OutboxFull is for planning.
+// OutboxFull implements compaction.View.
 func (t *Tables) OutboxFull(shard uint32) (bool, error) {
 	t.Reads.Seeks++
 	return t.Full[shard], nil
 }
 
-// Tombstones is for planning.
+// Tombstones implements compaction.View.
 func (t *Tables) Tombstones() iter.Seq2[compaction.Tombstone, error] { return t.free.from(0) }
 
-// Job is for planning.
+// Job implements schedule.View.
 func (t *Tables) Job(name string) (schedule.Job, bool, error) {
 	t.Reads.Seeks++
 	row, found := t.jobs[name]
@@ -154,7 +153,7 @@ func (t *Tables) Job(name string) (schedule.Job, bool, error) {
 	return row.state, true, nil
 }
 
-// JobPlan is for planning.
+// JobPlan implements schedule.View.
 func (t *Tables) JobPlan(name string) (compaction.Job, error) {
 	t.Reads.Seeks++
 	row, found := t.jobs[name]
@@ -164,14 +163,14 @@ func (t *Tables) JobPlan(name string) (compaction.Job, error) {
 	return row.plan, nil
 }
 
-// Completed is for planning.
+// Completed implements schedule.View.
 func (t *Tables) Completed(name string) (uint64, bool, error) {
 	t.Reads.Seeks++
 	token, found := t.completed[name]
 	return token, found, nil
 }
 
-// Jobs is for planning.
+// Jobs implements schedule.View.
 func (t *Tables) Jobs(level uint32, status schedule.Status, failuresMin uint32) iter.Seq2[schedule.Job, error] {
 	at, _ := t.order.find(schedule.Job{Level: level, Status: status, Failures: failuresMin})
 	rows := t.order.from(at)
@@ -184,20 +183,19 @@ func (t *Tables) Jobs(level uint32, status schedule.Status, failuresMin uint32) 
 	}
 }
 
-// JobsCount is for planning.
+// JobsCount implements schedule.View.
 func (t *Tables) JobsCount() (int, error) {
 	t.Reads.Seeks++
 	return len(t.jobs), nil
 }
 
-// LastToken is for planning.
+// LastToken implements schedule.View.
 func (t *Tables) LastToken() (uint64, error) {
 	t.Reads.Seeks++
 	return t.lastToken, nil
 }
 
-// Add queues a block, unless it was ever added: then nothing changes. Blocks above
-// the levels that are compacted are only remembered.
+// Add queues a block, unless it has been added before. Blocks of the final level are recorded but not queued.
 func (t *Tables) Add(id, tenant string, shard, level uint32) (added bool) {
 	if t.known[id] {
 		return false
@@ -217,8 +215,7 @@ func (t *Tables) Add(id, tenant string, shard, level uint32) (added bool) {
 	return true
 }
 
-// reorder keeps the order of keys across a change of a queue. An empty one
-// disappears.
+// reorder calls change, which modifies a queue, and updates the sorted key tables. It deletes the queue if it becomes empty.
 func (t *Tables) reorder(row *queue, change func()) {
 	level := row.key.Level
 	if row.key.Blocks > 0 {
@@ -238,7 +235,7 @@ func (t *Tables) reorder(row *queue, change func()) {
 	}
 }
 
-// AddTombstone adds one, unless one of the name is held.
+// AddTombstone adds a tombstone that is not attached to any job.
 func (t *Tables) AddTombstone(name, tenant string, shard uint32) {
 	t.free.put(compaction.Tombstone{Name: name, Tenant: tenant, Shard: shard, Since: t.Now})
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 )
 
-// witness keeps its own books about a fleet, from what is added and applied, and
-// compares them with the tables. Its rules are written the slow and plain way.
+// witness checks the invariants. It keeps its own record of the added blocks and applied decisions, and compares the record with
+// the tables. Its checks are written to be obviously correct rather than fast.
 type witness struct {
 	*fleet
-	// Blocks below the top level that were added and not replaced.
+	// waiting holds the blocks below the top level that were added and have not been compacted yet.
 	waiting map[string]bool
-	// When tombstones were made, and which of them are not carried out.
+	// made holds the creation time of each tombstone whose objects are not deleted yet.
 	made map[string]planner.Time
-	// Who was granted what.
+	// grants holds the current lease of each job, by job name.
 	grants map[string]holder
-	// The highest token of each job that ever was.
+	// tokens holds the highest token that each job has ever had.
 	tokens map[string]uint64
 	token  uint64
 }
@@ -44,7 +44,7 @@ func (w *witness) added(id string, level uint32) {
 	}
 }
 
-// applied books a decision. jobs is the number of jobs before it.
+// applied records and checks an applied decision. jobs is the number of jobs that existed before it.
 func (w *witness) applied(d schedule.Decision, jobs int) error {
 	for _, grant := range d.Renew {
 		if held := w.grants[grant.Was.Name]; held.token != grant.Token {
@@ -107,7 +107,7 @@ func (w *witness) assigned(now planner.Time, grant schedule.Grant) error {
 	return nil
 }
 
-// state compares the tables with the books.
+// state compares the tables with the checker's own record.
 func (w *witness) state() error {
 	inJobs, elsewhere := map[string]int{}, map[string]int{}
 	tombstones := map[string]int{}
@@ -155,7 +155,7 @@ func (w *witness) state() error {
 	return nil
 }
 
-// decision compares a decision with the plain rules, on the state it was made on.
+// decision checks a decision against the state that it was based on.
 func (w *witness) decision(d schedule.Decision, request schedule.Request) error {
 	changed := map[string]bool{}
 	for _, ref := range refs(schedule.Decision{Renew: d.Renew, Complete: d.Complete, Fail: d.Fail, GiveUp: d.GiveUp}) {
@@ -181,7 +181,7 @@ func (w *witness) decision(d schedule.Decision, request schedule.Request) error 
 	return nil
 }
 
-// fenced demands that only the owner's reports count.
+// fenced checks that only reports from a job's current owner are accepted.
 func (w *witness) fenced(d schedule.Decision, request schedule.Request) error {
 	for _, ref := range refs(schedule.Decision{Renew: d.Renew, Complete: d.Complete, Fail: d.Fail}) {
 		state := w.tables.jobs[ref.Name].state
@@ -195,7 +195,7 @@ func (w *witness) fenced(d schedule.Decision, request schedule.Request) error {
 	return nil
 }
 
-// priorities demands that the assigned jobs are the first of all that could be.
+// priorities checks that the decision assigns the highest-priority jobs among all assignable ones.
 func (w *witness) priorities(d schedule.Decision, changed map[string]bool) error {
 	var could []schedule.Job
 	for _, job := range w.tables.jobs {
@@ -223,7 +223,7 @@ func (w *witness) priorities(d schedule.Decision, changed map[string]bool) error
 	return nil
 }
 
-// noneBelow demands that nothing of a lower level than a job's is due.
+// noneBelow checks that no due work of a lower level was passed over for this job.
 func (w *witness) noneBelow(d schedule.Decision, job compaction.Job) error {
 	if len(job.Sources) == 0 {
 		return nil
@@ -234,8 +234,7 @@ func (w *witness) noneBelow(d schedule.Decision, job compaction.Job) error {
 	return nil
 }
 
-// due finds something of the levels below that should be in a job now, but is in
-// none of a decision's.
+// due looks for due work that the decision puts in no job. It only considers levels lower than below.
 func (w *witness) due(d schedule.Decision, below int) (what string, due bool) {
 	taken := map[string]bool{}
 	for _, job := range d.Create {
@@ -266,7 +265,7 @@ func (w *witness) due(d schedule.Decision, below int) (what string, due bool) {
 	return "", false
 }
 
-// idle tells that nothing is left to do.
+// idle reports whether all work is done.
 func (w *witness) idle() bool { return len(w.waiting)+len(w.made) == 0 && len(w.tables.jobs) == 0 }
 
 func (w *witness) left() string {

@@ -9,11 +9,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// What is evened out.
+// These are the measures that a rebalance evens out.
 const (
-	byLoad  = iota // processors
+	byLoad  = iota // CPU cores
 	bySize         // bytes
-	byWidth        // part of the tenants' space: where data will be, while there is none
+	byWidth        // fraction of the hash space; predicts future data while there is none
 	measures
 )
 
@@ -24,7 +24,7 @@ func (v vector) plus(o vector) vector  { return vector{v[0] + o[0], v[1] + o[1],
 func (v vector) minus(o vector) vector { return vector{v[0] - o[0], v[1] - o[1], v[2] - o[2]} }
 func (v vector) most() float64         { return max(v[0], v[1], v[2]) }
 
-// over returns parts of a whole; 0 for measures that do not count.
+// over divides v by whole, measure by measure. The result is 0 where whole is 0.
 func (v vector) over(whole vector) (parts vector) {
 	for m := range v {
 		if whole[m] > 0 {
@@ -38,16 +38,16 @@ func vectorOf(l *nodev1.Load) vector {
 	return vector{byLoad: l.Processors(), bySize: float64(l.GetBytes())}
 }
 
-// atom is a span that a plan does not divide: from its first point to that of the next one.
+// atom is the smallest span of the hash space that a plan moves. It extends from lo to the next atom's lo.
 type atom struct {
 	lo    uint64
 	load  *nodev1.Load
 	width float64
-	// The group that serves it, the one that has it when operations have ended, and the one that is to have it.
+	// server is the group that serves the atom now, home has it once running operations end, and owner has it after the plan.
 	server, home, owner uint64
-	// It is in an operation.
+	// pinned is set if the atom's range is in a running operation, so that the plan cannot move it.
 	pinned bool
-	// What made it leave home.
+	// why is the reason for moving the atom.
 	why string
 }
 
@@ -58,7 +58,8 @@ func holder(atoms []*atom, point uint64) int {
 	return sort.Search(len(atoms), func(i int) bool { return atoms[i].lo > point }) - 1
 }
 
-// atoms cuts a keyspace at each range, at each sample, and into so many equal parts.
+// atoms divides a keyspace into atoms. It cuts at each range boundary and each sample, and also into the given number of equal
+// parts.
 func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []*atom {
 	ranges := c.ranges(&clusterv1.RangeRef{Keyspace: keyspace})
 	samples := slices.DeleteFunc(slices.Clone(survey.Samples), func(s *nodev1.LoadSample) bool { return s.GetKeyspace() != keyspace })
@@ -82,7 +83,7 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 			ranges = ranges[1:]
 		}
 		a := &atom{lo: lo, load: &nodev1.Load{}, server: ranges[0].GetGroupId(), home: ranges[0].GetGroupId(), pinned: ranges[0].GetOperationId() != 0}
-		// What is on its way counts where it goes, or more would be sent after it.
+		// A range that is moving counts for its target group. Otherwise the plan would send that group even more.
 		if a.pinned && copies(c.operation(ranges[0])) {
 			a.home = c.operation(ranges[0]).GetAfter()[0].GetGroupId()
 		}
@@ -91,7 +92,7 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 		}
 		a.owner, atoms[i] = a.home, a
 	}
-	// Points first: they tell where the reads of a span have worked.
+	// Process single-point samples first. Their block counts determine how the read load of wider samples is divided.
 	for _, spans := range []bool{false, true} {
 		for _, s := range samples {
 			if spans == (s.GetLast() > s.GetFirst()) {
@@ -102,7 +103,7 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 	return atoms
 }
 
-// spread divides a load among atoms, by their blocks.
+// spread divides a load among atoms, in proportion to their blocks.
 func spread(load *nodev1.Load, among []*atom) {
 	blocks := func(a *atom) float64 { return float64(a.load.GetBlocks()) + a.load.GetAdds() }
 	all := 0.0
@@ -118,11 +119,11 @@ func spread(load *nodev1.Load, among []*atom) {
 	}
 }
 
-// A tenant with more than this part of a group's share is divided by its shards. Others stay whole: each part
-// costs each of their queries a call.
+// A tenant larger than this fraction of a group's share may be split by shard. Smaller tenants stay whole, because each extra
+// part adds an RPC to each of their queries.
 const largeTenant = 0.5
 
-// wholeTenants joins the atoms of each tenant that is not large, as far as one group has them.
+// wholeTenants merges the adjacent atoms of each tenant that is not large, where they belong to the same group.
 func wholeTenants(atoms []*atom, share vector) (joined []*atom) {
 	for len(atoms) > 0 {
 		n, sum := 0, vector{}
@@ -145,7 +146,7 @@ func wholeTenants(atoms []*atom, share vector) (joined []*atom) {
 	return joined
 }
 
-// sum returns the load of atoms.
+// sum returns the total load of the atoms.
 func sum(atoms []*atom) *nodev1.Load {
 	all := &nodev1.Load{}
 	for _, a := range atoms {

@@ -9,47 +9,48 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Gains and costs are in shares: 1 is what a group should have.
+// Gains and costs are measured in shares. One share is the amount that each group should have.
 const (
-	// Too much load is so much worse than too much data.
+	// loadWeight is how much more excess load counts than excess data.
 	loadWeight = 2
-	// Of a share that is copied, of a split, and of one within a tenant.
+	// These are the costs of copying one share, of a range split, and of a split inside a tenant.
 	copyCost, cutCost, tenantCutCost = 0.2, 0.005, 0.02
-	// What a move must gain beyond its cost, and one that fills a new group.
+	// A move must gain gainLeast more than it costs. For plans that fill new groups, fillGainLeast applies instead.
 	gainLeast, fillGainLeast = 0.05, 0.001
-	// A plan is worth it if a group that is further from its share than the first comes nearer by the second.
+	// A plan is worthwhile if some group is off its share by more than tolerance, and the plan improves it by at least relief.
 	tolerance, relief = 0.2, 0.1
-	// Ranges are cut at about so many places for each share; a move begins at one of so many.
+	// The search tries about cutsPerShare split points per share, and about startsMost start points per run of atoms.
 	cutsPerShare, startsMost = 64, 128
 )
 
-// A measure counts if the groups have that much together: a hundredth of a processor, 64 KiB.
+// A measure is ignored unless the groups' total exceeds these values: 0.01 cores and 64 KiB.
 var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
 
-// board is one keyspace, while its atoms are dealt to groups.
+// board assigns the atoms of one keyspace to groups.
 //
-// Invariant ExcessFalls: each deal lowers the sum of what groups have beyond their share, by gainLeast at least, and
-// shares do not depend on who has what. So dealing ends, and ends at once where it has ended before.
+// Invariant ExcessFalls: each reassignment lowers the groups' total excess over their shares by at least gainLeast, and the
+// shares do not depend on the assignment. So the algorithm terminates, and a second run on its result changes nothing
+// (TestNothingIsLeftAfterAPlan).
 type board struct {
 	*making
 	keyspace clusterv1.Keyspace
 	atoms    []*atom
-	// In order of their groups.
+	// hands has one entry per group, sorted by group id.
 	hands []*hand
-	// What a group should have; 0 for a measure that does not count.
+	// share is the amount that each group should have. It is 0 for a measure that is ignored.
 	share vector
 }
 
-// hand is what a group holds, in shares.
+// hand is one group's load and size, in shares, before (had) and during (has) planning.
 type hand struct {
 	Group
 	id       uint64
 	had, has vector
-	// Indexes, in order.
+	// atoms holds the sorted indexes of the group's atoms.
 	atoms []int
 }
 
-// newBoard deals among some groups, which have a fixed load besides.
+// newBoard prepares to assign atoms among the given groups. fixed is additional load of each group that cannot move.
 func (m *making) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []uint64, fixed map[uint64]vector, ignored ...int) *board {
 	b := &board{making: m, keyspace: keyspace, atoms: atoms}
 	var whole []vector
@@ -75,8 +76,9 @@ func (m *making) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []u
 	return b
 }
 
-// fairShare is the mean, but what cannot be divided and exceeds it gets a group for itself: the others share the rest.
-// A rest that is small beside it is not worth evening out.
+// fairShare returns the amount that each group should have, which is normally the mean. An indivisible item above the mean gets a
+// group to itself, and the other groups share the rest. The result is at least a quarter of the mean, because a smaller rest is
+// not worth evening out.
 func fairShare(whole []vector, measure, groups int) float64 {
 	rest := 0.0
 	for _, v := range whole {
@@ -98,7 +100,7 @@ func excess(has vector) float64 {
 	return loadWeight*max(0, has[byLoad]-1) + max(0, has[bySize]-1) + max(0, has[byWidth]-1)
 }
 
-// deal gives neighbouring atoms of a hand, from one place in it up to another, to another hand.
+// deal is a proposed reassignment of adjacent atoms to another group. first and end index the source group's atoms.
 type deal struct {
 	to         *hand
 	first, end int
@@ -107,7 +109,7 @@ type deal struct {
 	gain       float64
 }
 
-// even deals until nothing is gained, from the fullest hands first.
+// even reassigns atoms, starting with the fullest groups, until no reassignment gains enough.
 func (b *board) even() {
 	for dealt := true; dealt; {
 		dealt = false
@@ -124,7 +126,7 @@ func (b *board) even() {
 	}
 }
 
-// cut is a place in a hand at which a deal may begin or end, with what lies before it.
+// cut is a position in a group's atoms at which a reassignment may start or end. It holds the totals of the atoms before it.
 type cut struct {
 	at     int
 	before vector
@@ -132,7 +134,7 @@ type cut struct {
 	cost   float64
 }
 
-// stretches returns the cuts of each run of neighbouring atoms that a hand may give away.
+// stretches returns the possible split points of each run of adjacent atoms that a group can give away.
 func (b *board) stretches(h *hand) (all [][]cut) {
 	var cuts []cut
 	var here cut
@@ -157,7 +159,7 @@ func (b *board) stretches(h *hand) (all [][]cut) {
 	return all
 }
 
-// takers returns the hands that are worth trying: the two emptiest by each measure, and by all.
+// takers returns the target groups that are worth trying: the two emptiest overall, and the two emptiest by each measure.
 func (b *board) takers(from *hand) (takers []*hand) {
 	open := slices.DeleteFunc(slices.Clone(b.hands), func(h *hand) bool { return h == from || h.Closed != "" || b.full[h.id] != "" })
 	for _, by := range []vector{{loadWeight, 1, 1}, {byLoad: 1}, {bySize: 1}, {byWidth: 1}} {
@@ -170,14 +172,14 @@ func (b *board) takers(from *hand) (takers []*hand) {
 	return takers
 }
 
-// best returns the deal that gains the most; one without a taker if none gains enough.
+// best returns the reassignment with the highest gain. Its target is nil if none gains enough.
 func (b *board) best(from *hand) deal {
 	best, takers := deal{gain: b.gainLeast}, b.takers(from)
 	for _, cuts := range b.stretches(from) {
 		for i := 0; i < len(cuts); i += 1 + len(cuts)/startsMost {
 			for _, end := range cuts[i+1 : min(len(cuts), i+1+4*cutsPerShare)] {
 				piece := end.before.minus(cuts[i].before)
-				// Load has a small cost, too: of two deals that gain the same the smaller one wins.
+				// Moving load also has a small cost, so that the smaller of two equally good moves wins.
 				eased := excess(from.has) - excess(from.has.minus(piece)) - copyCost*max(piece[bySize], piece[byWidth], piece[byLoad]/4) - cuts[i].cost - end.cost
 				for _, to := range takers {
 					if eased <= best.gain {
@@ -191,7 +193,7 @@ func (b *board) best(from *hand) deal {
 		}
 	}
 	if best.to == nil && slices.ContainsFunc(takers, func(h *hand) bool { return b.full[h.id] != "" }) {
-		return b.best(from) // with other takers
+		return b.best(from) // a target had no disk space, so try again with other targets
 	}
 	return best
 }
@@ -220,8 +222,8 @@ func (b *board) give(from *hand, d deal) {
 	b.deals++
 }
 
-// judge takes the deals back if they are not worth it and nobody insists. It notes the groups for which they are
-// urgent.
+// judge undoes the reassignments if they are not worthwhile, unless insists is set. It also records the groups whose imbalance is
+// large enough for an automatic rebalance.
 func (b *board) judge(insists bool) {
 	worth := insists
 	for measure := range measures {

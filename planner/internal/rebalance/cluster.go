@@ -4,7 +4,7 @@
 //	samples ─► atoms ────────────────────┴─► streams: how many groups, then even ─► tenants: even ─► Plan
 //	Pilot: has the imbalance lasted? ─► the directory's record ─► new groups, splits, moves, merges, removals
 //
-// It has no clock and does no I/O. Nodes use it through package placement, which judges the groups for it.
+// The package reads no clock and does no I/O. Nodes use it through package placement, which assesses the groups' health for it.
 package rebalance
 
 import (
@@ -20,18 +20,18 @@ const (
 	streams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// Cluster is the directory and the health of groups, at one moment. Nothing in it is changed.
+// Cluster is a snapshot of the directory and of the groups' health. This package does not modify it.
 type Cluster struct {
 	Map        *clusterv1.RangeMap
 	Operations []*clusterv1.Operation
-	// The last one; nil for none.
+	// Rebalance is the most recent rebalance, or nil.
 	Rebalance *clusterv1.Rebalance
 	Now       planner.Time
-	// All groups of data.
+	// Groups holds all data groups by id.
 	Groups map[uint64]Group
-	// Bytes of ranges that a node can take. One that is missing has not told.
+	// Room is how many bytes of range data each node can take. Nodes that have not reported their disk space are missing.
 	Room map[string]uint64
-	// Replicas catch up, or groups are removed: that comes first.
+	// Busy is set while replicas catch up or groups are being removed. Such work takes priority over a rebalance.
 	Busy bool
 	// Capacity is the number of groups that suits the nodes.
 	Capacity clusterv1.Capacity
@@ -43,18 +43,19 @@ type Cluster struct {
 // have fewer voters than the others.
 type NewGroup struct{ Nodes, StreamNodes []string }
 
-// Group is a group of data, judged.
+// Group is the health and location of a data group.
 type Group struct {
-	// Why it neither gives nor takes, and why it only gives; empty if it does.
+	// Unfit is the reason why the group can neither give up nor receive ranges. Closed is the reason why it can only give them
+	// up. Both are empty for a healthy group.
 	Unfit, Closed string
-	// It is being removed.
+	// Leaving is set while the group is being removed.
 	Leaving bool
-	// Those with a replica, and the one that leads; empty for none.
+	// Nodes lists the nodes with a replica of the group. Leader is the leader's node, or empty if there is none.
 	Nodes  []string
 	Leader string
 }
 
-// Refusal says why the group takes no range; empty if it does.
+// Refusal returns the reason why the group cannot receive ranges, or "" if it can.
 func (g Group) Refusal() string {
 	if g.Unfit != "" {
 		return g.Unfit
@@ -62,11 +63,11 @@ func (g Group) Refusal() string {
 	return g.Closed
 }
 
-// Survey is what all nodes measured: calls where they were taken, the size of each range once. Samples name points
-// and no groups, so they hold wherever ranges have moved.
+// Survey holds the measurements of all nodes: the requests that each node served, and the size of each range, counted once.
+// Samples refer to hash points and not to groups, so they stay valid when ranges move.
 type Survey struct {
 	Samples []*nodev1.LoadSample
-	// Groups whose size nobody could tell.
+	// Missing lists the groups whose size no node could report.
 	Missing []uint64
 }
 
@@ -76,7 +77,7 @@ func (c Cluster) automatic() bool {
 	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_AUTO && clusterv1.CanRebalance(c.Map.GetCluster().FormatOrFirst()) == nil
 }
 
-// ranges returns those that share a point with a span, in order.
+// ranges returns the ranges that overlap a span, in order.
 func (c Cluster) ranges(span *clusterv1.RangeRef) (found []*clusterv1.Range) {
 	for _, r := range c.Map.GetRanges() {
 		if r.Overlaps(span) {
@@ -86,7 +87,7 @@ func (c Cluster) ranges(span *clusterv1.RangeRef) (found []*clusterv1.Range) {
 	return found
 }
 
-// operation returns the one that a range is in; nil for none.
+// operation returns the operation that a range is part of, or nil.
 func (c Cluster) operation(r *clusterv1.Range) *clusterv1.Operation {
 	if i := slices.IndexFunc(c.Operations, func(op *clusterv1.Operation) bool { return op.GetOperationId() == r.GetOperationId() }); i >= 0 {
 		return c.Operations[i]
@@ -94,12 +95,12 @@ func (c Cluster) operation(r *clusterv1.Range) *clusterv1.Operation {
 	return nil
 }
 
-// copies tells whether an operation is a move that is not decided.
+// copies reports whether an operation is a move that is still copying data.
 func copies(op *clusterv1.Operation) bool {
 	return op.GetKind() == clusterv1.Operation_KIND_MOVE && op.GetState() == clusterv1.Operation_STATE_RUNNING
 }
 
-// cramped returns a node of a group that has no room for so many bytes; empty if all have.
+// cramped returns a node of the group that has no room for the given number of bytes, or "" if all have room.
 func cramped(room map[string]uint64, g Group, bytes uint64) string {
 	for _, node := range g.Nodes {
 		if free, known := room[node]; known && free < bytes {

@@ -15,26 +15,29 @@ import (
 )
 
 const (
-	// Looks at the load within the setting rebalance-after.
+	// looks is how many times the load is surveyed within one rebalance-after period.
 	looks = 10
-	// Times rebalance-after: what has moved is left alone, as is all after a stop; a rebalance is stuck.
+	// These are multiples of the setting rebalance-after. An automatic rebalance waits for restFactor periods after a stop, and
+	// before it moves the same data again. A rebalance is stuck after stuckFactor periods without progress.
 	restFactor, stuckFactor = 6, 2
-	// How long a plan that is still to be made waits for all groups to be in good health: new ones are not at once.
+	// newGroupsPatience is how long planning waits for all groups to become healthy, which takes new groups a moment.
 	newGroupsPatience = 30 * time.Second
 )
 
-// Pilot decides when plans are carried out, and carries them out. It remembers only for how long things have been
-// so: a new one waits again, and goes on with what has begun. The zero value works. It is for one goroutine.
+// Pilot decides when to start a rebalance, and returns its steps one by one. It only remembers how long conditions have lasted,
+// so after a leader change a new Pilot restarts its timers and continues a running rebalance. The zero value is ready to use. It
+// is not safe for concurrent use.
 type Pilot struct {
-	// Of the last look, which was at that time and version of the map.
+	// plan comes from the last survey. looked and version are the time and the map version of that survey.
 	plan    Plan
 	looked  planner.Time
 	version uint64
-	// Since when each group is uneven, streams need more groups, groups are too few, the number of groups is due to change,
-	// and the rebalance does not go on.
+	// These fields hold the time since which a condition has lasted: a group is unbalanced (uneven), streams need more groups
+	// (spreading), there are too few groups (short), the group count should change (resizing), the rebalance is blocked
+	// (waiting).
 	uneven                              map[uint64]planner.Time
 	spreading, short, resizing, waiting planner.Time
-	// The version of the map at which the last step was asked for.
+	// asked is the map version at which the last step was proposed.
 	asked  uint64
 	scales scales
 }
@@ -47,7 +50,7 @@ func (c Cluster) off() bool {
 	return c.settings().GetRebalance() == clusterv1.RebalanceMode_REBALANCE_MODE_OFF || !c.Map.GetCluster().Supports(clusterv1.FeatureRebalancing)
 }
 
-// since returns from when on something has been so at each look; 0 if it is not.
+// since returns the start time of a condition: known if it was already true, now if it just became true, and 0 if it is false.
 func (c Cluster) since(known planner.Time, is bool) planner.Time {
 	if !is {
 		return 0
@@ -55,12 +58,12 @@ func (c Cluster) since(known planner.Time, is bool) planner.Time {
 	return cmp.Or(known, c.Now)
 }
 
-// Due tells whether it is time for Look.
+// Due reports whether it is time to take a survey and call Look.
 func (p *Pilot) Due(c Cluster) bool {
 	return c.unplanned() || !c.off() && (c.Now.Sub(p.looked) >= c.settings().RebalanceAfterOrDefault()/looks || !c.Rebalance.Open() && p.scales.stale(c))
 }
 
-// Look takes a survey.
+// Look makes a plan from a new survey, and updates the timers and the groups' weights.
 func (p *Pilot) Look(c Cluster, survey Survey) {
 	var goal *clusterv1.RebalanceGoal
 	if c.unplanned() {
@@ -80,13 +83,13 @@ func (p *Pilot) Look(c Cluster, survey Survey) {
 	p.scales.weigh(c, existing, survey.Missing)
 }
 
-// knows tells whether the last look still counts.
+// knows reports whether the last survey is recent enough to use.
 func (p *Pilot) knows(c Cluster) bool {
 	return p.looked != 0 && !c.off() && c.Now.Sub(p.looked) <= max(c.settings().RebalanceAfterOrDefault(), time.Minute)
 }
 
-// advises reports whether, at each look for as long as the settings ask, the same group was uneven or the number of
-// groups was due to change.
+// advises reports whether a rebalance is recommended. It is if every survey for a whole rebalance-after period found the same
+// group unbalanced, or found that the number of groups should change.
 func (p *Pilot) advises(c Cluster) bool {
 	if !p.knows(c) || c.Rebalance.Open() || p.plan.Empty() {
 		return false
@@ -97,7 +100,7 @@ func (p *Pilot) advises(c Cluster) bool {
 	return lasted(p.resizing) || slices.ContainsFunc(slices.Collect(maps.Values(p.uneven)), lasted)
 }
 
-// holdsBack says why the cluster does not begin by itself what is advised; empty if it does.
+// holdsBack returns the reason why a recommended rebalance does not start automatically, or "" if it can start.
 func (p *Pilot) holdsBack(c Cluster) string {
 	rest := restFactor * c.settings().RebalanceAfterOrDefault()
 	lately := func(at int64) bool { return c.Now.Sub(planner.Time(at)).Abs() < rest }
@@ -106,14 +109,14 @@ func (p *Pilot) holdsBack(c Cluster) string {
 		return "the cluster was restored: skerry rebuild comes first"
 	case c.Busy:
 		return "replicas catch up, or a group is being removed: that comes first"
-	case p.plan.spreads: // adds cannot wait
+	case p.plan.spreads: // streams near their limit of adds cannot wait
 		return ""
 	case p.plan.GetResizes() && c.mixedReleases():
 		// A leader of an earlier release would create no groups, and would gather the streams again.
 		return "nodes run different releases: the number of groups changes once all run the same"
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_STOPPED && lately(c.Rebalance.GetEndedAt()):
 		return fmt.Sprintf("the last rebalance was stopped less than %s ago", rest)
-	case len(p.plan.GetCreatedGroups())+len(p.plan.GetRemovedGroups()) > 0: // nodes came or left, which is no swing of the load
+	case len(p.plan.GetCreatedGroups())+len(p.plan.GetRemovedGroups()) > 0: // nodes joined or left, so this is not a load fluctuation
 		return ""
 	}
 	for _, op := range c.Operations {
@@ -125,7 +128,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	return ""
 }
 
-// Next returns what is to be done now; nil for nothing.
+// Next returns the step to take now, or nil.
 func (p *Pilot) Next(c Cluster) *Step {
 	waiting := cmp.Or(p.waiting, c.Now)
 	p.waiting = 0
@@ -160,15 +163,15 @@ func (p *Pilot) Next(c Cluster) *Step {
 	if c.Rebalance.GetAutomatic() && fresh && !progress.streams && p.spreading != 0 && p.looked.Sub(p.spreading) >= c.settings().RebalanceAfterOrDefault() {
 		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "streams near their limit come first")
 	}
-	// Nobody watches it, and other groups may need the next one.
+	// Stop a stuck automatic rebalance: no operator is watching it, and it blocks the next one.
 	if p.stuck(c) && c.Rebalance.GetAutomatic() {
 		return c.steer(clusterv1.Rebalance_STATE_STOPPED, progress.waits)
 	}
 	return progress.step
 }
 
-// adoptPlan gives the moves of the last look to a rebalance that has none. Without moves, the rebalance only creates
-// and removes groups, and ends.
+// adoptPlan stores the moves of the latest plan in a rebalance that has none yet. If the plan has no moves, the rebalance only
+// creates and removes groups, and then ends.
 func (p *Pilot) adoptPlan(c Cluster) *Step {
 	if len(p.plan.GetMoves()) > 0 {
 		p.waiting = 0
@@ -188,7 +191,7 @@ func (p *Pilot) adoptPlan(c Cluster) *Step {
 	return c.steer(clusterv1.Rebalance_STATE_STOPPED, strings.Join(append([]string{why}, p.plan.GetNotes()...), "; "))
 }
 
-// progress is that of the cluster, which waits if the map has not changed since a step was asked for.
+// progress returns the rebalance's progress. It counts as blocked if the map has not changed since the last step was proposed.
 func (p *Pilot) progress(c Cluster) progress {
 	progress := c.progress()
 	if progress.step != nil && progress.step.GetExpectedMapVersion() == p.asked {
@@ -201,7 +204,7 @@ func (p *Pilot) stuck(c Cluster) bool {
 	return p.waiting != 0 && c.Now.Sub(p.waiting) >= max(stuckFactor*c.settings().RebalanceAfterOrDefault(), newGroupsPatience)
 }
 
-// Status tells people how it stands, and what doctor is to say.
+// Status returns the state of rebalancing for operators, and the related findings for `skerry doctor`.
 func (p *Pilot) Status(c Cluster) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 	status := &nodev1.RebalanceStatus{Rebalance: c.Rebalance}
 	if p.knows(c) {

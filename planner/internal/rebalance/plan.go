@@ -12,14 +12,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Plan is what would even out the groups.
+// Plan holds the changes that would balance the groups.
 type Plan struct {
 	*nodev1.RebalancePlan
-	// Groups for whose sake it should be carried out, whether somebody asks or not.
+	// uneven lists the groups that are unbalanced enough to justify an automatic rebalance.
 	uneven []uint64
-	// Streams near their limit get more groups.
+	// spreads is set if the plan spreads streams over more groups because they are near their limit of adds.
 	spreads bool
-	// Why they cannot, if there are too few groups.
+	// short is set if the streams need more groups than the cluster has, and explains that.
 	short string
 	// resizeReason says why the plan changes the number of groups or of stream groups. It is empty if it does not.
 	resizeReason string
@@ -33,29 +33,29 @@ func (p Plan) reason() string {
 	return p.Moves[0].GetWhy()
 }
 
-// making is a plan while it is made.
+// making holds the state of a plan under construction.
 type making struct {
 	Cluster
 	gainLeast float64
-	// Groups that take part, in order, and their mean.
+	// groups holds the sorted ids of the groups that take part in the plan, and mean is their mean load and size.
 	groups []uint64
 	mean   vector
-	// Groups that are to give away all their ranges and be removed.
+	// surplus lists the groups that are to give away all their ranges and be removed.
 	surplus []uint64
-	// What nodes can still take, and for a group the node that could not take a deal.
+	// room is the remaining disk space of each node. full maps a group to its node that had no room for a move.
 	room  map[string]uint64
 	full  map[uint64]string
 	deals int
 	plan  Plan
 }
 
-// urgentFrom is what the fullest group must have for an imbalance to matter: the load of a fifth of the adds that a
-// group can take, or 128 MiB.
+// urgentFrom returns the load and size that the fullest group must reach before an imbalance matters: the load of a fifth of a
+// group's add limit, or 128 MiB.
 func (c Cluster) urgentFrom() vector {
 	return vector{(&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors(), 128 << 20, math.Inf(1)}
 }
 
-// Plan returns what would even out the groups. The goal may be nil.
+// Plan returns the changes that would balance the groups. goal may be nil.
 func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	c, created := c.withNewGroups()
 	m := &making{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
@@ -83,7 +83,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		ofTenants = wholeTenants(ofTenants, m.mean)
 		m.evenStreams(ofStreams, count, held(ofTenants))
 		for _, a := range ofStreams {
-			a.width = 0 // it is not of the tenants' space
+			a.width = 0 // stream widths must not count as tenant hash space
 		}
 		m.vacate(ofTenants, m.groups, m.isSurplus)
 		b := m.newBoard(tenants, ofTenants, m.groups, held(ofStreams))
@@ -96,7 +96,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
 	})
 	m.listGroupChanges(created, slices.Concat(ofStreams, ofTenants))
-	// An operator's number is recorded even if no range moves, because the next plan would change it otherwise.
+	// Record an operator's number of stream groups even if no range moves. Otherwise the next plan would change it.
 	m.plan.Resizes = m.plan.Resizes || count.want != c.countStreamGroups(nil, count.have, sum(ofStreams).GetAdds()).want
 	m.explain(ofTenants)
 	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
@@ -111,7 +111,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 
 func (m *making) isSurplus(group uint64) bool { return slices.Contains(m.surplus, group) }
 
-// held returns what each group is to have.
+// held returns the total load and size of each group under the current assignment.
 func held(atoms ...[]*atom) map[uint64]vector {
 	by := map[uint64]vector{}
 	for _, a := range slices.Concat(atoms...) {
@@ -120,8 +120,8 @@ func held(atoms ...[]*atom) map[uint64]vector {
 	return by
 }
 
-// choose finds the groups that take part. One that takes nothing does if it has more than others; otherwise a share
-// would be kept for it.
+// choose selects the groups that take part in the plan. A group that cannot receive ranges takes part only if it has more than
+// the mean. Otherwise the plan would reserve a share that the group cannot take.
 func (m *making) choose(survey Survey, has map[uint64]vector) {
 	mean := func(groups []uint64) (mean vector) {
 		for _, id := range slices.Concat(groups, m.surplus) {
@@ -159,7 +159,7 @@ func (m *making) choose(survey Survey, has map[uint64]vector) {
 	}
 }
 
-// fits tells whether the nodes of a group have room for a deal, and notes if they have not.
+// fits reports whether all nodes of a group have room for the given bytes. If not, it records the full node.
 func (m *making) fits(group, bytes uint64) bool {
 	node := cramped(m.room, m.Groups[group], bytes)
 	if node != "" {
@@ -168,7 +168,7 @@ func (m *making) fits(group, bytes uint64) bool {
 	return node == ""
 }
 
-// reserve takes the room for a deal that fits.
+// reserve subtracts the given bytes from the room of a group's nodes.
 func (m *making) reserve(group, bytes uint64) {
 	for _, node := range m.Groups[group].Nodes {
 		if _, known := m.room[node]; known {
@@ -177,7 +177,8 @@ func (m *making) reserve(group, bytes uint64) {
 	}
 }
 
-// list makes one move of all neighbours that go the same way. What was dealt on and on goes straight to its last group.
+// list adds one move for each run of adjacent atoms with the same source and target. An atom that was reassigned several times
+// moves directly to its final group.
 func (m *making) list(keyspace clusterv1.Keyspace, atoms []*atom) {
 	for first, end := 0, 0; first < len(atoms); first = end {
 		a := atoms[first]
@@ -207,7 +208,7 @@ func (m *making) note(format string, args ...any) {
 	}
 }
 
-// explain tells what stays uneven.
+// explain adds notes about imbalances that the plan cannot fix.
 func (m *making) explain(ofTenants []*atom) {
 	if slices.ContainsFunc(m.Operations, copies) {
 		m.note("ranges are moving, and count where they go: see skerry operations")
@@ -228,7 +229,7 @@ func (m *making) explain(ofTenants []*atom) {
 	}
 }
 
-// foresee fills in what the groups have without the plan, and with it.
+// foresee fills in each group's load and the overall skew, before and after the plan.
 func (c Cluster) foresee(plan *nodev1.RebalancePlan, atoms []*atom) {
 	byID := map[uint64]*nodev1.GroupLoad{}
 	for _, id := range slices.Sorted(maps.Keys(c.Groups)) {
@@ -255,7 +256,7 @@ func (c Cluster) foresee(plan *nodev1.RebalancePlan, atoms []*atom) {
 	plan.After = &nodev1.Skew{Load: skew(after, byLoad, groupsAfter), Size: skew(after, bySize, groupsAfter)}
 }
 
-// Outdated says why a plan that was made of an older map and survey must not be carried out; nil if it may.
+// Outdated returns an error if a plan that is based on an older map and survey must no longer be executed.
 func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap, survey Survey) error {
 	if !slices.EqualFunc(older.GetRanges(), c.Map.GetRanges(), func(a, b *clusterv1.Range) bool {
 		return a.GetRangeId() == b.GetRangeId() && a.GetOperationId() == b.GetOperationId()

@@ -9,7 +9,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// WantedGroups returns the number of data groups that the nodes call for. It is 0 while every node holds every group,
+// WantedGroups returns the number of data groups that suits the number of nodes. It is 0 while every node holds every group,
 // because more groups cannot spread any work then.
 func (c Cluster) WantedGroups() int {
 	if c.Capacity.Nodes <= c.settings().ReplicationFactorOrDefault() {
@@ -43,8 +43,9 @@ func (c Cluster) withNewGroups() (Cluster, []uint64) {
 	return c, ids
 }
 
-// surplusGroups returns the groups that rebalances created and the nodes no longer call for, the newest first. At least
-// keep groups remain. Groups that an operator added after the last of them count as extra, or a rebalance would undo that.
+// surplusGroups returns the groups that rebalances created and that the nodes no longer need, newest first. At least keep groups
+// remain. Groups that an operator added after the last such group do not count towards the wanted number, because otherwise a
+// rebalance would undo the operator's change.
 func (c Cluster) surplusGroups(keep int) []uint64 {
 	var ids []uint64
 	groups := c.staying()
@@ -63,8 +64,9 @@ func (c Cluster) surplusGroups(keep int) []uint64 {
 	return ids
 }
 
-// createGroup returns the step that creates the next missing group. A rebalance creates groups only before its first
-// operation, so nodes that join later wait for the next plan. The step is nil if no group is due, or if waits says why not.
+// createGroup returns the step that creates the next missing group. A rebalance creates groups only before its first operation,
+// so nodes that join later wait for the next plan. step is nil if no group is missing, or if none can be created. In that case,
+// waits gives the reason if the rebalance needs the group.
 func (c Cluster) createGroup() (step *Step, waits string) {
 	if c.missingGroups() == 0 || slices.ContainsFunc(c.Operations, c.own) {
 		return nil, ""
@@ -90,8 +92,9 @@ func (c Cluster) createGroup() (step *Step, waits string) {
 
 const noNodesForGroups = "no group can be created: too few nodes can take a replica; see skerry nodes"
 
-// removeGroup returns the step that removes a surplus group without ranges, or nil. The oldest goes first: without the
-// newest ones, an operator's groups between them would count as extra, and the rest would no longer be surplus.
+// removeGroup returns the step that removes an empty surplus group, or nil. It removes the oldest first. If the newest were
+// removed first, an operator's groups created in between would look like later additions, and the older groups would no longer
+// count as surplus.
 func (c Cluster) removeGroup() *Step {
 	for _, id := range slices.Backward(c.surplusGroups(0)) {
 		owns := slices.ContainsFunc(c.Map.GetRanges(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
@@ -112,8 +115,8 @@ func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Ste
 	return step
 }
 
-// vacate gives each run of atoms in a surplus group to the emptiest group that can take it. The board evens them out
-// afterwards, and since a plan lists only the first and the last owner of an atom, nothing is copied twice.
+// vacate reassigns each run of atoms in a departing group to the emptiest group that can take it. A later step evens the groups
+// out. Nothing is copied twice, because a plan lists only the first and the last owner of an atom.
 func (m *making) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
 	has := held(atoms)
 	for first, end := 0, 0; first < len(atoms); first = end {

@@ -11,26 +11,26 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Weight is what a group costs a node beyond an empty one, which weighs 1: as a replica, and as the leader. Any
-// replica answers queries, so only adds weigh on leaders.
+// Weight is the load that a group puts on a node as a replica and as the leader, beyond the weight of 1 of an empty group. Any
+// replica serves queries, so only adds count towards the leader's weight.
 type Weight struct{ Replica, Leader int }
 
-// exceeds tells whether it is a quarter more than another one.
+// exceeds reports whether w is significantly larger than other: by more than a quarter of w, and by more than 2.
 func (w Weight) exceeds(other Weight) bool {
 	return w.Replica-other.Replica > max(2, w.Replica/4) || w.Leader-other.Leader > max(2, w.Leader/4)
 }
 
 const (
-	// What the mean load weighs, and the mean size; less in a small cluster.
+	// These are the weights of a group with the mean load and with the mean size. Weights are lower in a small cluster.
 	meanLoadWeight, meanSizeWeight = 16, 8
-	// A weight falls only after so long: replicas must not follow day and night.
+	// A weight falls only after the load has been lower for this long, so that replicas do not move with the daily cycle.
 	fallsAfter = 25 * time.Hour
 )
 
-// scales keeps weights steady: each change may move replicas. It holds the peak of each group.
+// scales derives the groups' weights from their peak usage. That keeps the weights stable, since each change may move replicas.
 type scales struct {
 	peaks map[uint64]*peak
-	// Of the ranges, and the number of nodes, at the last look; when the ranges were first seen so.
+	// layout (a hash of the ranges) and nodes are from the last survey. first is when this layout was first seen.
 	layout uint64
 	nodes  int
 	first  planner.Time
@@ -38,11 +38,11 @@ type scales struct {
 
 type peak struct {
 	heft
-	// Since when each look finds the group heavier, or lighter.
+	// heavier and lighter are the times since which every survey has found the group above, or below, its recorded peak.
 	heavier, lighter planner.Time
 }
 
-// heft is what weights are made of: processors of all calls and of adds, and bytes.
+// heft is the input for a group's weight: the CPU cores used by all requests and by adds alone, and the size in bytes.
 type heft struct{ load, adds, size float64 }
 
 func (h heft) weight(unit vector) Weight {
@@ -52,7 +52,7 @@ func (h heft) weight(unit vector) Weight {
 	}
 }
 
-// layout is a number that changes with the ranges.
+// layout returns a hash of the range ids, which changes whenever the ranges do.
 func (c Cluster) layout() (n uint64) {
 	for _, r := range c.Map.GetRanges() {
 		n = 31*n + r.GetRangeId()
@@ -60,7 +60,7 @@ func (c Cluster) layout() (n uint64) {
 	return n
 }
 
-// stale tells whether ranges have changed, a node has come or left, or a group was not weighed.
+// stale reports whether the weights are outdated: ranges have changed, a node has joined or left, or a group has no weight yet.
 func (s *scales) stale(c Cluster) bool {
 	for id, g := range c.Groups {
 		if g.Unfit == "" && s.peaks[id] == nil {
@@ -70,7 +70,7 @@ func (s *scales) stale(c Cluster) bool {
 	return s.layout != c.layout() || s.nodes != c.Capacity.Nodes
 }
 
-// unit is the mean of the peaks.
+// unit returns the mean peak load and size, to which weights are relative. It is at least urgentFrom.
 func (s *scales) unit(c Cluster) vector {
 	var all vector
 	for _, id := range slices.Sorted(maps.Keys(s.peaks)) {
@@ -80,8 +80,11 @@ func (s *scales) unit(c Cluster) vector {
 	return vector{max(least[byLoad], all[byLoad]/groups), max(least[bySize], all[bySize]/groups)}
 }
 
-// weigh takes a look's loads. Peaks begin anew with other ranges. All rise when a group has been heavier for a while,
-// and for a new node. One falls after a day, or if its first look has met a burst. A group whose size is missing keeps its own.
+// weigh updates the peaks from a survey:
+//   - All peaks are reset when the ranges change.
+//   - All peaks rise to the current usage when one group has been above its peak for a while, or when the node count changes.
+//   - A peak falls after a day of lower usage, or soon after a reset, in case the first survey caught a burst.
+//   - A group whose size is missing keeps its peak.
 func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) {
 	anew, rises := s.layout != c.layout(), s.nodes != c.Capacity.Nodes
 	s.layout, s.nodes = c.layout(), c.Capacity.Nodes
@@ -115,8 +118,8 @@ func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) 
 	}
 }
 
-// Weights returns those of the groups that have any. They are not steady while they are about to change: nothing is
-// to be moved for them then.
+// Weights returns the weights of the groups that weigh more than an empty one. steady is false while the weights are about to
+// change; nothing should then be moved for balance.
 func (p *Pilot) Weights(c Cluster) (weights map[uint64]Weight, steady bool) {
 	runs := c.Rebalance.GetState() == clusterv1.Rebalance_STATE_RUNNING && !p.stuck(c)
 	if c.off() {

@@ -10,18 +10,19 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Step is a change of the directory, which holds for the version of the map that it was decided on.
+// Step is a change to the directory. It is valid only for the map version that it was decided on.
 type Step struct {
 	*raftlogv1.DirectoryChange
 	RequestID []byte
 }
 
-// own tells whether an operation is of the rebalance that has not ended.
+// own reports whether an operation belongs to the current, unfinished rebalance.
 func (c Cluster) own(op *clusterv1.Operation) bool {
 	return c.Rebalance.Open() && op.Rebalance() == c.Rebalance.GetId()
 }
 
-// Pace tells whether an operation pauses with its rebalance, and how many bytes it may copy in a second; 0 for any.
+// Pace reports whether an operation is paused because of its rebalance, and how many bytes per second it may copy. 0 means no
+// limit.
 func (c Cluster) Pace(op *clusterv1.Operation) (paused bool, bytesPerSecond uint64) {
 	if !copies(op) || op.Rebalance() == 0 {
 		return false, 0
@@ -50,7 +51,8 @@ func (c Cluster) steer(state clusterv1.Rebalance_State, reason string, moves ...
 	}})
 }
 
-// stage tells by the map how far a move is, and returns the range that moves, or is next; nil while none is free.
+// stage derives a move's progress from the map. It also returns the range that is moving or should move next, or nil if all such
+// ranges are in other operations.
 func (c Cluster) stage(move *clusterv1.PlannedMove) (stage nodev1.RebalanceStatus_Stage, next *clusterv1.Range) {
 	stage = nodev1.RebalanceStatus_STAGE_DONE
 	target, exists := c.Groups[move.GetToGroup()]
@@ -70,7 +72,7 @@ func (c Cluster) stage(move *clusterv1.PlannedMove) (stage nodev1.RebalanceStatu
 	return stage, next
 }
 
-// obstacle says why a move cannot begin; empty if it can.
+// obstacle returns the reason why a move cannot start, or "" if it can.
 func (c Cluster) obstacle(move *clusterv1.PlannedMove) string {
 	from, to := c.Groups[move.GetFromGroup()], c.Groups[move.GetToGroup()]
 	switch node := cramped(c.Room, to, move.GetBytes()); {
@@ -84,7 +86,7 @@ func (c Cluster) obstacle(move *clusterv1.PlannedMove) string {
 	return ""
 }
 
-// heldUp says why a move that has begun does not go on; empty if it does.
+// heldUp returns the reason why a running move makes no progress, or "".
 func (c Cluster) heldUp(move *clusterv1.PlannedMove, op *clusterv1.Operation) string {
 	switch {
 	case c.Groups[move.GetFromGroup()].Unfit != "" || c.Groups[move.GetToGroup()].Unfit != "":
@@ -97,18 +99,18 @@ func (c Cluster) heldUp(move *clusterv1.PlannedMove, op *clusterv1.Operation) st
 	return ""
 }
 
-// progress is how far a plan is. It follows from the directory alone, so any leader goes on with it.
+// progress is the state of a plan's execution. It is derived from the directory alone, so a new leader can continue the plan.
 type progress struct {
 	stages []nodev1.RebalanceStatus_Stage
-	// Nil if nothing is to be done now.
+	// step is the next step, or nil if there is nothing to do now.
 	step *Step
-	// Why nothing goes on; empty if something does.
+	// waits is the reason why the rebalance is blocked, or empty if it is making progress.
 	waits string
-	// Streams have still to move.
+	// streams is set while moves of stream ranges remain.
 	streams bool
 }
 
-// A node copies so many ranges at a time. More would only take their part of the rate.
+// sentAtOnce is how many ranges one node sends at a time. More would only share the same copy rate.
 const sentAtOnce = 2
 
 func (c Cluster) progress() (p progress) {
@@ -135,7 +137,7 @@ func (c Cluster) progress() (p progress) {
 		}
 	}
 	room := count[nodev1.RebalanceStatus_STAGE_MOVING] < int(cmp.Or(c.Rebalance.GetMovesAtOnce(), c.settings().RebalanceMovesOrDefault()))
-	for _, op := range c.Operations { // a split takes a moment, in which no later move is to take its move's place
+	for _, op := range c.Operations { // wait for a running split, so that a later move does not take the slot of the split's move
 		if c.own(op) && op.GetKind() == clusterv1.Operation_KIND_SPLIT && !op.Ended() && c.Groups[op.GetGroupId()].Unfit == "" {
 			room, p.waits = false, cmp.Or(p.waits, "a range is being split")
 		}
@@ -161,7 +163,7 @@ func (c Cluster) progress() (p progress) {
 	return p
 }
 
-// advance cuts off what a range has beyond a move's span, or moves it.
+// advance returns the next step of a move: a split if the range extends beyond the move's span, and otherwise the move itself.
 func (c Cluster) advance(move *clusterv1.PlannedMove, r *clusterv1.Range) *Step {
 	for _, at := range []uint64{move.GetLo(), move.GetHi()} {
 		if at != r.GetLo() && r.Contains(at) {
@@ -175,8 +177,8 @@ func (c Cluster) advance(move *clusterv1.PlannedMove, r *clusterv1.Range) *Step 
 	}})
 }
 
-// finish merges what has moved with its neighbours in the same group, so that ranges do not become ever more. Then
-// it removes the surplus groups that are empty, and ends the rebalance.
+// finish merges the moved ranges with their neighbours in the same group, so that the number of ranges does not keep growing.
+// Then it removes the empty surplus groups, and ends the rebalance.
 func (c Cluster) finish(done int) *Step {
 	if slices.ContainsFunc(c.Operations, func(op *clusterv1.Operation) bool { return c.own(op) && !op.Ended() }) {
 		return nil
@@ -203,8 +205,8 @@ func (c Cluster) finish(done int) *Step {
 	return c.steer(clusterv1.Rebalance_STATE_DONE, outcome)
 }
 
-// abandon gives up a move of a rebalance that has ended, or ends the rebalance of an operation that was given up:
-// whoever cancels a move does not want it begun again. It is nil if there is neither.
+// abandon cancels a move whose rebalance has ended. It also stops a rebalance if one of its operations was cancelled, so that the
+// move is not started again. It returns nil if neither applies.
 func (c Cluster) abandon() *Step {
 	for _, op := range c.Operations {
 		switch {

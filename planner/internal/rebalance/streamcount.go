@@ -8,7 +8,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// usableAdds is the part of the setting group-adds that a stream group is planned for.
+// usableAdds is the fraction of the setting group-adds that a stream group is planned to use.
 const usableAdds = 0.75
 
 // streamCount is the number of groups that should share the streams.
@@ -19,8 +19,9 @@ type streamCount struct {
 	overloaded bool
 }
 
-// countStreamGroups follows the nodes, unless an operator chose a number or the adds need more. The count falls only to
-// what three times the adds would need, so day and night do not move streams back and forth.
+// countStreamGroups returns how many groups should have streams. The number follows from the nodes, unless an operator chose it
+// or the add rate needs more. It shrinks only to what three times the current add rate would need, so that streams do not move
+// back and forth with the daily cycle.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
 	if asked := int(goal.GetStreamGroups()); asked > 0 {
 		return streamCount{have: have, want: asked, why: fmt.Sprintf("streams are to be in %d of the groups", asked)}
@@ -34,7 +35,7 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	case chosen > 0:
 		least, why = chosen, fmt.Sprintf("an operator chose streams in %d of the groups", chosen)
 	case c.Capacity.Nodes == 1:
-		least = min(have, 2) // skerry serve starts with two
+		least = min(have, 2) // skerry serve starts with two stream groups
 	}
 	enough := max(least, groupsFor(3*adds))
 	switch {
@@ -43,14 +44,14 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 	case least > have:
 		return streamCount{have, least, why, groupsFor(adds) > have}
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
-		// Until a node has left, a number above that of the nodes may be an operator's choice at skerry init.
+		// Unless a node has left, a higher count than the nodes need may be the operator's choice at skerry init.
 		return streamCount{have: have, want: enough, why: fmt.Sprintf("the nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
 	}
 	return streamCount{have: have, want: have}
 }
 
-// filling raises the count for an operator who wants new groups filled. If segments are much of the data, the groups
-// can get their share only with streams.
+// filling raises the number of stream groups when an operator asks to fill new groups. If segments are a large part of the data,
+// the new groups can only reach their share by taking streams.
 func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) streamCount {
 	all := float64(segmentBytes + tenantBytes)
 	if all <= countsFrom[bySize] {

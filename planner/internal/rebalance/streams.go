@@ -11,12 +11,12 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// presumedShards is the number of shards that idle streams are divided for. Pyroscope numbers its shards from 1, and so
-// few points lie too unevenly in the hash space for equal parts of it to get equal numbers.
+// presumedShards is the number of shards assumed when idle streams are divided. Pyroscope numbers its shards from 1. So few
+// points are spread unevenly over the hash space, and equal parts of the space would get unequal numbers of shards.
 const presumedShards = 64
 
-// shardAtoms cuts the streams at their shards and gives each shard the same width. It is for streams with too little
-// load to divide them by. The shards are those that get adds, or the presumed ones if these are too few for the groups.
+// shardAtoms cuts the stream keyspace at its shards, and gives each shard the same width. It is used when there is too little
+// load to balance by. It uses the shards that receive adds, or presumedShards if those are too few for the groups.
 func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 	var points []uint64
 	for _, s := range survey.Samples {
@@ -42,7 +42,7 @@ func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 	return atoms
 }
 
-// evenStreams gives the streams their number of groups, and evens them out among these.
+// evenStreams chooses the groups that have streams, and balances the streams among them.
 func (m *making) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
 	m.plan.StreamGroupsBefore, m.plan.StreamGroupsAfter = uint32(count.have), uint32(count.have)
 	if zones := m.Capacity.SmallZones; len(zones) > 0 {
@@ -64,7 +64,7 @@ func (m *making) evenStreams(atoms []*atom, count streamCount, ofTenants map[uin
 	m.vacate(atoms, groups, func(id uint64) bool { return !slices.Contains(groups, id) })
 	var ignored []int
 	if vectorOf(sum(atoms)).over(m.mean)[bySize] < 1 {
-		ignored = []int{bySize} // few segments wait, and others a moment later
+		ignored = []int{bySize} // ignore size: there are few segments, and they turn over quickly
 	}
 	b := m.newBoard(streams, atoms, groups, nil, ignored...)
 	b.even()

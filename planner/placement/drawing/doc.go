@@ -1,4 +1,8 @@
-// Package drawing reads pictures of clusters from text, for tests:
+// Package drawing parses a compact text description of a cluster into a placement.Picture, for tests.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+//
+// For example:
 //
 //	cluster factor=3 directory=5 repair=5m balance=off next=100 format=1 age=1h
 //	node a zone=x state=draining silent=6m heard=10s joined=12s disk=low health=slow sync=300ms clock=10m stopping never
@@ -6,20 +10,33 @@
 //	group 2 streams creating empty: 1@a* 2@b +3@c -4@d lag=3:5000 failed=2 unread=1 suspended=1 raft=1@a,+3@c removed=4
 //	operation 7 split group=2 age=2h
 //
-// Of a group's replicas * leads, + is a LEARNER, - is LEAVING; the others are VOTERs.
-// What a node keeps is its default period, the tenants with one of their own, the digest, how long that did
-// not change, faults and tenants in doubt; nothing: its overrides file cannot be used.
-// For data past a period it may ask in some groups.
-// A clock is ahead by so much, or split: no majority agrees.
-// certificate=24h/6h is one for a day that ends in 6 hours, and authority= the same for its issuer.
-// open=grpc.address,http.address names ports without authentication.
-// reads=acme/blocks/900/1200/7: of the 1.2 processors that reads keep busy, blocks for acme take 0.9; 7 were refused.
-// stopped=2:7 is a replica that has stopped at entry 7, damaged=2 one that runs on, again=2 not the first on its node.
-// silent=2:30s is a replica that has not answered its leader for 30 seconds.
-// A node may be asking to stop, be silent since before=1m under the last controller, or have come back after another one replaces= it.
-// A group has a million blocks, unless it is small.
-// weight=20/5 is what a group's replicas, and its leader, weigh more; in a cluster that is unsteady this is about to change.
-// A cluster's backup= is so old, failed or full; a node may have its folder unmounted.
-// restore= is loading or loaded, and may be followed by copy. A group's differs= and replaced= name a replica.
-// The group's members are the same, LEAVING ones voters, unless raft= tells them.
+// In a group, * marks the leader, + a LEARNER and - a LEAVING replica. The other replicas are VOTERs. The Raft membership is the
+// same list, with LEAVING replicas as voters, unless raft= gives a different one.
+//
+// Keys of a cluster:
+//   - backup= is the age of the last backup, or "failed" or "full".
+//   - restore= is "loading" or "loaded", and may be followed by "copy".
+//   - unsteady means that the groups' weights are about to change.
+//
+// Keys of a node:
+//   - keeps= gives the retention settings: default period, number of overrides, digest, time since the digest changed, number of
+//     errors, and number of tenants with an unknown period. Without a value, the overrides file is unusable.
+//   - asks=168h:2,3 means that groups 2 and 3 need an approval to remove data past a period of 168h.
+//   - clock= is how far the clock is ahead, or "split" if no majority of clocks agrees.
+//   - certificate=24h/6h is a certificate valid for 24h that expires in 6h. authority= is the same for its issuer.
+//   - open=grpc.address,http.address names the ports without authentication.
+//   - reads=acme/blocks/900/1200/7 means that reads use 1.2 cores, block queries of tenant acme use 0.9 of them, and 7 reads
+//     were rejected.
+//   - asking means that the node wants to stop.
+//   - before=1m is how long the node was silent under the previous controller.
+//   - replaces= names the node whose address this node took. back means that a replaced node has restarted.
+//   - unmounted means that the backup folder is not mounted.
+//
+// Keys of a group:
+//   - stopped=2:7 means that replica 2 stopped at entry 7. damaged=2 means that it is damaged but still runs. again=2 means that
+//     it is not the first replica to fail on its node.
+//   - silent=2:30s means that replica 2 has not responded to its leader for 30 seconds.
+//   - small means that the group has no blocks, instead of a million.
+//   - weight=20/5 is the extra weight of each replica, and of the leader.
+//   - differs= and replaced= name a replica that differs from the others, or was replaced for that reason.
 package drawing

@@ -12,22 +12,22 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Now is the moment of every drawing.
+// Now is the current time in every drawing.
 const Now = planner.Time(1_800_000_000 * int64(time.Second))
 
-// Applied index of leaders, and of those that lag behind by nothing.
+// applied is the applied index of leaders and of replicas without lag.
 const applied = 100_000
 
-// ConfigID of members.
+// configID is the ConfigID of every Raft membership.
 const configID = 10
 
-// Drawing is what was read.
+// Drawing is a parsed cluster description.
 type Drawing struct {
 	placement.Picture
 	Operations []*clusterv1.Operation
 }
 
-// Read reads lines; empty ones, and those that begin with #, are skipped.
+// Read parses a cluster description. It skips empty lines and lines that start with #.
 func Read(text string) (*Drawing, error) {
 	d := &Drawing{Picture: placement.Picture{
 		Now: Now, Since: Now.Add(-24 * time.Hour), Nodes: map[string]placement.NodeView{}, SilentBefore: map[string]time.Duration{},
@@ -106,12 +106,12 @@ func (d *Drawing) cluster(key, value string) error {
 		case "full":
 			c.Backup = &clusterv1.BackupRecord{Id: "B", Place: "/other", TakenAt: int64(Now), Error: "the place is full: no space left on device"}
 		}
-	case "copy": // after restore
+	case "copy": // must follow restore=
 		c.Restoration.ClusterId = "another"
 	case "restore":
 		state := clusterv1.Restoration_State(clusterv1.Restoration_State_value["STATE_"+strings.ToUpper(value)])
 		c.Restoration = &clusterv1.Restoration{State: state, BackupId: "B", Place: "/backups", TakenAt: int64(ago("1h")), GroupIds: []uint64{2}}
-	case "age": // of the controller
+	case "age": // time since the controller started
 		d.Since = ago(value)
 	default:
 		return fmt.Errorf("unknown key %q", key)
@@ -130,7 +130,7 @@ func (d *Drawing) node(id string, words []string) error {
 			row.Zone = value
 		case "state":
 			row.State = clusterv1.NodeState(clusterv1.NodeState_value["NODE_STATE_"+upper])
-		case "for": // in this state
+		case "for": // time in the current state
 			row.StateSince = int64(ago(value))
 		case "joined":
 			row.JoinedAt = int64(ago(value))
@@ -145,23 +145,23 @@ func (d *Drawing) node(id string, words []string) error {
 			disk.FreeBytes = 3 << 30
 		case "health":
 			disk.Health = nodev1.DiskReport_Health(nodev1.DiskReport_Health_value["HEALTH_"+upper])
-		case "damage": // a file of the store
+		case "damage": // name of a damaged file in the store
 			disk.Damage = "the file " + value + " is damaged"
-		case "sync": // how long syncs take
+		case "sync": // disk sync time
 			disk.Sync = int64(span(value))
 		case "clock":
 			view.Report.Clock = &nodev1.ClockReport{Verdict: nodev1.ClockReport_VERDICT_SPLIT}
 			if value != "split" {
 				view.Report.Clock = &nodev1.ClockReport{Verdict: nodev1.ClockReport_VERDICT_WRONG, Ahead: int64(span(value))}
 			}
-		case "certificate", "authority": // LIFE/LEFT
+		case "certificate", "authority": // LIFETIME/REMAINING
 			life, left, _ := strings.Cut(value, "/")
 			end := Now.Add(span(left))
 			view.Report.Certificates = append(view.Report.Certificates, &nodev1.CertificateReport{
 				File: "/etc/skerry/tls.crt", NotBefore: int64(end.Add(-span(life))), NotAfter: int64(end),
 				Authority: map[string]string{"authority": "CN=issuer"}[key],
 			})
-		case "open": // settings of ports
+		case "open": // setting names of the ports without authentication
 			view.Report.OpenPorts = strings.Split(value, ",")
 		case "unmounted":
 			view.Report.BackupFolderError = "the folder /backups lacks the last backup"
@@ -173,28 +173,28 @@ func (d *Drawing) node(id string, words []string) error {
 			}
 		case "stopping":
 			view.Report.Stopping = true
-		case "asking": // to stop
+		case "asking": // the node wants to stop
 			view.Report.WantsToStop = true
-		case "before": // silent under the last controller
+		case "before": // duration of silence under the previous controller
 			d.SilentBefore[id] = span(value)
 		case "replaces":
 			row.Replaces = []*clusterv1.ReplacedNode{{NodeId: value}}
-		case "back": // in a later start than the one that was replaced
+		case "back": // the node has restarted since it was replaced
 			row.Boots++
-		case "never": // heard of
+		case "never": // the node has never reported
 			never = true
 		case "keeps":
 			view.Report.Retention = retention(value)
-		case "asks": // after keeps; PERIOD:GROUPS
+		case "asks": // PERIOD:GROUPS; must follow keeps=
 			period, groups, _ := strings.Cut(value, ":")
 			for group := range strings.SplitSeq(groups, ",") {
 				view.Report.Retention.Questions = append(view.Report.Retention.Questions, &nodev1.RetentionQuestion{GroupId: number(group), Period: int64(span(period))})
 			}
-		case "undeleted": // after keeps; GROUP:OBJECT, or GROUP::ERROR
+		case "undeleted": // GROUP:OBJECT or GROUP::ERROR; must follow keeps=
 			parts := append(strings.Split(value, ":"), "")
 			r := view.Report.Retention
 			r.Undeleted = append(r.Undeleted, &nodev1.UndeletedObjects{GroupId: number(parts[0]), Object: parts[1], Error: parts[2]})
-		case "reads": // TENANT/KIND/MILLICORES/ALL/REFUSED, of 2 processors
+		case "reads": // TENANT/KIND/MILLICORES/ALL/REFUSED, on a node with 2 cores
 			parts := strings.Split(value, "/")
 			view.Report.Reads = &nodev1.ReadReport{
 				Tenant: parts[0], Kind: parts[1], Millicores: uint32(number(parts[2])), MillicoresAll: uint32(number(parts[3])), MillicoresMost: 2000, Refused: number(parts[4]),
@@ -217,8 +217,8 @@ func (d *Drawing) node(id string, words []string) error {
 	return err
 }
 
-// retention reads PERIOD/TENANTS/DIGEST/UNCHANGED/FAULTS/DOUBTS, or nothing, of a node whose
-// overrides file cannot be used.
+// retention parses PERIOD/TENANTS/DIGEST/UNCHANGED/FAULTS/DOUBTS. An empty value describes a node whose overrides file is
+// unusable.
 func retention(value string) *nodev1.RetentionReport {
 	if value == "" {
 		return &nodev1.RetentionReport{Stopped: true, FaultCount: 1, Faults: []string{"no such file"}}
@@ -241,7 +241,7 @@ func (d *Drawing) operation(id string, words []string) error {
 		switch key {
 		case "split", "merge":
 			o.Kind = clusterv1.Operation_Kind(clusterv1.Operation_Kind_value["KIND_"+strings.ToUpper(key)])
-		case "move": // to a group
+		case "move": // the value is the target group
 			o.Kind, o.After = clusterv1.Operation_KIND_MOVE, []*clusterv1.Range{{GroupId: number(value)}}
 		case "done", "moved", "given_up":
 			o.State = clusterv1.Operation_State(clusterv1.Operation_State_value["STATE_"+strings.ToUpper(key)])

@@ -13,7 +13,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// members are replicas as a word draws them.
+// members is a parsed list of replicas.
 type members struct {
 	nodes  map[uint64]string
 	roles  map[uint64]clusterv1.ReplicaRole
@@ -24,7 +24,7 @@ func newMembers() *members {
 	return &members{nodes: map[uint64]string{}, roles: map[uint64]clusterv1.ReplicaRole{}}
 }
 
-// add reads +3@c*.
+// add parses one replica, such as "+3@c*".
 func (m *members) add(word string) error {
 	role := clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
 	switch word[0] {
@@ -45,7 +45,7 @@ func (m *members) add(word string) error {
 	return nil
 }
 
-// raft is the membership.
+// raft returns the replicas as a Raft membership.
 func (m *members) raft() *nodev1.Membership {
 	out := &nodev1.Membership{ConfigId: configID, Voters: map[uint64]string{}, Learners: map[uint64]string{}}
 	for id, node := range m.nodes {
@@ -75,7 +75,7 @@ func (d *Drawing) group(id string, words []string) error {
 	empty, mute, blocks := false, false, uint64(1_000_000)
 	err := each(words, func(key, value string) error {
 		switch key = strings.TrimSuffix(key, ":"); key {
-		case "differs", "replaced": // after the replicas
+		case "differs", "replaced": // must follow the list of replicas
 			g.Comparison = cmp.Or(g.Comparison, &clusterv1.Comparison{Index: applied})
 			c, found := g.Comparison, &clusterv1.Difference{ReplicaId: number(value), NodeId: rows.nodes[number(value)], Tables: []string{"queue"}}
 			if key == "differs" {
@@ -86,7 +86,7 @@ func (d *Drawing) group(id string, words []string) error {
 			c.Majority = 2*len(c.Differences) < len(rows.nodes)
 		case "streams":
 			d.Map.Ranges = append(d.Map.Ranges, &clusterv1.Range{GroupId: g.GroupId, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM})
-		case "weight": // beyond that of an empty group: of a replica/of the leader
+		case "weight": // extra weight, as REPLICA/LEADER
 			replica, leader, _ := strings.Cut(value, "/")
 			if d.Weights == nil {
 				d.Weights = map[uint64]placement.Weight{}
@@ -96,9 +96,9 @@ func (d *Drawing) group(id string, words []string) error {
 			blocks = 0
 		case "creating":
 			g.State = clusterv1.GroupState_GROUP_STATE_CREATING
-		case "empty": // without identity
+		case "empty": // the group is not initialised yet
 			empty = true
-		case "mute": // nobody tells the members
+		case "mute": // no replica reports the membership
 			mute = true
 		case "lag": // replica:entries
 			replica, by, _ := strings.Cut(value, ":")
@@ -110,7 +110,7 @@ func (d *Drawing) group(id string, words []string) error {
 			return err
 		case "failed":
 			of(number(value)).State, of(number(value)).Error = nodev1.ReplicaState_REPLICA_STATE_FAILED, "its log is damaged"
-		case "stopped": // replica:entry, with entry 0 after damage
+		case "stopped": // replica:entry; entry 0 means that damage stopped the replica
 			replica, entry, _ := strings.Cut(value, ":")
 			r := of(number(replica))
 			r.State, r.AppliedIndex = nodev1.ReplicaState_REPLICA_STATE_FAILED, 0
@@ -120,9 +120,9 @@ func (d *Drawing) group(id string, words []string) error {
 			}
 		case "damaged":
 			of(number(value)).Failure = &nodev1.ReplicaFailure{Error: "a wrong checksum"}
-		case "again": // after stopped or damaged
+		case "again": // must follow stopped= or damaged=
 			of(number(value)).Failure.Repeated = true
-		case "suspended": // for want of space
+		case "suspended": // the disk is full
 			of(number(value)).State = nodev1.ReplicaState_REPLICA_STATE_SUSPENDED
 		case "unread":
 			of(number(value)).Error = "a read failed"
