@@ -390,7 +390,9 @@ func (d *decided) create(job *raftlogv1.CompactionJob) error {
 			return err
 		}
 		if held == nil {
-			continue // the tombstone was dropped because it named a result of this decision
+			// The tombstone has yielded to a result of this decision. Leaders avoid such decisions, because replicas of older
+			// releases cannot apply them.
+			continue
 		}
 		if err := d.tombstones.Carry(held, job.GetName()); err != nil {
 			return err

@@ -46,6 +46,7 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 
 // confirmDeletions removes objects that are gone from the bucket from their tombstones, and drops tombstones that become empty.
 // It skips tombstones that no worker has reported yet, and tombstones of ranges that are moving.
+// Segments that retention removes before they were compacted are not confirmed.
 func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.ConfirmDeletions{}
 	if err := request.UnmarshalVT(command.GetPayload()); err != nil {

@@ -366,6 +366,7 @@ func (d *deletion) bury(key index.ShardKey, blocks []index.Listed) error {
 
 // tombstone adds a tombstone under a unique name. The name identifies the command, and has a counter because one command can
 // apply several deletions.
+// The name is stored, so its format must never change.
 func (d *deletion) tombstone(t *raftlogv1.Tombstone) error {
 	t.Name = fmt.Sprintf(tombstones.Deleted+"%d.%d.%d: T%s-S%d", d.header.applied, d.position, d.graves, t.GetTenant(), t.GetShard())
 	t.Since = d.header.logTime

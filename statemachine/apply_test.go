@@ -31,7 +31,7 @@ func TestLogTimeMonotone(t *testing.T) {
 }
 
 func TestOwnershipAtApply(t *testing.T) {
-	block := realBlocks(t)[100] // has a tenant
+	block := realBlocks(t)[100] // a block that belongs to a tenant
 	keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
 	r := newReplica(t)
 
@@ -41,7 +41,7 @@ func TestOwnershipAtApply(t *testing.T) {
 		t.Errorf("before init: %s", reason)
 	}
 
-	// The group owns the half of the space that holds the point, at epoch 5.
+	// The group owns the half of the keyspace that contains the point, at epoch 5.
 	owned := &clusterv1.Range{RangeId: 3, Keyspace: keyspace, GroupId: group, Epoch: 5, Lo: 1 << 63}
 	if point < 1<<63 {
 		owned.Lo, owned.Hi = 0, 1<<63
@@ -157,13 +157,13 @@ func TestInitGroupOfAnotherClusterIsRefused(t *testing.T) {
 func TestLeaderEpoch(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())
-	wantStatus(t, r.apply(claim("a", 0)), raftlogv1.Result_STATUS_CONFLICT) // no term
+	wantStatus(t, r.apply(claim("a", 0)), raftlogv1.Result_STATUS_CONFLICT) // term 0 is not a valid term
 	first := r.apply(claim("a", 5))
 	wantStatus(t, first, raftlogv1.Result_STATUS_OK)
 	wantStatus(t, r.apply(claim("a", 5)), raftlogv1.Result_STATUS_ALREADY) // a retry
 	wantStatus(t, r.apply(claim("b", 5)), raftlogv1.Result_STATUS_CONFLICT)
 	second := r.apply(claim("b", 7))
-	// A deposed leader that claims late must not depose the new one.
+	// A late claim from a deposed leader must not replace the new leader.
 	wantStatus(t, r.apply(claim("a", 6)), raftlogv1.Result_STATUS_CONFLICT)
 	wantStatus(t, r.apply(claim("a", 5)), raftlogv1.Result_STATUS_CONFLICT)
 	if first.GetLeaderEpoch() != 1 || second.GetLeaderEpoch() != 2 || r.status().LeaderEpoch != 2 {
@@ -179,7 +179,7 @@ func TestLeaderEpoch(t *testing.T) {
 	wantStatus(t, r.applyEntry(&raftlogv1.Entry{LeaderEpoch: 2, Commands: []*raftlogv1.Command{add}}), raftlogv1.Result_STATUS_OK)
 }
 
-// Bad payloads are refused one by one; their neighbours in the entry apply.
+// A command with a bad payload is refused, and the other commands in the same entry still apply.
 func TestRefusalsAreResults(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())
@@ -210,7 +210,7 @@ func TestRefusalsAreResults(t *testing.T) {
 	}
 }
 
-// What this release does not understand stops the replica before it diverges.
+// An entry that this release does not understand stops the replica before it can diverge.
 func TestUnknownLogStops(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())
@@ -232,7 +232,7 @@ func TestUnknownLogStops(t *testing.T) {
 			t.Fatalf("%s changed the state", name)
 		}
 	}
-	// Nothing of it is remembered by what goes on.
+	// The failed entries must leave nothing in the caches that later commands use.
 	wantStatus(t, r.apply(addCommand(realBlocks(t)[1])), raftlogv1.Result_STATUS_OK)
 	wantStatus(t, r.apply(addCommand(realBlocks(t)[0])), raftlogv1.Result_STATUS_OK)
 }
@@ -269,7 +269,7 @@ func TestDirectoryBootstrapsOnce(t *testing.T) {
 	wantStatus(t, r.apply(bootstrapCommand(t, "other")), raftlogv1.Result_STATUS_CONFLICT)
 	r.crash()
 	for r.applied < 4 {
-		r.apply(first) // the log is replayed: here, the same command each time
+		r.apply(first) // replay the log, which here is the same command each time
 	}
 	var want raftlogv1.BootstrapDirectory
 	if err := want.UnmarshalVT(first.GetPayload()); err != nil {

@@ -13,8 +13,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Applying entries of real segments, by the number of blocks in an entry; the
-// time is that of a block.
+// BenchmarkApply applies entries of real segments, with several numbers of blocks in an entry. It reports the time per block.
 func BenchmarkApply(b *testing.B) {
 	for _, blocks := range []int{1, 16, 80} {
 		b.Run(fmt.Sprintf("blocks=%d", blocks), func(b *testing.B) {

@@ -18,17 +18,16 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// tables is what compaction keeps, as naively as possible: where each block is,
-// and what each job has.
+// tables is a naive model of the compaction state: where each block is, and what each job holds.
 type tables struct {
-	// Blocks in the index, and those of them in the outbox.
+	// blocks holds the indexed blocks. outbox marks those that are in the outbox.
 	blocks map[string]*metastorev1.BlockMeta
 	outbox map[string]bool
-	// Blocks that wait, with their log time; batches by first block.
+	// queued maps each queued block to its arrival time. returned holds the returned batches, by their first block.
 	queued   map[string]int64
 	returned map[string]*raftlogv1.BlockBatch
 	jobs     map[string]*raftlogv1.JobState
-	// By name.
+	// tombstones is keyed by name.
 	tombstones map[string]*raftlogv1.Tombstone
 	lastToken  uint64
 	now        int64
@@ -42,7 +41,7 @@ func newTables() *tables {
 	}
 }
 
-// fresh makes a block with a new id. All are of one data shard.
+// fresh creates a block with a new id. All these blocks are in the same data shard.
 func (m *tables) fresh(tenant string, level uint32) *metastorev1.BlockMeta {
 	m.serial++
 	id := ulid.ULID{0, 1, 2}
@@ -62,7 +61,7 @@ func (m *tables) enqueue(block *metastorev1.BlockMeta) {
 	}
 }
 
-// described is all of it as text.
+// described returns the whole model as text.
 func (m *tables) described() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, "token", m.lastToken, "jobs", len(m.jobs))
@@ -87,7 +86,7 @@ func (m *tables) described() string {
 	return b.String()
 }
 
-// stored is the same, read from a replica through the views.
+// stored reads a replica's compaction state through its views, and formats it like tables.described.
 func stored(t *testing.T, r *replica) string {
 	t.Helper()
 	m := newTables()
@@ -180,9 +179,8 @@ func indexed(t *testing.T, r *replica) []string {
 	return ids
 }
 
-// Decisions at random, good ones and such that come too late or are nonsense,
-// beside adds and repeats: each is applied as a whole or changes nothing, and the
-// tables, the views and the index are at any time what the model says.
+// The test applies random compaction decisions (valid, outdated and malformed), mixed with adds and repeats. Each decision must
+// apply completely or change nothing. The tables, views and index must always match the model.
 func TestCompactionAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := uint64(8)
@@ -239,8 +237,7 @@ func (d *decider) jobs() map[string]*raftlogv1.JobState {
 	return found
 }
 
-// blind proposes what fits what the replica has, whatever the model thinks; the
-// answer does not matter.
+// blind proposes a decision that is based on the replica's state and not on the model. The result is ignored.
 func (d *decider) blind() {
 	d.m.jobs = d.jobs()
 	d.r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
@@ -312,7 +309,7 @@ func (d *decider) step() {
 	}
 }
 
-// add adds blocks, and now and then one that is there, or was compacted.
+// add adds blocks. Sometimes it repeats a block that is already indexed or compacted.
 func (d *decider) add() {
 	for range 1 + d.random.IntN(12) {
 		if gone := d.compacted(); len(gone) > 0 && d.random.IntN(8) == 0 {
@@ -331,7 +328,7 @@ func (d *decider) add() {
 	}
 }
 
-// compacted lists segments that a tombstone remembers.
+// compacted lists the segments that have a tombstone.
 func (d *decider) compacted() []string {
 	var ids []string
 	for _, name := range slices.Sorted(maps.Keys(d.m.tombstones)) {
@@ -346,7 +343,7 @@ func (d *decider) entry(c *raftlogv1.Command) *raftlogv1.Entry {
 	return &raftlogv1.Entry{ProposedAt: uint64(d.m.now), Commands: []*raftlogv1.Command{c}}
 }
 
-// decide makes a decision that fits the model.
+// decide makes a decision that is valid in the model's state.
 func (d *decider) decide() *raftlogv1.CompactionDecision {
 	decision := &raftlogv1.CompactionDecision{LeaderEpoch: d.epoch, LastToken: d.m.lastToken}
 	token := d.m.lastToken
@@ -383,7 +380,7 @@ func (d *decider) revision(name string) (revision uint64) {
 func (d *decider) completion(state *raftlogv1.JobState, ref *raftlogv1.JobRef) *raftlogv1.JobCompletion {
 	c := &raftlogv1.JobCompletion{Job: ref, Token: state.Token}
 	sources := slices.Clone(state.Job.Sources)
-	if d.random.IntN(5) == 0 || len(sources) == 0 { // the worker found nothing
+	if d.random.IntN(5) == 0 || len(sources) == 0 { // the worker found none of the sources
 		if len(sources) > 0 && d.random.IntN(2) == 0 {
 			c.Missing, sources = sources[:1], sources[1:]
 		}
@@ -453,7 +450,7 @@ func (d *decider) newJobs() []*raftlogv1.CompactionJob {
 	return created
 }
 
-// applyToModel is what a decision means.
+// applyToModel applies a decision to the model.
 func (d *decider) applyToModel(decision *raftlogv1.CompactionDecision) {
 	m := d.m
 	lease := func(l *raftlogv1.JobLease) {
@@ -519,7 +516,7 @@ func (d *decider) applyToModel(decision *raftlogv1.CompactionDecision) {
 	}
 }
 
-// spoiled proposes a good decision with one thing wrong: it is refused.
+// spoiled proposes an otherwise valid decision with one mistake, and checks that it is refused.
 func (d *decider) spoiled() {
 	good := d.decide()
 	jobs := slices.Concat(good.Renew, good.Assign)

@@ -21,8 +21,8 @@ func (r *replica) heldNames() (names []string) {
 	return names
 }
 
-// Only tombstones of objects from before a deletion outlast their job, and only if a decision of format 8 asks for it.
-// A confirmation does not drop a tombstone that no worker has had.
+// A tombstone is kept after its job only if its objects are older than a tenant's deletion, and a format-8 decision asks for
+// confirmation. A confirmation does not drop a tombstone that no worker has reported.
 func TestTombstonesAwaitConfirmation(t *testing.T) {
 	before, after := []string{inPartition(10, 1, "", 0).Id}, []string{inPartition(12, 1, "", 0).Id}
 	all := map[string]*raftlogv1.Tombstone{

@@ -11,7 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// A panic in the middle of an entry leaves nothing in the store or the caches, and neither does the search for its command.
+// A panic in the middle of an entry changes neither the store nor the caches. Nor does Culprit's search for the failing command.
 func TestCulprit(t *testing.T) {
 	m, _ := withPacked(t, 0)
 	cache := NewCache(1 << 20)

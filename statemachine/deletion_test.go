@@ -15,8 +15,7 @@ import (
 
 const partitionMillis = index.PartitionSeconds * 1000
 
-// deleteTenant deletes in both keyspaces, and returns the number of blocks that
-// left the index.
+// deleteTenant deletes a tenant in both keyspaces, and returns the number of blocks that were removed from the index.
 func (r *replica) deleteTenant(tenant string, until uint64) uint64 {
 	r.t.Helper()
 	blocks := uint64(0)
@@ -36,7 +35,7 @@ func (r *replica) deleteTenant(tenant string, until uint64) uint64 {
 	return blocks
 }
 
-// shared makes a segment with a dataset of acme and one of other.
+// shared creates a segment with one dataset of tenant "acme" and one of tenant "other".
 func shared(n, serial int) *metastorev1.BlockMeta {
 	block := inPartition(n, serial, "", 0)
 	block.Datasets = append(block.Datasets, &metastorev1.Dataset{Tenant: 10, Name: 2, MinTime: 1000, MaxTime: 2000, Labels: []int32{1, 3, 4}})
@@ -52,8 +51,8 @@ func found(t *testing.T, r *replica, tenant string) []string {
 	return ids
 }
 
-// Everything of the tenant disappears, of blocks and of segments, and nothing of
-// others; what comes late stays away; what is new is there.
+// A deletion removes the tenant's blocks and hides its datasets in segments, without affecting other tenants. Old blocks that
+// arrive late are ignored, and new blocks are accepted.
 func TestDeleteTenant(t *testing.T) {
 	own, segment, others := inPartition(10, 1, "acme", 1), shared(10, 2), inPartition(10, 3, "other", 1)
 	r := filled(t, own, segment, others)
@@ -80,7 +79,7 @@ func TestDeleteTenant(t *testing.T) {
 	if len(labels.Labels) != 0 {
 		t.Errorf("labels %v", labels)
 	}
-	// Who compacts the segment does not see the tenant's part of it.
+	// A compaction worker that reads the segment does not see the deleted tenant's dataset.
 	if got := getBlocks(t, r, "", 1, segment.Id); len(got) != 1 || len(got[0].Datasets) != 1 || slices.Contains(got[0].StringTable, "acme") {
 		t.Errorf("for compaction: %v", got)
 	}
@@ -109,8 +108,8 @@ func TestDeleteTenant(t *testing.T) {
 	}
 }
 
-// Results of jobs that began before the deletion stay away, from the tenant's
-// own jobs and from those of segments; results of later jobs are there.
+// Results of jobs that started before the deletion are dropped, both for the tenant's own jobs and for segment jobs. Results of
+// later jobs are kept.
 func TestDeletionDuringCompaction(t *testing.T) { eachWay(t, testDeletionDuringCompaction) }
 
 func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
@@ -132,7 +131,7 @@ func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
 		t.Errorf("a result came back: %v", got)
 	}
 
-	// Another deletion, of other, while segments are compacted.
+	// Delete tenant "other" while a job is compacting segments.
 	younger := shared(10, 200)
 	r.apply(addCommand(younger))
 	job := &raftlogv1.CompactionJob{Shard: 1, Sources: []string{b.Id, younger.Id}, Name: metastorev1.JobName([]string{b.Id, younger.Id}, "", 1, 0)}
@@ -148,14 +147,14 @@ func testDeletionDuringCompaction(t *testing.T, kinds []raftlogv1.Kind) {
 	complete(&raftlogv1.JobCompletion{
 		Job: &raftlogv1.JobRef{Name: job.Name, Revision: revision}, Token: 2, Sources: job.Sources, Blocks: []*metastorev1.BlockMeta{ofAcme, ofOther},
 	}, 2)
-	// This job began after acme's deletion, and before other's.
+	// This job started after "acme" was deleted, but before "other" was deleted.
 	if acme, other := found(t, r, "acme"), found(t, r, "other"); !slices.Equal(acme, []string{ofAcme.Id}) || len(other) != 0 {
 		t.Errorf("found of acme %v, of other %v", acme, other)
 	}
 	r.check()
 }
 
-// A deletion of many shards takes several commands, and each is short.
+// Deleting a tenant with many index shards takes several short commands.
 func TestDeletionInParts(t *testing.T) {
 	slowtest.Skip(t)
 	r := newReplica(t)
@@ -179,7 +178,7 @@ func TestDeletionInParts(t *testing.T) {
 	r.check()
 }
 
-// check demands that the index holds together.
+// check fails the test if statemachine.Check finds an inconsistency.
 func (r *replica) check() {
 	r.t.Helper()
 	db, err := r.engine.DB(group)

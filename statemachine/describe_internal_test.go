@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// People can read each row of the directory, and a group's ranges.
+// DescribeRow gives a readable form of every directory row, and of a group's ranges.
 func TestDescribeDirectoryRows(t *testing.T) {
 	db := kvtest.DB(t, 1)
 	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "c", Node: &clusterv1.Node{NodeId: "n"}, Groups: 1, StreamGroups: 1})

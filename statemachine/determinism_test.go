@@ -22,8 +22,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// history is a log with everything that can happen: real and made-up blocks,
-// repeats, refusals of each kind, claims, and entries of several commands.
+// history returns a varied log: real and generated blocks, repeats, refusals of each kind, leadership claims, and entries with
+// several commands.
 func history(t *testing.T) []*raftlogv1.Entry {
 	random := rand.New(rand.NewPCG(1, 1))
 	entries := []*raftlogv1.Entry{
@@ -91,7 +91,7 @@ func TestDeterministic(t *testing.T) {
 	})
 }
 
-// directoryChanges is a log of changes of the directory, good and bad.
+// directoryChanges returns a log of valid and invalid directory changes.
 func directoryChanges(t *testing.T) []*raftlogv1.Entry {
 	w := newDirectoryWalk(t, 99)
 	for range 150 {
@@ -100,8 +100,8 @@ func directoryChanges(t *testing.T) []*raftlogv1.Entry {
 	return w.recorded
 }
 
-// decisions is a log of decisions about compaction, good and spoiled, with
-// retention, deletions of tenants and an operator's words in between.
+// decisions returns a log of valid and invalid compaction decisions, mixed with retention, tenant deletions and operator
+// commands.
 func decisions(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 	d := newDecider(t, 77, kinds...)
 	for range 150 {
@@ -130,8 +130,7 @@ func decisions(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 	return d.r.recorded
 }
 
-// transfers is the log of a group that exchanges transfers with itself, over a
-// bad network.
+// transfers returns the log of a group that sends transfers to itself over an unreliable network.
 func transfers(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 	e := newExchange(t, 5, layouts["one group"], kinds...)
 	for range 300 {
@@ -140,22 +139,22 @@ func transfers(t *testing.T, kinds ...raftlogv1.Kind) []*raftlogv1.Entry {
 	return e.groups[0].recorded
 }
 
-// moved is the log of a group that takes ranges from another one, and gives them back.
+// moved returns the log of a group that receives ranges from another group and moves them back.
 func moved(t *testing.T) []*raftlogv1.Entry {
 	e := newExchange(t, 6, layouts["two groups"], packing...)
 	e.mover = &mover{}
-	t.Cleanup(func() { e.mover.end(e) }) // before the stores are closed
+	t.Cleanup(func() { e.mover.end(e) }) // runs before the stores are closed
 	for range 300 {
 		e.step()
 	}
-	e.mover.settle(e) // the state is checked, which takes whole ranges
+	e.mover.settle(e) // finish the move, because Check needs complete ranges
 	if e.mover.moved == 0 || e.mover.givenUp == 0 {
 		t.Errorf("%d moves, and %d that were given up", e.mover.moved, e.mover.givenUp)
 	}
 	return e.groups[1].recorded
 }
 
-// moreDirectoryChanges is directoryChanges of data format 4.
+// moreDirectoryChanges is like directoryChanges, for data format 4.
 func moreDirectoryChanges(t *testing.T) []*raftlogv1.Entry {
 	w := newDirectoryWalk(t, 98)
 	for range 300 {
@@ -219,7 +218,7 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 	t.Run("crash after each entry", func(t *testing.T) {
 		r := newReplica(t)
 		for i := range log {
-			for r.applied <= uint64(i) { // replays what the crash lost
+			for r.applied <= uint64(i) { // replay the entries that the crash lost
 				r.update(log, 1)
 			}
 			if i%7 == 0 {
@@ -252,7 +251,7 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 				if r.applied = r.status().Applied; r.applied != uint64(at) {
 					t.Fatalf("recovered at %d, want %d", r.applied, at)
 				}
-				if r == fresh { // the other goes on, and must forget what it was
+				if r == fresh { // the other replica keeps running, so it must drop its caches
 					r.crash() // an installed snapshot is durable
 				}
 				if r.applied != uint64(at) {
@@ -280,7 +279,7 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 	})
 }
 
-// soil fills a replica with what is not in the log.
+// soil gives a replica state that is not in the log.
 func soil(t *testing.T, r *replica, directory bool) {
 	if directory {
 		r.apply(bootstrapCommand(t, "another"))
@@ -296,7 +295,7 @@ func soil(t *testing.T, r *replica, directory bool) {
 	}
 }
 
-// save takes a snapshot; meanwhile runs between preparing and saving.
+// save takes a snapshot. It calls meanwhile between PrepareSnapshot and SaveSnapshot.
 func save(t *testing.T, r *replica, meanwhile func()) []byte {
 	t.Helper()
 	prepared, err := r.machine.PrepareSnapshot()
@@ -335,7 +334,7 @@ func TestSnapshotStops(t *testing.T) {
 	if err := r.machine.SaveSnapshot(prepared, io.Discard, nil); err == nil {
 		t.Error("a snapshot was saved twice")
 	}
-	// One that is never saved must not keep the store from closing.
+	// A snapshot that is prepared but never saved must not keep the store from closing.
 	if _, err := r.machine.PrepareSnapshot(); err != nil {
 		t.Fatal(err)
 	}
@@ -343,14 +342,13 @@ func TestSnapshotStops(t *testing.T) {
 
 var rewrite = flag.Bool("rewrite", false, "write the recorded log of this release anew")
 
-// Logs outlive releases: one that was recorded must give the same results and
-// the same state for ever. A difference here means that replicas of two
-// releases diverge.
+// A recorded log must give the same results and the same state in every release. A failure here means that replicas of two
+// releases would diverge.
 func TestRecordedLog(t *testing.T) {
 	of := func(log func(*testing.T, ...raftlogv1.Kind) []*raftlogv1.Entry, kinds []raftlogv1.Kind) func(*testing.T) []*raftlogv1.Entry {
 		return func(t *testing.T) []*raftlogv1.Entry { return log(t, kinds...) }
 	}
-	// By name and data format.
+	// Each log's name ends with its data format.
 	for name, log := range map[string]struct {
 		maker machineMaker
 		log   func(*testing.T) []*raftlogv1.Entry
@@ -407,7 +405,7 @@ func testRecorded(t *testing.T, maker machineMaker, recorded string, log func(*t
 		if err := results.UnmarshalVT(applied[0].Result.Data); err != nil {
 			t.Fatal(err)
 		}
-		for _, result := range results.GetResults() { // what was decided, not how it is worded
+		for _, result := range results.GetResults() { // hash the status of each result, but not its message
 			fmt.Fprintln(digest, result.GetStatus(), result.GetRoute().GetReason(), result.GetLeaderEpoch())
 		}
 		rest = rest[4+size:]

@@ -13,7 +13,7 @@ func stay(id uint64) *raftlogv1.LeaveGroup { return &raftlogv1.LeaveGroup{GroupI
 
 func removeGroup(id uint64) *raftlogv1.RemoveGroup { return &raftlogv1.RemoveGroup{GroupId: id} }
 
-// A group goes once its ranges have gone, and takes none meanwhile.
+// A leaving group accepts no new ranges, and can be removed once all its ranges have moved away.
 func TestGroupsLeave(t *testing.T) {
 	d := newDirectoryWith(t, clusterv1.FourthFormat)
 	ranges := d.directory().Map.GetRanges()
@@ -63,7 +63,7 @@ func TestGroupsLeave(t *testing.T) {
 			t.Errorf("group %d is still there", from)
 		}
 	}
-	// The last group that takes ranges stays.
+	// The last active data group cannot leave.
 	for _, group := range d.directory().Map.GetGroups() {
 		if id := group.GetGroupId(); id != clusterv1.DirectoryGroup && id != to {
 			wantStatus(t, d.change(request+3, leave(id)), raftlogv1.Result_STATUS_OK)

@@ -12,7 +12,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// grown is a map of one node with as many groups and tenant ranges.
+// grown returns a one-node map with the given numbers of groups and tenant ranges.
 func grown(t *testing.T, groups, ranges int) *clusterv1.RangeMap {
 	t.Helper()
 	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "cluster", Node: testNode("a", 1), Groups: groups, StreamGroups: 1})
@@ -45,7 +45,7 @@ func TestBoundsOfTheDirectory(t *testing.T) {
 		}
 	}
 	t.Run("groups", func(t *testing.T) {
-		d := newDirectoryOf(t, grown(t, 4094, 0)) // and the directory
+		d := newDirectoryOf(t, grown(t, 4094, 0)) // the directory group counts too
 		want(d, &raftlogv1.CreateGroup{NodeIds: []string{"a"}}, "OK v2 g4096", "")
 		want(d, &raftlogv1.CreateGroup{NodeIds: []string{"a"}}, "CONFLICT", "4096 groups and can have no more")
 	})
@@ -53,7 +53,7 @@ func TestBoundsOfTheDirectory(t *testing.T) {
 		d := newDirectoryOf(t, grown(t, 2, 9998))
 		want(d, split(1, 1, 5), "OK", "")
 		want(d, split(2, 1, half+5), "OK", "")
-		// Those that are about to be count.
+		// Ranges that running splits will create count towards the limit.
 		want(d, split(9, 1, half+65), "CONFLICT", "10000 ranges and can have no more")
 		want(d, finish(1, ""), "OK", "")
 		want(d, split(9, 1, half+65), "CONFLICT", "can have no more")
@@ -90,7 +90,7 @@ func TestBoundsOfTheDirectory(t *testing.T) {
 		if reason := d.directory().Map.Nodes[0].StateReason; reason != strings.Repeat("é", 512) {
 			t.Errorf("a long reason is kept as %q", reason)
 		}
-		// Cut within a character, it stays a text.
+		// A reason that is truncated inside a character must stay valid UTF-8.
 		c = commandOf(0, &raftlogv1.DirectoryChange{Reason: "x" + strings.Repeat("é", 1000)}, setState("a", up))
 		d.apply(c)
 		if reason := d.directory().Map.Nodes[0].StateReason; reason != "x"+strings.Repeat("é", 511) {
@@ -99,8 +99,7 @@ func TestBoundsOfTheDirectory(t *testing.T) {
 	})
 }
 
-// Of operations that ended, the last 256 by their ends are known; those that run
-// are known however old.
+// The directory keeps the 256 operations that ended last, and all running operations, however old.
 func TestEndedOperationsAreForgotten(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")
@@ -112,15 +111,15 @@ func TestEndedOperationsAreForgotten(t *testing.T) {
 		c.RequestId[1], c.RequestId[2] = byte(request), byte(request>>8)
 		return word(t, d.applyEntry(&raftlogv1.Entry{ProposedAt: at, Commands: []*raftlogv1.Command{c}}))
 	}
-	change(1, 1, split(1, 1, 5))      // runs on and on
-	change(1, 2, split(2, 1, half+5)) // ends late
+	change(1, 1, split(1, 1, 5))      // this operation never ends
+	change(1, 2, split(2, 1, half+5)) // this operation ends last
 	for i := range 300 {
 		start, end := change(uint64(10+i), 3+i, split(3, 1, 5)), change(uint64(10+i), 0, finish(uint64(3+i), "no"))
 		if !strings.HasPrefix(start, "OK") || !strings.HasPrefix(end, "OK") {
 			t.Fatal(start, end)
 		}
 	}
-	// Its end is in the past, by a clock that is behind: it is the last one all the same.
+	// A slow clock gives this operation an early end time. It must be kept anyway, because it ended last.
 	if got := change(1, 0, finish(2, "no")); !strings.HasPrefix(got, "OK") {
 		t.Error(got)
 	}
@@ -136,8 +135,7 @@ func TestEndedOperationsAreForgotten(t *testing.T) {
 	}
 }
 
-// The first releases recorded neither founders nor a counter of operations, and
-// states of nodes only sometimes.
+// The first releases stored no founders and no operation counter, and did not always store a node's state.
 func TestDirectoryOfTheFirstReleases(t *testing.T) {
 	m := grown(t, 2, 0)
 	m.Nodes = append(m.Nodes, testNode("b", 0))
@@ -165,7 +163,7 @@ func TestDirectoryOfTheFirstReleases(t *testing.T) {
 	}
 }
 
-// Garbage is refused, and changes nothing.
+// Random bytes as a directory change are refused, and change nothing.
 func TestGarbageChanges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")
@@ -199,7 +197,7 @@ func TestGarbageChanges(t *testing.T) {
 				c.Payload = c.Payload[:n-random.IntN(2)]
 			}
 		}
-		to.apply(c) // whatever comes of it, the state is one that can be read
+		to.apply(c) // whatever the result, the state must stay readable
 	}
 	if err := clusterv1.CheckDirectory(d.directory().Map); err != nil {
 		t.Error(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Whatever comes, the directory stays one that a cluster can live by.
+// The directory's invariants hold after every command in a random sequence.
 func TestDirectoryUnderRandomChanges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")
@@ -42,18 +42,18 @@ func TestDirectoryUnderRandomChanges(t *testing.T) {
 	}
 }
 
-// directoryWalk makes random changes and judges what comes of them.
+// directoryWalk applies random directory changes, and checks the invariants after each.
 type directoryWalk struct {
 	*directoryReplica
 	random *rand.Rand
 	was    statemachine.Directory
-	// All ids that ever were, as kind and number.
+	// ids holds every id that was ever allocated, as its kind and number.
 	ids      map[string]bool
 	founders map[uint64]*clusterv1.Group
 	last     *raftlogv1.Command
 	clock    uint64
 	results  map[raftlogv1.Result_Status]int
-	// Entries whose change was made.
+	// done holds the entries whose change was applied.
 	done map[*raftlogv1.Entry]bool
 }
 
@@ -106,7 +106,7 @@ func (w *directoryWalk) judge(is statemachine.Directory) {
 	old, _ := clusterv1.NewMap(w.was.Map)
 	new, _ := clusterv1.NewMap(is.Map)
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
-		for _, r := range append(old.Ranges(keyspace), new.Ranges(keyspace)...) { // all places where something begins
+		for _, r := range append(old.Ranges(keyspace), new.Ranges(keyspace)...) { // check the start of every range
 			a, b := old.Lookup(keyspace, r.GetLo()), new.Lookup(keyspace, r.GetLo())
 			if a.GetRangeId() != b.GetRangeId() && b.GetEpoch() <= a.GetEpoch() {
 				w.t.Errorf("at %x epoch %d follows %d", r.GetLo(), b.GetEpoch(), a.GetEpoch())
@@ -171,7 +171,7 @@ func (w *directoryWalk) judge(is statemachine.Directory) {
 	w.remember(is)
 }
 
-// remember demands that what is new has an id that never was.
+// remember checks that new records do not reuse an earlier id.
 func (w *directoryWalk) remember(is statemachine.Directory) {
 	before := idsOf(w.was)
 	for id := range idsOf(is) {
@@ -209,7 +209,7 @@ func idsOf(d statemachine.Directory) map[string]bool {
 	return ids
 }
 
-// admission lets a node in at the place of others, as a rule of those who are there.
+// admission builds an AdmitNode change. The node often takes another node's address, and usually names that node correctly.
 func (w *directoryWalk) admission(came *clusterv1.Node) *raftlogv1.AdmitNode {
 	admit := &raftlogv1.AdmitNode{Node: came}
 	if w.random.IntN(2) == 0 && len(w.was.Map.Nodes) > 0 {
@@ -226,7 +226,7 @@ func (w *directoryWalk) admission(came *clusterv1.Node) *raftlogv1.AdmitNode {
 	return admit
 }
 
-// draw makes a change that is often possible, sometimes wrong, seldom garbage.
+// draw returns a random change. It is often valid, sometimes wrong, and rarely garbage.
 func (w *directoryWalk) draw() *raftlogv1.Command {
 	m := w.was.Map
 	node := func() string {
@@ -240,7 +240,7 @@ func (w *directoryWalk) draw() *raftlogv1.Command {
 	if len(group.Replicas) > 0 && w.random.IntN(8) > 0 {
 		replica = group.Replicas[w.random.IntN(len(group.Replicas))]
 	}
-	youngest := m.Groups[len(m.Groups)-1] // which has no range yet, in most cases
+	youngest := m.Groups[len(m.Groups)-1] // the newest group usually has no range yet
 	row := m.Ranges[w.random.IntN(len(m.Ranges))]
 	epoch := func(r *clusterv1.Range) uint64 { return r.GetEpoch() - w.random.Uint64N(9)/8 }
 	request := make([]byte, 16)
@@ -285,7 +285,7 @@ func (w *directoryWalk) draw() *raftlogv1.Command {
 		part = &raftlogv1.RemoveReplica{GroupId: group.GetGroupId(), ReplicaId: replica.GetReplicaId()}
 	case 17, 18:
 		at := w.random.Uint64()
-		if w.random.IntN(3) > 0 { // within the range
+		if w.random.IntN(3) > 0 { // usually split inside the range
 			at = row.GetLo() + w.random.Uint64N(max(row.GetHi()-row.GetLo()-1, 1))
 		}
 		part = split(row.GetRangeId(), epoch(row), at)

@@ -24,7 +24,7 @@ func finish(id uint64, err string) *raftlogv1.FinishOperation {
 	return &raftlogv1.FinishOperation{OperationId: id, Error: err}
 }
 
-// rangeText is a map's ranges in short: id, bounds, group, epoch, operation.
+// rangeText formats ranges briefly: id, bounds, group, epoch and operation.
 func rangeText(ranges []*clusterv1.Range) string {
 	var texts []string
 	for _, r := range ranges {
@@ -77,8 +77,8 @@ func TestSplitAndMerge(t *testing.T) {
 		{4, merge(4, 2, 2, 1), "CONFLICT v5", "only neighbours"},
 		{4, merge(5, 2, 4, 2), "CONFLICT v5", "only neighbours"},
 		{4, merge(4, 2, 4, 2), "CONFLICT v5", "only neighbours"},
-		{4, merge(2, 1, 4, 2), "CONFLICT v5", "only neighbours"}, // around the end of the space
-		{4, merge(2, 1, 3, 1), "CONFLICT v5", "only neighbours"}, // another keyspace
+		{4, merge(2, 1, 4, 2), "CONFLICT v5", "only neighbours"}, // a merge cannot wrap around the end of the keyspace
+		{4, merge(2, 1, 3, 1), "CONFLICT v5", "only neighbours"}, // the ranges are in different keyspaces
 		{4, merge(5, 2, 2, 1), "CONFLICT v5", "only ranges of one group"},
 		{4, merge(9, 2, 5, 2), "CONFLICT v5", "there is no range 9"},
 		{4, merge(4, 2, 9, 2), "CONFLICT v5", "there is no range 9"},
@@ -86,7 +86,7 @@ func TestSplitAndMerge(t *testing.T) {
 		{4, merge(4, 2, 5, 3), "CONFLICT v5", "range 5 is at epoch 2, not 3"},
 		{5, split(5, 2, 3*quarter/2), "OK v6 g2 op3", ""},
 		{4, merge(4, 2, 5, 2), "CONFLICT v6", "range 5 is in operation 3"},
-		{0, finish(3, ""), "OK v7 g2 op3", ""}, // ranges 8 and 9, epoch 3
+		{0, finish(3, ""), "OK v7 g2 op3", ""}, // creates ranges 8 and 9 at epoch 3
 		{6, merge(4, 2, 8, 3), "OK v8 g2 op4", ""},
 		{6, merge(4, 2, 8, 3), "ALREADY v8 g2 op4", ""},
 		{7, split(8, 3, quarter+1), "CONFLICT v8", "range 8 is in operation 4"},
@@ -134,7 +134,7 @@ func TestSettingsAndFormats(t *testing.T) {
 		{0, register(newer("b", 1)), "OK v6", ""},
 		{0, format(2), "CONFLICT v6", "node c runs"},
 		{0, register(newer("d", 1)), "OK v7", ""},
-		{0, setState("c", lost), "OK v8", ""}, // does not count any more
+		{0, setState("c", lost), "OK v8", ""}, // a LOST node no longer blocks a new data format
 		{0, format(3), "CONFLICT v8", "node a runs"},
 		{0, format(2), "OK v9", ""},
 		{0, format(2), "ALREADY v9", ""},
@@ -146,7 +146,7 @@ func TestSettingsAndFormats(t *testing.T) {
 	}
 }
 
-// A change decided on another version of the map is refused; a repeat is not.
+// A change that expects another map version is refused, unless it repeats a change that was already applied.
 func TestExpectedVersion(t *testing.T) {
 	d := newDirectory(t)
 	expect := func(version uint64, part proto.Message) *raftlogv1.Command {

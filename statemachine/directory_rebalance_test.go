@@ -8,7 +8,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// rebalances has a directory take and refuse all that there is about them, and returns its log.
+// rebalances applies valid and invalid rebalance changes to a directory, and returns its log.
 func rebalances(t *testing.T) []*raftlogv1.Entry {
 	const (
 		running, paused = clusterv1.Rebalance_STATE_RUNNING, clusterv1.Rebalance_STATE_PAUSED

@@ -7,7 +7,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// safeguards has a directory take and refuse all that came with format 6, and returns its log.
+// safeguards applies valid and invalid changes of data format 6 (backups, recovery, comparisons), and returns the directory's
+// log.
 func safeguards(t *testing.T) []*raftlogv1.Entry {
 	recovery := func(group uint64, node string) *raftlogv1.RecoverGroups {
 		return &raftlogv1.RecoverGroups{
@@ -28,7 +29,7 @@ func safeguards(t *testing.T) []*raftlogv1.Entry {
 		{0, compared(9, 5), "CONFLICT", "no group 9"},
 		{0, compared(3, 5), "OK", "v"},
 		{0, compared(3, 4), "ALREADY", "v"},
-		// Group 2 splits a range, gives one away, and gets one.
+		// Group 2 splits one range, moves one away, and receives one.
 		{1, split(1, 1, 100), "OK", "op1"},
 		{2, move(3, 1, 3), "OK", "op2"},
 		{3, move(2, 1, 2), "OK", "op3"},
@@ -51,7 +52,7 @@ func safeguards(t *testing.T) []*raftlogv1.Entry {
 		{0, loaded, "ALREADY", "v"},
 	})
 	ask := command(raftlogv1.Kind_KIND_CHANGE_DIRECTORY, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_AskComparisons{AskComparisons: 1}})
-	wantStatus(t, d.apply(ask), raftlogv1.Result_STATUS_ALREADY) // the restore has asked
+	wantStatus(t, d.apply(ask), raftlogv1.Result_STATUS_ALREADY) // the restore has already requested this round
 	m := d.directory().Map
 	for _, r := range m.GetRanges() {
 		if r.GetGroupId() != 4 || r.GetEpoch() != 4 || r.GetOperationId() != 0 {
@@ -72,7 +73,7 @@ func TestGroupsAreRecovered(t *testing.T) {
 	})
 }
 
-// The predecessors of a first map survive changes of the directory, and reach routers in a delta.
+// The predecessor clusters in the first map survive directory changes, and reach routers in a map delta.
 func TestPredecessorsAreKept(t *testing.T) {
 	first := newDirectoryWith(t, clusterv1.EighthFormat).directory().Map
 	if !first.GetCluster().Supersede(&clusterv1.Cluster{ClusterId: "old", Predecessors: []string{"older"}}) {

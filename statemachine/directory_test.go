@@ -14,10 +14,9 @@ import (
 
 const half = uint64(1) << 63
 
-// newDirectory is the directory of nodes a, b and c, with a replica of each of
-// the groups 1 to 3 (replicas 1 to 9, in that order) and the ranges 1 (the lower
-// half of the tenants, group 2), 2 (the upper half, group 3) and 3 (streams,
-// group 2), at map version 1.
+// newDirectory returns a directory at map version 1 with the nodes a, b and c. Each node has a replica of groups 1 to 3 (replicas
+// 1 to 9, in that order). Range 1 is the lower half of the tenants (group 2), range 2 the upper half (group 3), and range 3 the
+// streams (group 2).
 func newDirectory(t *testing.T) *directoryReplica {
 	t.Helper()
 	return newDirectoryWith(t, clusterv1.FirstFormat)
@@ -56,8 +55,7 @@ func (d *directoryReplica) directory() statemachine.Directory {
 	return d.lookup(statemachine.ReadDirectory{}).(statemachine.Directory)
 }
 
-// changeCommand makes a command of a change's part; the request id is told by a
-// number.
+// changeCommand wraps one kind of directory change in a command. The request id is derived from request.
 func changeCommand(request byte, part proto.Message) *raftlogv1.Command {
 	return commandOf(request, &raftlogv1.DirectoryChange{Actor: "me", Reason: "test"}, part)
 }
@@ -90,7 +88,7 @@ func outcomeOf(t *testing.T, result *raftlogv1.Result) *raftlogv1.DirectoryOutco
 	return outcome
 }
 
-// word is a result in short: status, map version and ids of the outcome, message.
+// word formats a result briefly: status, map version, ids of the outcome, and message.
 func word(t *testing.T, result *raftlogv1.Result) string {
 	t.Helper()
 	o := outcomeOf(t, result)
@@ -109,12 +107,12 @@ func word(t *testing.T, result *raftlogv1.Result) string {
 type changeStep struct {
 	request byte
 	change  proto.Message
-	// Beginning of the result's word, and a part of it.
+	// want is a prefix of the formatted result, and message is a substring of it.
 	want, message string
 }
 
-// run makes changes one by one. After each the map is valid; what was not made
-// has changed nothing.
+// run applies the changes in order. It checks that the map is valid after each, and that refused or repeated changes alter
+// nothing.
 func (d *directoryReplica) run(steps []changeStep) {
 	d.t.Helper()
 	for i, s := range steps {
@@ -184,13 +182,13 @@ func TestRegisterNode(t *testing.T) {
 		{0, register(with(testNode("d", 1), func(n *clusterv1.Node) { n.ApiAddress = "x:1" })), "CONFLICT v2", "the data directory was copied"},
 		{0, register(with(testNode("d", 1), func(n *clusterv1.Node) { n.Zone = "z" })), "OK v3", ""},
 		{0, register(with(testNode("d", 2), func(n *clusterv1.Node) { n.RaftAddress = "x:1"; n.State = lost })), "OK v4", ""},
-		{0, register(with(testNode("a", 0), func(n *clusterv1.Node) { n.Version = "2" })), "OK v5", ""}, // as laid out, without a start
+		{0, register(with(testNode("a", 0), func(n *clusterv1.Node) { n.Version = "2" })), "OK v5", ""}, // a node from the first map, with start count 0
 		{0, register(with(testNode("a", 0), func(n *clusterv1.Node) { n.RaftAddress = "a:9" })), "OK v6", ""},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress = "b:1" })), "CONFLICT v6", "address b:1 is that of node b"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.ApiAddress = "b:2" })), "CONFLICT v6", "address b:2 is that of node b"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.MinFormat, n.MaxFormat = 2, 3 })), "CONFLICT v6", "the node's build works with 2 to 3"},
 		{0, register(with(testNode("d", 3), func(n *clusterv1.Node) { n.MinFormat = 2 })), "CONFLICT v6", "the cluster uses data format 1"},
-		// The place of a node that is lost is free, and so is that of one removed.
+		// The addresses of LOST and REMOVED nodes can be reused.
 		{0, setState("c", lost), "OK v7", ""},
 		{0, register(testNode("c", 7)), "CONFLICT v7", "node c is LOST and is not let in again"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress, n.ApiAddress = "c:1", "c:2" })), "OK v8", ""},
@@ -218,8 +216,8 @@ func TestRegisterNode(t *testing.T) {
 	}
 }
 
-// A node that starts takes the address of one whose start is over, and only of that
-// start; the other one is known without an address until it starts again.
+// A starting node can take the address of a stopped node, but only if the proposer names that node's current start count. The
+// stopped node then has no address until it starts again.
 func TestAdmitNode(t *testing.T) {
 	d := newDirectoryWith(t, clusterv1.SecondFormat)
 	admit := func(id, at string, boots uint64, over ...*raftlogv1.NodeStart) *raftlogv1.AdmitNode {
@@ -233,11 +231,11 @@ func TestAdmitNode(t *testing.T) {
 		{0, admit("new", "c", 1, start("b", 0), start("c", 1)), "CONFLICT v1", "address c:1 is that of node c"},
 		{0, admit("new", "c", 1, start("c", 0)), "OK v2", ""},
 		{0, admit("new", "c", 1, start("c", 0)), "ALREADY v2", ""},
-		// All change places: whoever is first waits for nobody.
+		// All nodes swap addresses. The first one to start does not have to wait for the others.
 		{0, admit("a", "b", 1, start("b", 0)), "OK v3", ""},
 		{0, admit("b", "c", 1, start("new", 1)), "OK v4", ""},
 		{0, admit("c", "a", 1), "OK v5", ""},
-		// A start that was registered takes nothing back, but it may go elsewhere.
+		// A start that is already registered cannot take its old address back, but it can register a free address.
 		{0, admit("new", "c", 1, start("b", 1)), "CONFLICT v5", "address c:1 is that of node b"},
 		{0, admit("new", "d", 1), "OK v6", ""},
 		{0, admit("new", "e", 1), "CONFLICT v6", "the data directory was copied"},
@@ -262,7 +260,7 @@ func TestNodeStates(t *testing.T) {
 		{0, setState("", up), "CONFLICT v1", "there is no node"},
 		{0, setState("a", 0), "INVALID", "no such state"},
 		{0, setState("a", 6), "INVALID", "no such state"},
-		{0, setState("a", up), "ALREADY v1", ""}, // an unset state means it
+		{0, setState("a", up), "ALREADY v1", ""}, // an unset state means UP
 		{0, setState("a", removed), "CONFLICT v1", "after skerry decommission a"},
 		{0, setState("a", draining), "OK v2", ""},
 		{0, setState("a", draining), "ALREADY v2", ""},
@@ -343,7 +341,7 @@ func TestGroupsAndReplicas(t *testing.T) {
 		{0, remove(4, 12), "CONFLICT v11", "replica 12 is one of group 5, not of group 4"},
 		{0, remove(4, 14), "CONFLICT v11", "never was a replica 14"},
 		{0, remove(4, 0), "CONFLICT v11", "never was a replica 0"},
-		{0, add(4, "c"), "OK v12 g4 r14", ""}, // not 10 again
+		{0, add(4, "c"), "OK v12 g4 r14", ""}, // replica id 10 is not reused
 		{0, role(4, 14, leaving), "OK v13", ""},
 		{0, remove(4, 14), "OK v14", ""},
 	}
@@ -376,7 +374,7 @@ func TestGroupsAndReplicas(t *testing.T) {
 	}
 }
 
-// Settings are replaced as a whole: who has not seen what others set must not undo it.
+// Settings are replaced as a whole, so an operator with an outdated copy must not overwrite another operator's change.
 func TestSettingsOfTwoOperators(t *testing.T) {
 	d := newDirectory(t)
 	set := func(before *clusterv1.Settings, factor, directory uint32) string {
@@ -389,7 +387,7 @@ func TestSettingsOfTwoOperators(t *testing.T) {
 	}{
 		{set(&clusterv1.Settings{}, 5, 0), "OK"},
 		{set(&clusterv1.Settings{}, 0, 3), "CONFLICT"},
-		{set(&clusterv1.Settings{}, 5, 0), "ALREADY"}, // its answer was lost
+		{set(&clusterv1.Settings{}, 5, 0), "ALREADY"}, // a retry after a lost response
 		{set(&clusterv1.Settings{ReplicationFactor: 5}, 5, 3), "OK"},
 		{set(nil, 1, 1), "OK"},
 	} {

@@ -13,8 +13,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// A command of a format that is not in use is refused, and changes nothing; once
-// the format is active, it applies.
+// A command of an inactive data format is refused and changes nothing. It applies once the format is activated.
 func TestCommandsOfNewerFormats(t *testing.T) {
 	db := kvtest.DB(t, 1)
 	const kind, next = raftlogv1.Kind(99), clusterv1.MaxFormat + 1

@@ -30,8 +30,7 @@ func deletionOf(tenant string, keyspace int, until uint64) *raftlogv1.Command {
 
 func createdAt(block *metastorev1.BlockMeta) uint64 { return ulid.MustParseStrict(block.Id).Time() }
 
-// Completions that would lose data, or show it twice, are refused whatever the
-// leader thinks.
+// The state machine refuses job completions that would lose or duplicate data, even if the leader proposes them.
 func TestCompletionGuards(t *testing.T) {
 	for name, spoil := range map[string]func(c *raftlogv1.JobCompletion){
 		"results without sources": func(c *raftlogv1.JobCompletion) { c.Sources = nil },
@@ -64,7 +63,7 @@ func TestCompletionGuards(t *testing.T) {
 	}
 }
 
-// Names are keys: one that is too long is refused, not tried.
+// Names are used as keys, so a name that is too long must be refused before it reaches the store.
 func TestNameGuards(t *testing.T) {
 	a := inPartition(10, 1, "acme", 1)
 	r := filled(t, a)
@@ -87,8 +86,8 @@ func TestNameGuards(t *testing.T) {
 	}
 }
 
-// Batches that begin with the same id are told apart by their shard; and one
-// that begins like another of its key becomes a part of it.
+// Returned batches that start with the same block id stay separate if their shards differ, and are merged if their key is the
+// same.
 func TestBatchesWithOneBeginning(t *testing.T) {
 	cancel := func(r *replica, name string) {
 		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_CONTROL_COMPACTION, &raftlogv1.ControlCompaction{
@@ -122,8 +121,7 @@ func TestBatchesWithOneBeginning(t *testing.T) {
 		t.Errorf("batches %v", got)
 	}
 
-	// A source goes by retention while its job runs, comes again, and is in
-	// another job: both give it back.
+	// Retention removes a source while its job runs. The block is added again and gets into a second job. Both jobs return it.
 	next := inPartition(10, 2, "", 0)
 	r = filled(t, a)
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
@@ -143,10 +141,10 @@ func TestBatchesWithOneBeginning(t *testing.T) {
 	}
 }
 
-// What was made after the moment of a deletion stays, whether it came before the
-// deletion was applied or after; repeating the deletion does not reach it.
+// Blocks created after a deletion's cutoff time stay, whether they arrive before or after the deletion is applied. Repeating the
+// deletion does not remove them.
 func TestDeletionLeavesWhatIsYounger(t *testing.T) {
-	for _, tenant := range []string{"", "acme"} { // segments, and the tenant's own
+	for _, tenant := range []string{"", "acme"} { // test both segments and tenant blocks
 		for _, early := range []bool{true, false} {
 			old, younger := inPartition(10, 1, tenant, 0), inPartition(10, 100, tenant, 0)
 			blocks := []*metastorev1.BlockMeta{old}
@@ -175,8 +173,7 @@ func TestDeletionLeavesWhatIsYounger(t *testing.T) {
 	}
 }
 
-// Results of jobs of younger segments are there, also if the deletion is
-// repeated while they run.
+// A job whose segments are newer than a deletion keeps its results, even if the deletion is repeated while the job runs.
 func TestRepeatedDeletionDuringCompaction(t *testing.T) {
 	old, younger := inPartition(10, 1, "", 0), inPartition(10, 100, "", 0)
 	r := filled(t, old)
@@ -192,7 +189,7 @@ func TestRepeatedDeletionDuringCompaction(t *testing.T) {
 		t.Errorf("found %v", got)
 	}
 
-	// Made of nothing but what was deleted, by a worker that reads the objects.
+	// A worker that reads the objects' own metadata can build a result entirely from deleted data. That result must be dropped.
 	r = filled(t, old)
 	epoch = r.apply(claim("a", 1)).GetLeaderEpoch()
 	r.apply(deletionOf("acme", 1, createdAt(old)))
@@ -204,7 +201,7 @@ func TestRepeatedDeletionDuringCompaction(t *testing.T) {
 	}
 }
 
-// Each deletion's tombstones have names of their own, also in one entry.
+// Each deletion's tombstones get unique names, even if several deletions are in one entry.
 func TestDeletionsInOneEntry(t *testing.T) {
 	segment, own := inPartition(10, 1, "", 0), inPartition(10, 2, "acme", 1)
 	r := filled(t, segment, own)
@@ -218,8 +215,8 @@ func TestDeletionsInOneEntry(t *testing.T) {
 	}
 }
 
-// What is hidden does not make its tenant known again: not when it comes late,
-// and not when its shard is renumbered.
+// Hidden datasets do not bring a deleted tenant back into the tenant list, even if they arrive late or their index shard is
+// renumbered.
 func TestDeletedTenantsStayUnknown(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())
@@ -246,7 +243,7 @@ func TestDeletedTenantsStayUnknown(t *testing.T) {
 	r.check()
 }
 
-// What waits leaves the queue, of however many partitions at once.
+// A deletion removes the tenant's blocks from the compaction queue, however many partitions they span.
 func TestDeletionOfALongQueue(t *testing.T) {
 	slowtest.Skip(t)
 	r := newReplica(t)

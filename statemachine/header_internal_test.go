@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Headers of groups that saw nothing but the first data format are as the first release
-// wrote them, so it can still be gone back to.
+// A group that has used only data format 1 stores its header as the first release did, so that a downgrade stays possible.
 func TestHeadersOfFormats(t *testing.T) {
 	stored := func(h header) []byte {
 		db := kvtest.DB(t, 1)
@@ -49,7 +48,7 @@ func TestHeadersOfFormats(t *testing.T) {
 	}
 }
 
-// Who is told before a format is written can make earlier releases refuse the directory.
+// The BeforeFormat callback runs before rows of a new format are written, so that a node can lock out older releases in time.
 func TestFormatsAreEnteredBeforeTheyAreWritten(t *testing.T) {
 	from := kvtest.DB(t, 1)
 	if err := from.Update(func(tx *kv.Tx) error {

@@ -38,8 +38,7 @@ const (
 
 func partition(n int) uint64 { return uint64(n * index.PartitionSeconds) }
 
-// Tombstones of another metastore wait from the moment on in which they come, keep
-// their blocks out, and are held once.
+// Imported tombstones start waiting at the time of the import, keep their blocks from being added, and are stored only once.
 func TestImportTombstones(t *testing.T) {
 	alive, dead := inPartition(12, 1, "acme", 1), inPartition(10, 1, "acme", 1)
 	r := filled(t, alive)
@@ -71,8 +70,8 @@ func TestImportTombstones(t *testing.T) {
 	r.check()
 }
 
-// What would delete the object of a block that queries find is left out: also if the
-// block came in the same entry, in whatever partition before.
+// An import skips tombstones that would delete the object of a live block, even if that block was added in the same entry or is
+// in an earlier partition.
 func TestImportedTombstonesSpareWhatIsLive(t *testing.T) {
 	block, segment := inPartition(10, 1, "acme", 3), inPartition(10, 2, "", 0)
 	r := filled(t, segment)
@@ -98,7 +97,7 @@ func TestImportedTombstonesSpareWhatIsLive(t *testing.T) {
 		t.Error("what was left out changed the tables")
 	}
 	want(t, imported(t, r, &raftlogv1.Tombstone{Name: "before", Tenant: "acme", Shard: 1, Partition: partition(9)}), []raftlogv1.ImportOutcome{added})
-	want(t, imported(t, r, of(block, 2)), []raftlogv1.ImportOutcome{added}) // another shard's object
+	want(t, imported(t, r, of(block, 2)), []raftlogv1.ImportOutcome{added}) // the same id in another shard is a different object
 	r.check()
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// importedYielding is imported, by the command of the second format.
+// importedYielding is like imported, but uses the command of data format 2, whose tombstones yield.
 func importedYielding(t *testing.T, r *replica, tombstones ...*raftlogv1.Tombstone) {
 	t.Helper()
 	c := importCommand(tombstones...)
@@ -22,7 +22,7 @@ func importedYielding(t *testing.T, r *replica, tombstones ...*raftlogv1.Tombsto
 	want(t, outcomes.GetOutcomes(), slices.Repeat([]raftlogv1.ImportOutcome{added}, len(tombstones)))
 }
 
-// toDelete lists what tombstones are to delete: ids of blocks, and partitions.
+// toDelete lists the block ids and the partitions that have tombstones.
 func toDelete(t *testing.T, r *replica) (ids []string, partitions []uint64) {
 	t.Helper()
 	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
@@ -38,7 +38,7 @@ func toDelete(t *testing.T, r *replica) (ids []string, partitions []uint64) {
 	return ids, partitions
 }
 
-// moving is a block of acme that waits in the outbox of its stream, in the partition 10.
+// moving returns a block of tenant acme in partition 10, and its transfer from the outbox of its stream.
 func moving(t *testing.T) (block *metastorev1.BlockMeta, transfer *raftlogv1.OutgoingTransfer) {
 	t.Helper()
 	stream, block := claimed(t), inPartition(10, 2, "acme", 1)
@@ -46,9 +46,8 @@ func moving(t *testing.T) (block *metastorev1.BlockMeta, transfer *raftlogv1.Out
 	return block, stream.outgoing()[0]
 }
 
-// Tombstones of another metastore come to the tenant's group while a block whose object
-// they are to delete still waits in the outbox of its stream. It is found when it comes, and
-// its object stays; what else is to be deleted still is.
+// A tombstone is imported into the tenant's group while a block that it names is still in the stream's outbox. When the block
+// arrives, queries must find it and its object must stay. The tombstone's other objects are still deleted.
 func TestImportedTombstonesYieldToTransfers(t *testing.T) {
 	block, transfer := moving(t)
 	r, other := claimed(t), inPartition(10, 3, "acme", 1)
@@ -64,11 +63,11 @@ func TestImportedTombstonesYieldToTransfers(t *testing.T) {
 	ids, partitions := toDelete(t, r)
 	want(t, ids, []string{other.Id})
 	want(t, partitions, []uint64{partition(11), partition(9)})
-	wantStatus(t, r.apply(addCommand(other)), raftlogv1.Result_STATUS_ALREADY) // its data is in another block
+	wantStatus(t, r.apply(addCommand(other)), raftlogv1.Result_STATUS_ALREADY) // the tombstone still keeps this block out
 	r.check()
 }
 
-// A tombstone that is only for the block goes with it.
+// A tombstone that names only the arriving block is dropped entirely.
 func TestImportedTombstoneOfOneBlockYields(t *testing.T) {
 	block, transfer := moving(t)
 	r := claimed(t)
@@ -81,8 +80,8 @@ func TestImportedTombstoneOfOneBlockYields(t *testing.T) {
 	r.check()
 }
 
-// What does not yield: tombstones of the first format, the cluster's own, and those that a
-// job has carried, since a worker may have deleted their objects.
+// Three kinds of tombstones do not yield: imports of data format 1, the cluster's own, and any that a job has had, because a
+// worker may have deleted their objects.
 func TestTombstonesThatDoNotYield(t *testing.T) {
 	for name, hold := range map[string]func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone){
 		"first format": func(t *testing.T, r *replica, tombstone *raftlogv1.Tombstone) { imported(t, r, tombstone) },
@@ -91,7 +90,7 @@ func TestTombstonesThatDoNotYield(t *testing.T) {
 			epoch, token := r.leadership()
 			job := &raftlogv1.CompactionJob{Name: "job", Tenant: "acme", Shard: 1, Tombstones: []string{tombstone.Name}}
 			r.decide(&raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: token, Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
-			// It waits again, but somebody had it.
+			// The tombstone waits again, but a worker may already have deleted its objects.
 			r.decide(&raftlogv1.CompactionDecision{Release: []*raftlogv1.JobRelease{{Job: &raftlogv1.JobRef{Name: "job", Revision: r.applied}}}}, raftlogv1.Result_STATUS_OK)
 		},
 	} {
@@ -122,14 +121,13 @@ func TestTombstonesThatDoNotYield(t *testing.T) {
 			t.Errorf("found %s, whose object goes", ids)
 		}
 		if _, partitions := toDelete(t, r); !slices.Equal(partitions, []uint64{partition(10), partition(11)}) {
-			t.Errorf("to be deleted: partitions %v", partitions) // nothing is spared in vain
+			t.Errorf("to be deleted: partitions %v", partitions) // if one tombstone does not yield, both must stay
 		}
 		r.check()
 	})
 }
 
-// A block that is added into a partition that another metastore gave up keeps its object:
-// so do dead letters and what is rebuilt.
+// A block that is added to a partition with an imported tombstone keeps its object. Dead letters and rebuilds rely on this.
 func TestImportedTombstonesYieldToAdds(t *testing.T) {
 	r, block, segment := claimed(t), inPartition(10, 1, "acme", 1), inPartition(10, 2, "", 0)
 	importedYielding(t, r, &raftlogv1.Tombstone{Name: "p10", Tenant: "acme", Shard: 1, Partition: partition(10)})
@@ -143,8 +141,8 @@ func TestImportedTombstonesYieldToAdds(t *testing.T) {
 	r.check()
 }
 
-// What a job makes may have the id of a block that another metastore made of the same
-// sources, and has compacted since.
+// A job's result can have the same id as a block that another metastore made from the same sources and later compacted. The
+// imported tombstone of that block must yield.
 func TestImportedTombstonesYieldToResults(t *testing.T) {
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
 	r := claimed(t)
@@ -159,7 +157,7 @@ func TestImportedTombstonesYieldToResults(t *testing.T) {
 	r.check()
 }
 
-// A job that the same decision makes goes without the tombstone that a result took away.
+// If a result cancels a tombstone, a job that the same decision creates must not get that tombstone.
 func TestTombstoneOfANewJobYieldsToAResult(t *testing.T) {
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
 	r := claimed(t)

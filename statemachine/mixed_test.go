@@ -24,8 +24,7 @@ import (
 
 var mixedSeeds = flag.Int("mixed", 3, "seeds of TestMixedHistories")
 
-// mixed is a replica under everything that can happen to it at once: entries of
-// several commands of all kinds, good ones and such that come too late.
+// mixed drives a replica with entries that mix commands of all kinds, both valid and outdated.
 type mixed struct {
 	t      *testing.T
 	random *rand.Rand
@@ -289,7 +288,7 @@ func (m *mixed) check() {
 	m.t.Helper()
 	stored(m.t, m.r)
 	m.r.check()
-	// No block twice in an answer.
+	// No block may appear twice in a response.
 	seen := map[string]bool{}
 	for _, b := range everything(m.t, m.r).GetBlocks() {
 		k := fmt.Sprint(b.Tenant, "/", b.Shard, "/", b.Id)
@@ -315,10 +314,8 @@ func small(bytes int) func(*kv.DB, *statemachine.Cache) *statemachine.Machine {
 	}
 }
 
-// Whatever comes in one entry, in one batch or in one replica's life: replicas
-// end with the same rows and the same answers, and the index holds together; with
-// caches of any size, readers beside the writer, crashes, and snapshots that
-// leap ahead.
+// Replicas that apply the same random log must end with the same rows, the same responses and a consistent index. They differ in
+// batching, cache size, concurrent readers, crashes, and snapshots that skip ahead.
 func TestMixedHistories(t *testing.T) {
 	slowtest.Skip(t)
 	steps := 250
@@ -355,7 +352,7 @@ func TestMixedHistories(t *testing.T) {
 									return
 								default:
 								}
-								// Before the group has its ranges it refuses.
+								// The error is ignored, because the group refuses queries until it has its ranges.
 								_, _ = r.machine.Machine.Lookup(statemachine.QueryBlocks{Context: t.Context(), Ranges: wholeSpans(), Tenants: []string{"acme", ""}, Start: 0, End: 1 << 62})
 							}
 						})

@@ -19,8 +19,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// model is the index as naively as possible: a list of blocks as they came,
-// all semantics spelled out on strings.
+// model is a naive index: a list of blocks as they were added, with all query logic done on plain strings.
 type model struct{ blocks []*metastorev1.BlockMeta }
 
 func (m *model) add(block *metastorev1.BlockMeta) {
@@ -78,8 +77,7 @@ func satisfies(set []pair, matchers []*labels.Matcher) bool {
 	return true
 }
 
-// text describes a block with all strings resolved, so that answers with
-// different string tables can be compared.
+// text formats a block with all strings resolved, so that responses with different string tables can be compared.
 func text(block *metastorev1.BlockMeta) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %q %d L%d v%d %d..%d by %q size %d meta %d\n", block.GetId(), str(block, block.GetTenant()), block.GetShard(),
@@ -120,7 +118,7 @@ func (m *model) selected(q request, matchers []*labels.Matcher) []*metastorev1.B
 	return found
 }
 
-// query returns the expected answer as text.
+// query returns the expected response as text.
 func (m *model) query(q request, matchers []*labels.Matcher) string {
 	var b strings.Builder
 	for _, block := range m.selected(q, matchers) {
@@ -224,8 +222,8 @@ func (m *model) stats(tenant string) *metastorev1.TenantStats {
 	return stats
 }
 
-// randomBlock makes small, odd blocks that collide in everything: few tenants,
-// shards, names, ids and times; empty and repeated label sets; unused strings.
+// randomBlock creates small, unusual blocks with many collisions: few tenants, shards, names, ids and times, empty and repeated
+// label sets, and unused strings.
 func randomBlock(random *rand.Rand) *metastorev1.BlockMeta {
 	b := &metastorev1.BlockMeta{
 		Id:            ulid.ULID{byte(random.IntN(3)), 1, 2, 3, 15: byte(random.IntN(64))}.String(),
@@ -282,8 +280,7 @@ func randomRequest(random *rand.Rand) request {
 	}
 }
 
-// The machine agrees with the model on every question, also after a crash and
-// a snapshot.
+// The machine agrees with the model on every query, also after a crash and after a snapshot.
 func TestAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := uint64(12)
@@ -371,8 +368,8 @@ func compareAnswers(t *testing.T, r *replica, m *model, q request) {
 	}
 }
 
-// checkExportedTable demands that a returned table begins with "", has no
-// string twice, and holds just what is referenced, in order of first use.
+// checkExportedTable checks that a returned string table starts with "", has no duplicates, and holds only the referenced
+// strings, in order of first use.
 func checkExportedTable(t *testing.T, block *metastorev1.BlockMeta) {
 	t.Helper()
 	used := []string{""}
@@ -397,10 +394,8 @@ func checkExportedTable(t *testing.T, block *metastorev1.BlockMeta) {
 	}
 }
 
-// Real blocks come back as they were sent. Segment-writers build their string
-// tables in the order of exports, so segments are identical to the bit; a
-// compaction-worker's tables hold the same strings in the order of merging, so
-// tenant blocks are compared with all references resolved.
+// Real blocks come back as they were sent. Segment-writers order their string tables as Skerry does, so segments must be
+// identical. Compaction-workers use a different order, so tenant blocks are compared with their strings resolved.
 func TestRealBlocksComeBack(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())

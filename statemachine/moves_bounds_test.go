@@ -9,8 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// A copy that begins after another one may find all of its rows out of date. They go in several
-// commands, and none is passed over.
+// A second copy may find that all rows of the first copy are stale. The target must delete all of them, in several commands.
 func TestOldCopiesGoInPieces(t *testing.T) {
 	slowtest.Skip(t)
 	e := newExchange(t, 1, layouts["two groups"])
@@ -19,7 +18,7 @@ func TestOldCopiesGoInPieces(t *testing.T) {
 	}
 	m := &mover{}
 	t.Cleanup(func() { m.end(e) })
-	m.start(e, e.groups[0], e.groups[1], e.groups[0].status().Ranges[1]) // of streams
+	m.start(e, e.groups[0], e.groups[1], e.groups[0].status().Ranges[1]) // the range of streams
 	for !m.whole {
 		m.sendWhole(e)
 	}

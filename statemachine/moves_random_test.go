@@ -19,21 +19,21 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// mover moves ranges between the groups of an exchange, one at a time, some rows at a time, while
-// all goes on. A nil one does nothing.
+// mover moves ranges between the groups of an exchange, one range at a time and a few rows per step, while the exchange keeps
+// running. A nil mover does nothing.
 type mover struct {
 	source, target  *replica
 	operation, copy uint64
 	template        *raftlogv1.MoveStep
-	// Of the copy under way.
+	// The following fields describe the current copy.
 	watch  *statemachine.Watch
 	state  *statemachine.RangeState
 	after  []byte
-	whole  bool // all was sent once
+	whole  bool // true once every row has been sent
 	number uint64
-	// What was ever sent: it may come again.
+	// sent holds every step that was sent, so that it can be delivered again.
 	sent []sentStep
-	// How often what happened.
+	// These counters record how often each event happened.
 	moved, givenUp, copies, checked, late, carried int
 }
 
@@ -44,10 +44,10 @@ type sentStep struct {
 
 func (m *mover) busy() bool { return m != nil && m.template != nil }
 
-// fills tells whether a group has a part of a range.
+// fills reports whether a group is the target of the running move, and so has an incomplete range.
 func (m *mover) fills(r *replica) bool { return m.busy() && r == m.target }
 
-// crashes ends a copy whose source is about to forget it.
+// crashes ends the current copy if its source is about to crash.
 func (m *mover) crashes(e *exchange, r *replica) {
 	if m.busy() && r == m.source {
 		m.end(e)
@@ -90,7 +90,7 @@ func (m *mover) step(e *exchange) {
 	if m == nil || e.random.IntN(3) == 0 {
 		return
 	}
-	if len(m.sent) > 0 && e.random.IntN(4) == 0 { // once more, as late as may be
+	if len(m.sent) > 0 && e.random.IntN(4) == 0 { // deliver an old step again, however late
 		old := m.sent[e.random.IntN(len(m.sent))]
 		if !m.dangerous(old) {
 			m.late++
@@ -114,13 +114,13 @@ func (m *mover) step(e *exchange) {
 	}
 }
 
-// dangerous tells whether a step is one of the present copy that only its driver may send: what it
-// sent is known to have come.
+// dangerous reports whether a step belongs to the current copy. Such steps are not repeated, because the driver knows that they
+// have arrived.
 func (m *mover) dangerous(old sentStep) bool {
 	return m.busy() && old.step.OperationId == m.operation && old.step.Copy == m.copy
 }
 
-// clean has jobs carry tombstones of whatever a group has, and carries some of them out.
+// clean creates jobs for a group's tombstones, and completes some of them.
 func (m *mover) clean(e *exchange, r *replica) {
 	job := &raftlogv1.CompactionJob{Name: fmt.Sprint("cleanup ", e.events), Level: 1}
 	var old *raftlogv1.JobState
@@ -137,7 +137,7 @@ func (m *mover) clean(e *exchange, r *replica) {
 			}
 		}
 		if m.fills(r) {
-			return nil // jobs may have come before what they carry
+			return nil // jobs may have been copied before their tombstones
 		}
 		if err := v.Jobs.All(func(state *raftlogv1.JobState) error {
 			if len(state.GetJob().GetSources()) == 0 && e.random.IntN(3) == 0 {
@@ -194,7 +194,7 @@ func (m *mover) start(e *exchange, source, target *replica, before *clusterv1.Ra
 	m.restart(e)
 }
 
-// restart begins a copy, as a new leader does.
+// restart starts a new copy, as a new leader would.
 func (m *mover) restart(e *exchange) {
 	m.end(e)
 	m.copy++
@@ -237,13 +237,13 @@ func (m *mover) sendWhole(e *exchange) {
 			return
 		}
 	}
-	// Retention goes through all index shards, also those of which only a part is there.
+	// Retention scans all index shards, so the scan must tolerate partly copied ones.
 	m.target.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
 		return v.Index.Partitions(index.ShardKey{}, func(index.ShardInfo) (bool, error) { return true, nil })
 	}})
 }
 
-// sendChanges brings the target to the present state of the source, and compares them.
+// sendChanges brings the target up to date with the source, and compares the two.
 func (m *mover) sendChanges(e *exchange, size int) {
 	m.next(e)
 	for {
@@ -273,7 +273,7 @@ func (m *mover) compare(e *exchange) {
 	m.checked++
 }
 
-// differences logs what one side has and the other has not.
+// differences logs the rows that differ between source and target.
 func (m *mover) differences(e *exchange) {
 	e.t.Helper()
 	there := m.target.machine.Watch(m.template.Before, m.operation)
@@ -307,7 +307,7 @@ func (m *mover) differences(e *exchange) {
 	}
 }
 
-// finish moves the range.
+// finish completes the move.
 func (m *mover) finish(e *exchange) {
 	marks := m.send(e, m.source, raftlogv1.MoveStep_STEP_FENCE, nil).Marks
 	m.refused(e)
@@ -337,8 +337,8 @@ func (m *mover) finish(e *exchange) {
 	m.moved++
 }
 
-// takenApart has the sources of jobs wait again that the target took apart, as it cannot tell which
-// deletions they know of.
+// takenApart updates the model for jobs that the target has cancelled because it cannot tell which deletions they knew of. Their
+// sources are queued again.
 func (m *mover) takenApart(e *exchange) {
 	e.jobs = slices.DeleteFunc(e.jobs, func(job running) bool {
 		if m.template.After.GetKeyspace() != streams || !m.template.After.Contains(clusterv1.StreamPoint(job.stream)) {
@@ -359,7 +359,7 @@ func (m *mover) takenApart(e *exchange) {
 	})
 }
 
-// remembered returns what tombstones keep from coming back.
+// remembered returns the blocks and partitions that have tombstones.
 func (m *mover) remembered(e *exchange, state *statemachine.RangeState) map[string]bool {
 	rows, _, err := state.Whole(nil, 1<<30)
 	if err != nil {
@@ -374,7 +374,7 @@ func (m *mover) remembered(e *exchange, state *statemachine.RangeState) map[stri
 	return found
 }
 
-// refused tries to write to a fenced range.
+// refused checks that a write to a fenced range is refused.
 func (m *mover) refused(e *exchange) {
 	row := m.template.Before
 	c := command(raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: "acme", Until: 1})
@@ -406,8 +406,8 @@ func (m *mover) purge(e *exchange, r *replica) {
 	m.template = nil
 }
 
-// gone demands that a group has nothing of a range that it left, but for tombstones that are any
-// group's, what they remember, and deletions.
+// gone checks that a group has no rows of a range that has moved away. Deletion records and strays, with their block and
+// partition rows, may remain.
 func (m *mover) gone(e *exchange, r *replica) {
 	e.t.Helper()
 	watch := r.machine.Watch(m.template.Before, m.operation)
@@ -440,8 +440,8 @@ func (m *mover) settle(e *exchange) {
 
 var moveSeeds = flag.Uint64("moves", usualSeeds, "seeds of TestMovesAgainstModel")
 
-// Ranges of tenants and of streams move to and fro while groups exchange transfers, crash and
-// delete tenants: at any time each block is seen once.
+// Tenant and stream ranges move back and forth while groups exchange transfers, crash and delete tenants. Queries must see each
+// block exactly once at all times.
 func TestMovesAgainstModel(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")
@@ -452,7 +452,7 @@ func TestMovesAgainstModel(t *testing.T) {
 				e := newExchange(t, seed, layouts[name], exchangeWays[seed%5]...)
 				m := &mover{}
 				e.mover = m
-				t.Cleanup(func() { m.end(e) }) // before the stores are closed
+				t.Cleanup(func() { m.end(e) }) // runs before the stores are closed
 				for round := range 600 {
 					e.step()
 					if round%5 == 0 {

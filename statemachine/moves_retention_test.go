@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// What moves to a group counts as seen by retention's last pass: it is not removed without a
-// question because it is new there.
+// Moved data counts as seen by the last retention pass. Otherwise the target would treat it as new, and remove it without an
+// approval.
 func TestMovedDataIsSeenByRetention(t *testing.T) {
 	for name, test := range map[string]struct{ source, target, want int64 }{
 		"neither has begun":    {0, 0, 0},
@@ -30,7 +30,7 @@ func TestMovedDataIsSeenByRetention(t *testing.T) {
 			e.add(1)
 			m := &mover{}
 			t.Cleanup(func() { m.end(e) })
-			m.start(e, e.groups[0], e.groups[1], e.groups[0].status().Ranges[1]) // of streams
+			m.start(e, e.groups[0], e.groups[1], e.groups[0].status().Ranges[1]) // the range of streams
 			for !m.whole {
 				m.sendWhole(e)
 			}
@@ -58,7 +58,7 @@ func TestMovedDataIsSeenByRetention(t *testing.T) {
 	}
 }
 
-// What an operator brought back is past its period, still. It stays wherever it moves.
+// Data that an operator has brought back with an undo is still expired. Retention must keep it after a move too.
 func TestMovedDataIsKeptAfterAnUndo(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"])
 	source, target := e.groups[0], e.groups[1]
@@ -83,7 +83,7 @@ func TestMovedDataIsKeptAfterAnUndo(t *testing.T) {
 	}
 	m := &mover{}
 	t.Cleanup(func() { m.end(e) })
-	m.start(e, source, target, source.status().Ranges[1]) // of streams
+	m.start(e, source, target, source.status().Ranges[1]) // the range of streams
 	for !m.whole {
 		m.sendWhole(e)
 	}

@@ -20,7 +20,7 @@ func replace(before, after []*clusterv1.Range) *raftlogv1.Command {
 	return command(raftlogv1.Kind_KIND_REPLACE_RANGES, &raftlogv1.ReplaceRanges{OperationId: 5, Before: before, After: after})
 }
 
-// cut returns what splits a range at points, with ids from first on.
+// cut returns the ranges that result from splitting r at the given points. Their ids start at first.
 func cut(r *clusterv1.Range, first uint64, at ...uint64) []*clusterv1.Range {
 	var parts []*clusterv1.Range
 	lo := r.GetLo()
@@ -33,7 +33,7 @@ func cut(r *clusterv1.Range, first uint64, at ...uint64) []*clusterv1.Range {
 	return parts
 }
 
-// joined returns what merges neighbours.
+// joined returns the range that results from merging adjacent ranges.
 func joined(rows []*clusterv1.Range, id uint64) []*clusterv1.Range {
 	whole := proto.CloneOf(rows[0])
 	whole.RangeId, whole.Hi = id, rows[len(rows)-1].GetHi()
@@ -47,7 +47,7 @@ func refOf(r *clusterv1.Range) *clusterv1.RangeRef {
 	return &clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()}
 }
 
-// asked returns how the group answers who believes in a range.
+// asked reads with a range reference, and returns the group's routing error, or nil.
 func (r *replica) asked(ref *clusterv1.RangeRef) *clusterv1.RouteError {
 	r.t.Helper()
 	_, err := r.machine.Lookup(statemachine.ListTenants{Context: r.t.Context(), Ranges: []*clusterv1.RangeRef{ref}})
@@ -140,7 +140,7 @@ func TestReplaceRanges(t *testing.T) {
 		current       string
 	}{
 		{0, 0, 1, clusterv1.RouteError_REASON_NOT_OWNER, both},
-		{0, 0, 2, clusterv1.RouteError_REASON_NOT_OWNER, both}, // owned, but not as one range
+		{0, 0, 2, clusterv1.RouteError_REASON_NOT_OWNER, both}, // the group owns the span, but as two ranges
 		{half - 1, half + 1, 2, clusterv1.RouteError_REASON_NOT_OWNER, both},
 		{half - 1, half, 1, clusterv1.RouteError_REASON_STALE_EPOCH, "3:0-8 g7 e2 o0"},
 		{half, half + 1, 1, clusterv1.RouteError_REASON_STALE_EPOCH, "4:8-0 g7 e2 o0"},
@@ -157,12 +157,12 @@ func TestReplaceRanges(t *testing.T) {
 	wantRoute(t, r.apply(replace([]*clusterv1.Range{tenants}, parts)), raftlogv1.Result_STATUS_CONFLICT, clusterv1.RouteError_REASON_NOT_OWNER, "5:0-0 g7 e3 o0")
 }
 
-// The next command of the same entry is checked against the new ranges.
+// After a split, the next command in the same entry is checked against the new ranges.
 func TestReplacedWithinAnEntry(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())
 	tenants := r.status().Ranges[0]
-	add := addCommand(realBlocks(t)[100]) // has a tenant
+	add := addCommand(realBlocks(t)[100]) // a block that belongs to a tenant
 	entry := &raftlogv1.Entry{Commands: []*raftlogv1.Command{replace([]*clusterv1.Range{tenants}, cut(tenants, 3, half)), add}}
 	results := r.update([]*raftlogv1.Entry{nil, entry}, 1)[0].GetResults()
 	wantStatus(t, results[0], raftlogv1.Result_STATUS_OK)
@@ -183,7 +183,7 @@ func wantRoute(t *testing.T, result *raftlogv1.Result, status raftlogv1.Result_S
 type rangeWalk struct {
 	*replica
 	random *rand.Rand
-	rows   []*clusterv1.Range // in a map's order
+	rows   []*clusterv1.Range // sorted by keyspace, then by point
 	next   uint64
 	blocks []*metastorev1.BlockMeta
 }
@@ -195,7 +195,7 @@ func newRangeWalk(t *testing.T, seed uint64) *rangeWalk {
 	return w
 }
 
-// step replaces ranges and returns those replaced, with the command.
+// step does one random split or merge, and returns the replaced ranges and the command.
 func (w *rangeWalk) step() ([]*clusterv1.Range, *raftlogv1.Command) {
 	w.t.Helper()
 	i := w.random.IntN(len(w.rows))
@@ -218,8 +218,7 @@ func (w *rangeWalk) step() ([]*clusterv1.Range, *raftlogv1.Command) {
 	return before, c
 }
 
-// A group that owns everything goes on owning everything, and knows whose view is
-// old.
+// After random splits and merges, a group still owns all points, and refuses requests that name old ranges.
 func TestRandomSplitsAndMerges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")
@@ -281,8 +280,7 @@ func mustID(t *testing.T, block *metastorev1.BlockMeta) ulid.ULID {
 	return id
 }
 
-// askOld asks with a range that is gone: how it is refused is told by a search
-// through all ranges.
+// askOld reads with a replaced range, and compares the refusal with the one that a scan of all ranges predicts.
 func (w *rangeWalk) askOld(old *clusterv1.Range) {
 	w.t.Helper()
 	ref := refOf(old)
@@ -309,14 +307,13 @@ func (w *rangeWalk) askOld(old *clusterv1.Range) {
 	}
 	add := addCommand(w.blocks[i])
 	add.Range.Epoch = old.GetEpoch()
-	// Of one point, which one range holds: its epoch is what matters.
+	// An add names a single point, which is always in one range, so only the epoch can be wrong.
 	if result := w.apply(add); result.GetRoute().GetReason() != clusterv1.RouteError_REASON_STALE_EPOCH {
 		w.t.Errorf("a command that believes in range %v: %v", old, result)
 	}
 }
 
-// rangeChanges is a log of splits and merges among adds that believe this and
-// that.
+// rangeChanges returns a log of splits and merges, mixed with adds that name current and outdated ranges.
 func rangeChanges(t *testing.T) []*raftlogv1.Entry {
 	w := newRangeWalk(t, 11)
 	w.apply(claim("a", 1))

@@ -40,8 +40,8 @@ func (r *replica) tombstones() map[string]*raftlogv1.Tombstone {
 	return byBlock
 }
 
-// What is named leaves index and queue, with a tombstone of its level, and does not come
-// back; what is not named, or of another owner, stays.
+// Removed blocks leave the index and the queue, get a tombstone of their level, and cannot be added again. Other blocks stay,
+// including those of another tenant with the same id.
 func TestRemoveBlocks(t *testing.T) {
 	one, two, other := inPartition(10, 1, "acme", 1), inPartition(12, 2, "acme", 3), inPartition(10, 3, "acme", 1)
 	sameID, segment := inPartition(10, 1, "other", 1), inPartition(10, 1, "", 0)
@@ -65,7 +65,7 @@ func TestRemoveBlocks(t *testing.T) {
 	if strings.Contains(before, "queued "+one.Id) || !strings.Contains(before, other.Id) {
 		t.Errorf("the queue holds\n%s", before)
 	}
-	// A repeat changes nothing: neither that of the removal, nor those of the adds.
+	// Repeating the removal or the adds changes nothing.
 	want(t, len(r.remove("acme", 1, one.Id, two.Id).Removed), 0)
 	wantStatus(t, r.apply(addCommand(one)), raftlogv1.Result_STATUS_ALREADY)
 	wantStatus(t, r.apply(addCommand(two)), raftlogv1.Result_STATUS_ALREADY)
@@ -76,8 +76,8 @@ func TestRemoveBlocks(t *testing.T) {
 	r.check()
 }
 
-// Sources of a job stay: its results would be deleted, and they may be blocks that are
-// there already. What a job gave back waits, and can go.
+// A job's sources cannot be removed, because its results would then be deleted, and live blocks may have the same ids. Blocks
+// that a job has returned can be removed.
 func TestRemovalsSpareSourcesOfJobs(t *testing.T) {
 	first, second, free := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 1), inPartition(10, 3, "acme", 1)
 	r := filled(t, first, second, free)
@@ -108,7 +108,7 @@ func TestForgettingEndsJobs(t *testing.T) {
 	r.decide(&raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: 1, Complete: []*raftlogv1.JobCompletion{late}}, raftlogv1.Result_STATUS_CONFLICT)
 	want(t, found(t, r, "acme"), []string{first.Id})
 	want(t, len(r.tombstones()), 0)
-	want(t, r.remove("acme", 1, first.Id).Removed, []string{first.Id}) // it waits again
+	want(t, r.remove("acme", 1, first.Id).Removed, []string{first.Id}) // the block is no longer in a job
 	r.check()
 }
 

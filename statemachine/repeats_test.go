@@ -18,14 +18,14 @@ const (
 	leftOut     = raftlogv1.Result_STATUS_ALREADY
 )
 
-// passTo sets log time, and has the group make a decision at that time.
+// passTo advances log time, and applies a compaction decision at that time.
 func (r *replica) passTo(logTime time.Duration) {
 	r.t.Helper()
 	r.applyEntry(&raftlogv1.Entry{ProposedAt: uint64(logTime), Commands: []*raftlogv1.Command{{Kind: raftlogv1.Kind_KIND_MARK}}})
 	r.decide(&raftlogv1.CompactionDecision{}, raftlogv1.Result_STATUS_OK)
 }
 
-// compactAndDelete replaces a block, and has a worker delete its object, so that no tombstone is left of it.
+// compactAndDelete compacts a block and then completes the deletion of its object, so that its tombstone is gone.
 func (r *replica) compactAndDelete(source, result *metastorev1.BlockMeta) {
 	r.t.Helper()
 	r.completeJob(r.startJob([]*metastorev1.BlockMeta{source}), []*metastorev1.BlockMeta{result})
@@ -40,7 +40,7 @@ func (r *replica) compactAndDelete(source, result *metastorev1.BlockMeta) {
 	}
 }
 
-// clientAdd is an add as nodes propose it in data format 8.
+// clientAdd returns the command that nodes propose for a client's add in data format 8.
 func clientAdd(block *metastorev1.BlockMeta) *raftlogv1.Command {
 	c := addCommand(block)
 	if block.TenantName() != "" {
@@ -49,7 +49,7 @@ func clientAdd(block *metastorev1.BlockMeta) *raftlogv1.Command {
 	return c
 }
 
-// repeats has a group remember and forget replaced blocks, and returns its log.
+// repeats returns the log of a group that records replaced blocks and later expires the records.
 func repeats(t *testing.T) []*raftlogv1.Entry {
 	r, m := claimed(t, remembering), newTables()
 	segment, imported := m.fresh("", 0), m.fresh("acme", 1)
@@ -89,7 +89,7 @@ func rememberedRows(r *replica) (rows int) {
 
 func TestRepeatedAddsOutliveTombstones(t *testing.T) { repeats(t) }
 
-// Decisions of earlier formats remember nothing, and neither do jobs of a tenant to which no client has added.
+// Replaced blocks are not recorded by decisions of earlier data formats, or for a tenant to which no client has added blocks.
 func TestWhatIsNotRemembered(t *testing.T) {
 	for kind, tenant := range map[raftlogv1.Kind]string{packing[0]: "", remembering: "acme"} {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestWhatIsNotRemembered(t *testing.T) {
 	}
 }
 
-// A rebuild forgets blocks and adds them again, and an undo adds what retention has removed. Only compaction is final.
+// Blocks that a rebuild has forgotten, or that retention has removed, can be added again. Only compacted blocks cannot.
 func TestForgottenBlocksComeBack(t *testing.T) {
 	r, m := claimed(t, remembering), newTables()
 	forgotten, source, result := m.fresh("", 0), m.fresh("", 0), m.fresh("acme", 1)
@@ -115,7 +115,8 @@ func TestForgottenBlocksComeBack(t *testing.T) {
 	wantStatus(t, r.apply(clientAdd(forgotten)), taken)
 }
 
-// The catch-up after a restore names the segments whose results it has added, whether or not the backup had them.
+// After a restore, the catch-up marks segments as replaced once it has added their results. They cannot be added again, whether
+// or not the backup had them.
 func TestForgottenReplacedBlocksStayOut(t *testing.T) {
 	r, m := claimed(t, remembering), newTables()
 	indexed, younger := m.fresh("", 0), m.fresh("", 0)
@@ -129,7 +130,8 @@ func TestForgottenReplacedBlocksStayOut(t *testing.T) {
 	want(t, r.status().Blocks, 0)
 }
 
-// A rebuild may add a result that a transfer brings later.
+// A rebuild can add a block before its transfer arrives. If the block was compacted in between, the transfer must not bring it
+// back.
 func TestTransfersLeaveReplacedBlocksOut(t *testing.T) {
 	r := claimed(t, remembering)
 	source, result := inPartition(10, 1, "acme", 1), inPartition(10, 2, "acme", 2)
@@ -139,7 +141,7 @@ func TestTransfersLeaveReplacedBlocksOut(t *testing.T) {
 	want(t, found(t, r, "acme"), []string{result.Id})
 }
 
-// The ids go with their range, also those that are remembered while it is copied, and expire in the new group.
+// Records of replaced blocks move with their range, including those written during the copy, and expire in the target group.
 func TestReplacedBlocksMove(t *testing.T) {
 	e := newExchange(t, 1, layouts["two groups"], remembering)
 	source, target, m := e.groups[0], e.groups[1], &mover{}

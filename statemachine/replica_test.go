@@ -18,43 +18,42 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// replica is a machine on a store of its own, fed by hand.
+// replica is a state machine with its own store, to which a test applies entries directly.
 type replica struct {
 	t       *testing.T
-	disk    vfs.FS // in memory, so that a start after each entry costs little
+	disk    vfs.FS // in memory, so that restarting after each entry is cheap
 	engine  *kv.Engine
 	machine *twins
-	// Index of the last entry applied.
+	// applied is the index of the last applied entry.
 	applied uint64
-	// What applyEntry was given.
+	// recorded holds all entries that were passed to applyEntry.
 	recorded []*raftlogv1.Entry
 	make     machineMaker
-	// Kinds of its decisions about compaction, in turn; the first one that there was, if
-	// there are none.
+	// kinds lists the command kinds that compaction decisions use in rotation. If it is empty, they use DECIDE_COMPACTION.
 	kinds   []raftlogv1.Kind
 	decided int
 }
 
-// Jobs leave blocks of tenants in the index, or in the transfers themselves.
+// These lists of decision kinds select where jobs store tenant blocks: in the index, or inside the transfers.
 var (
 	indexing = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_COMPACTION}
 	packing  = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION}
 	inTurn   = slices.Concat(indexing, packing)
 	bundling = []raftlogv1.Kind{raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION}
-	// A group switches to data format 9 at its twelfth decision, while older transfers wait.
+	// upgrading switches a group to data format 9 at its twelfth decision, while older transfers are still waiting.
 	upgrading = slices.Concat(slices.Repeat(inTurn, 5), packing, bundling)
-	// For seeds, in turn.
+	// Random tests rotate through ways by their seed.
 	ways = [][]raftlogv1.Kind{inTurn, packing, indexing, upgrading, bundling}
 )
 
-// eachWay runs a test with each kind of decisions about compaction, and with two in turn.
+// eachWay runs a test with each kind of compaction decision, and once with two kinds alternating.
 func eachWay(t *testing.T, test func(t *testing.T, kinds []raftlogv1.Kind)) {
 	for name, kinds := range map[string][]raftlogv1.Kind{"indexed": indexing, "packed": packing, "in turn": inTurn, "bundled": bundling} {
 		t.Run(name, func(t *testing.T) { test(t, kinds) })
 	}
 }
 
-// decision is a command with the next kind of decisions about compaction.
+// decision wraps a compaction decision in a command of the replica's next kind.
 func (r *replica) decision(d *raftlogv1.CompactionDecision) *raftlogv1.Command {
 	kind := indexing[0]
 	if len(r.kinds) > 0 {
@@ -106,7 +105,7 @@ func (r *replica) close() {
 	}
 }
 
-// crash loses what was not synced.
+// crash restarts the replica, and loses all unsynced writes.
 func (r *replica) crash() {
 	r.t.Helper()
 	if err := r.engine.Abandon(); err != nil {
@@ -115,8 +114,7 @@ func (r *replica) crash() {
 	r.open()
 }
 
-// update applies the entries of the log from the next one on, n of them, in
-// one batch.
+// update applies the next n entries of the log in one batch.
 func (r *replica) update(log []*raftlogv1.Entry, n int) []*raftlogv1.Results {
 	r.t.Helper()
 	var batch []sm.Entry
@@ -142,7 +140,7 @@ func (r *replica) update(log []*raftlogv1.Entry, n int) []*raftlogv1.Results {
 	return results
 }
 
-// replayInBatches requires the same rows from a new replica that applies the recorded entries many at a time.
+// replayInBatches applies the recorded entries to a new replica in random batches, and checks that it ends with the same rows.
 func (r *replica) replayInBatches(random *rand.Rand) {
 	r.t.Helper()
 	other := newReplicaOf(r.t, r.make)
@@ -198,7 +196,7 @@ func (r *replica) status() statemachine.Status {
 	return r.lookup(statemachine.ReadStatus{}).(statemachine.Status)
 }
 
-// The whole of both keyspaces, at the epoch that initCommand gives them.
+// wholeSpans returns spans that cover both keyspaces, at the epoch that initCommand sets.
 func wholeSpans() []*clusterv1.RangeRef {
 	return []*clusterv1.RangeRef{
 		{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1},
@@ -220,7 +218,7 @@ func addCommand(block *metastorev1.BlockMeta) *raftlogv1.Command {
 	return c
 }
 
-// pointRef is the smallest span that holds a block.
+// pointRef returns the one-point span of a tenant's data shard.
 func pointRef(tenant string, shard uint32) *clusterv1.RangeRef {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	return &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1, Epoch: 1}
@@ -234,7 +232,7 @@ func command(kind raftlogv1.Kind, payload interface{ MarshalVT() ([]byte, error)
 	return &raftlogv1.Command{Kind: kind, RequestId: make([]byte, 16), Payload: encoded}
 }
 
-// realBlocks are captured from a running Pyroscope.
+// realBlocks returns blocks that were captured from a running Pyroscope.
 func realBlocks(t testing.TB) []*metastorev1.BlockMeta {
 	t.Helper()
 	var blocks []*metastorev1.BlockMeta

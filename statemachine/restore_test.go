@@ -31,7 +31,7 @@ func (r *replica) read(fn func(*kv.Tx) error) {
 	}
 }
 
-// owned is the spans of the replica's ranges.
+// owned returns the spans of the replica's ranges.
 func (r *replica) owned() (spans []*clusterv1.RangeRef) {
 	for _, row := range r.status().Ranges {
 		spans = append(spans, refOf(row))
@@ -39,7 +39,7 @@ func (r *replica) owned() (spans []*clusterv1.RangeRef) {
 	return spans
 }
 
-// saved is what a backup has of the replica.
+// saved returns the items of a backup of the replica.
 func (r *replica) saved() (items []*raftlogv1.Saved, end *raftlogv1.RestoreEnd) {
 	r.t.Helper()
 	r.read(func(tx *kv.Tx) error {
@@ -69,7 +69,7 @@ func emptyGroup(t *testing.T, id uint64) *replica {
 	return r
 }
 
-// restored fills a new group from another one, with steps that come twice or too early.
+// restored restores a backup of the replica into a new group. Some steps are sent twice or too early.
 func (r *replica) restored() *replica {
 	items, end := r.saved()
 	target := emptyGroup(r.t, r.status().GroupID)
@@ -83,14 +83,14 @@ func (r *replica) restored() *replica {
 	return target
 }
 
-// meaning words what queries find, what is yet to be compacted, and what to be deleted.
+// meaning describes the replica's logical state as text: query results, blocks to compact, and objects to delete.
 func (r *replica) meaning() (lines []string) {
 	ctx, present := r.t.Context(), map[string]bool{}
 	tenants := r.lookup(statemachine.ListTenants{Context: ctx, Ranges: r.owned()}).([]string)
 	for _, tenant := range tenants {
 		q := statemachine.QueryBlocks{Context: ctx, Ranges: r.owned(), Tenants: []string{tenant}, End: 1 << 60}
 		for _, b := range r.lookup(q).(*nodev1.QueryBlocksResponse).GetBlocks() {
-			b.Transfer = min(b.Transfer, 1) // numbers begin anew
+			b.Transfer = min(b.Transfer, 1) // transfer numbers start over after a restore
 			lines, present[b.GetId()] = append(lines, fmt.Sprint(tenant, b)), true
 		}
 	}
@@ -108,7 +108,7 @@ func (r *replica) meaning() (lines []string) {
 	return slices.Compact(slices.Sorted(slices.Values(lines)))
 }
 
-// States of all kinds come back, those in the middle of jobs, transfers, deletions and moves among them.
+// A backup restores correctly from any state, including in the middle of jobs, transfers, deletions and moves.
 func TestGroupsAreRestored(t *testing.T) {
 	slowtest.Skip(t)
 	kinds := map[string]bool{}
@@ -137,7 +137,7 @@ func TestGroupsAreRestored(t *testing.T) {
 	}
 }
 
-// restores has a group take and refuse all that came with format 6, and returns its log.
+// restores applies valid and invalid commands of data format 6 to a group, and returns its log.
 func restores(t *testing.T) []*raftlogv1.Entry {
 	log, source := transfers(t, inTurn...), newReplica(t)
 	source.update(log, len(log)/2)
@@ -170,7 +170,7 @@ func restores(t *testing.T) []*raftlogv1.Entry {
 	forget := command(raftlogv1.Kind_KIND_FORGET_BLOCKS, &raftlogv1.RemoveBlocks{Shard: block.Shard, Blocks: []string{block.Id}})
 	forget.Range = pointRef("", block.Shard)
 	for _, c := range []*raftlogv1.Command{addCommand(block), forget, addCommand(block), {Kind: raftlogv1.Kind_KIND_MARK}} {
-		wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK) // a tombstone would keep it from coming back
+		wantStatus(t, r.apply(c), raftlogv1.Result_STATUS_OK) // FORGET_BLOCKS leaves no tombstone, so the second add succeeds
 	}
 	return r.recorded
 }
@@ -188,7 +188,7 @@ func TestYieldingTombstonesAreNotSaved(t *testing.T) {
 	}
 }
 
-// However entries are batched, replicas meet the same state at a mark.
+// Replicas have the same state at a MARK command, however they batch entries.
 func TestDigestsAtAMark(t *testing.T) {
 	slowtest.Skip(t)
 	mark := []byte(strings.Repeat("m", 16))

@@ -29,8 +29,7 @@ func inPartition(n, serial int, tenant string, level uint32) *metastorev1.BlockM
 	return block
 }
 
-// runningJob runs a job up to its assignment with token 1, and returns how to complete
-// it.
+// runningJob creates a job and assigns it with token 1. It returns the job's completion.
 func runningJob(t *testing.T, r *replica, epoch uint64, sources ...*metastorev1.BlockMeta) *raftlogv1.JobCompletion {
 	t.Helper()
 	first := sources[0]
@@ -79,8 +78,8 @@ func expired(info index.ShardInfo) *raftlogv1.ExpiredShard {
 	}
 }
 
-// A sweep removes index shards with their queue entries, and leaves tombstones;
-// what has changed since stays; a deposed leader's sweep does nothing.
+// A sweep removes index shards and their queue entries, and creates tombstones. It keeps index shards that have changed since it
+// was planned. A deposed leader's sweep does nothing.
 func TestRetention(t *testing.T) {
 	old, older := inPartition(11, 1, "acme", 1), inPartition(10, 1, "acme", 1)
 	other, fresh := inPartition(10, 2, "other", 1), inPartition(10, 3, "acme", 1)
@@ -112,8 +111,8 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-// A job that completes after retention took a source brings nothing back: its
-// results get a tombstone, and the sources that are left wait again.
+// If retention removes a source while its job runs, the job's results get a tombstone, and the remaining sources are queued
+// again.
 func TestLateCompletion(t *testing.T) {
 	gone, left := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1)
 	r := filled(t, gone, left)
@@ -138,8 +137,7 @@ func TestLateCompletion(t *testing.T) {
 	}
 }
 
-// Results of segments are seen at the moment the segments are gone, and a
-// segment that comes again is not added.
+// The results of a segment job become visible at the moment its segments disappear. A compacted segment cannot be added again.
 func TestCompletionOfSegments(t *testing.T) {
 	a, b := inPartition(10, 1, "", 0), inPartition(10, 2, "", 0)
 	again := inPartition(10, 1, "", 0)
@@ -163,8 +161,7 @@ func TestCompletionOfSegments(t *testing.T) {
 	}
 }
 
-// An operator's word: pausing is remembered, a failed job gets a new chance, a
-// cancelled one gives its blocks back.
+// Operators can pause compaction, retry a failed job, and cancel a job, which returns its blocks to the queue.
 func TestControlCompaction(t *testing.T) {
 	a := inPartition(10, 1, "acme", 1)
 	r := filled(t, a)

@@ -14,14 +14,58 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
+// Skerry must behave like Pyroscope's metastore. These tests check each behaviour; names without a package are in this one.
+//
+// Adding blocks:
+//   - Block ids are canonical ULIDs: metastorev1.TestParseID.
+//   - The same blocks are valid, and have the same tenant: metastorev1.TestValidateBlock, metastorev1.TestTenantName.
+//   - An acknowledged add is durable and visible: shardgroup.TestNodeKeepsWhatItAcknowledged, cmd/skerry.TestServeSurvivesKills.
+//   - Adding a block again changes nothing: TestIdempotent.
+//   - Blocks of any level are accepted, and segments hold many tenants: TestAgainstModel, TestTenantsOfDatasets.
+//   - Bad metadata is refused without affecting other requests: TestRefusalsAreResults, cmd/skerry.TestServeBadInput.
+//   - Partitions cover 6 hours of creation time, and anonymous blocks collide with no tenant: index.TestAgainstModel,
+//     TestAgainstModel.
+//   - A shard without blocks stays known: index.TestStringsAreReclaimed, index.TestAgainstModel.
+//
+// Reading blocks:
+//   - Blocks are found by partition, tenant, shard and id, and returned in the order of the request: TestGetBlocks.
+//   - Real blocks come back as they were sent: TestRealBlocksComeBack.
+//   - Returned string tables hold only referenced strings, and no block ids: TestAgainstModel, TestKeptLabels.
+//   - Blocks share string tables, and label counts are not string references: TestAgainstModel, index.FuzzSeries.
+//   - A reader never sees part of a change: index.TestReadersOfOlderStates.
+//
+// Queries:
+//   - Data is found by its own time, however late it arrived: TestNoLookAround, index.TestBackfill,
+//     index.TestTimelineFindsWhatOverlaps.
+//   - Time bounds are inclusive, and reversed ranges are handled alike: TestTimeBoundsAreInclusive.
+//   - Selectors have the same grammar, and match within one label set: selector.TestParse, TestMatchersAndPresence.
+//   - A tenant's query finds its datasets in segments: TestTenantsOfDatasets.
+//   - Responses have the same fields, labels and order, without duplicates: TestAgainstModel, TestKeptLabels.
+//   - Label queries return the same label sets: TestLabelProjections, TestAgainstModel, index.TestLabelsDecodeOnce.
+//   - Tenant lists, tenant time ranges and unknown tenants are handled alike: TestAgainstModel, index.TestAgainstModel.
+//   - Cancelled queries stop: TestCancelledQueriesStop.
+//   - A corrupt entry fails the query, unless it is outside the query's time: index.TestDamagedEntries, index.FuzzEntry,
+//     index.TestDeepPostings.
+//   - Caches never change results: every test that uses a replica (see twins).
+//
+// Compaction and deletion:
+//   - Queues, tokens, leases, tombstones and atomic decisions work alike: TestCompactionAgainstModel, TestRetention.
+//   - A completion replaces a job's sources with its results: TestCompletionOfSegments, TestLateCompletion.
+//   - A compacted block cannot be added again: TestRepeatedAddsOutliveTombstones, TestReplacedBlocksMove.
+//   - Deleting a tenant removes its data: TestDeleteTenant, TestDeletionDuringCompaction, TestDeletionInParts.
+//   - Retention removes the same data: TestRetention.
+//
+// Pyroscope treats a shard's minimum or maximum time of 0 as "unknown, always overlaps". Skerry does not need that rule, because
+// its bounds are exact and each block is tested by its own times.
+
 const (
 	id1 = "01JGJFGR480W3GE1R70W3GE1R7"
 	id2 = "01JGJFGR48040G2081040G2081"
 	id3 = "01JGJ6J3X8000000000000000A"
 )
 
-// dataset of tenant "acme", service "checkout", at 1000..2000, with the label
-// sets given by references into the table of newBlock.
+// newBlock returns a block with one dataset of tenant "acme" and service "checkout", at times 1000 to 2000. labels encodes the
+// dataset's label sets as indexes into the block's string table.
 func newBlock(id string, labels ...int32) *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{
 		Id: id, MinTime: 1000, MaxTime: 2000, CreatedBy: 9, Shard: 1,
@@ -78,7 +122,7 @@ func TestTimeBoundsAreInclusive(t *testing.T) {
 	}
 }
 
-// Data is found by its own time, however far from the creation time in its id.
+// Queries find data by its own timestamps, however far those are from the creation time in the block's id.
 func TestNoLookAround(t *testing.T) {
 	late := newBlock(id1, 1, 3, 4)
 	const days30 = 30 * 24 * 3600 * 1000
@@ -92,7 +136,7 @@ func TestNoLookAround(t *testing.T) {
 }
 
 func TestMatchersAndPresence(t *testing.T) {
-	// Sets {svc=b,type=cpu} and {svc=b,ns=x}.
+	// The dataset has the label sets {svc=b,type=cpu} and {svc=b,ns=x}.
 	two := newBlock(id1, 2, 3, 4, 5, 6, 2, 3, 4, 7, 8)
 	for _, test := range []struct {
 		name  string
@@ -133,7 +177,7 @@ func TestTenantsOfDatasets(t *testing.T) {
 	r := filled(t, segment, owned)
 	for _, test := range []struct {
 		tenants []string
-		want    []int // datasets of each block
+		want    []int // number of datasets in each block
 	}{
 		{[]string{"acme"}, []int{1, 1}}, {[]string{"other"}, []int{1}}, {[]string{"acme", "other"}, []int{2, 1}},
 		{[]string{""}, []int{1}}, {[]string{"nobody"}, nil}, {[]string{"acme", "acme"}, []int{1, 1}},
@@ -251,8 +295,7 @@ func TestReadsByIDAreBounded(t *testing.T) {
 	}
 }
 
-// The names that an answer repeats count, too, and so do labels that are asked
-// for again and again.
+// The size limit of a label response also counts repeated names, and labels that a query requests several times.
 func TestLabelAnswersAreBoundedWhileBuilt(t *testing.T) {
 	r := filled(t, newBlock(id1, 1, 3, 4))
 	long := string(make([]byte, 10_000))

@@ -20,7 +20,7 @@ func (r *replica) strays(after string, most int) (names []string) {
 	return names
 }
 
-// strayed has a group of streams forget the tombstones of tenants, and keep all others.
+// strayed returns the log of a stream group that drops its strays (tombstones of tenants), and keeps all other tombstones.
 func strayed(t *testing.T) []*raftlogv1.Entry {
 	r := emptyGroup(t, 2)
 	var items []*raftlogv1.Saved

@@ -32,8 +32,8 @@ func (r *replica) approve(approval *raftlogv1.RetentionApproval) *raftlogv1.Resu
 	return r.apply(command(raftlogv1.Kind_KIND_APPROVE_RETENTION, approval))
 }
 
-// A sweep is carried out on the record that it was decided on, or not at all; its mark
-// ends what was approved, unless something stayed.
+// A sweep is refused if the retention record has changed since it was planned. Its mark ends all approvals, unless it skipped an
+// index shard.
 func TestSweepKeepsToItsRecord(t *testing.T) {
 	first, second := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1)
 	r := filled(t, first, second)
@@ -115,8 +115,8 @@ func TestSweepsRefused(t *testing.T) {
 	}
 }
 
-// An undo withdraws the tombstones of sweeps since a moment, unless another one takes the
-// same objects, and has what comes next approved.
+// An undo withdraws the tombstones of sweeps since a given time, unless another tombstone covers the same objects. Further sweeps
+// then need an approval.
 func TestUndoRetention(t *testing.T) {
 	const hour = int64(time.Hour)
 	older, old, young := inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1), inPartition(12, 1, "acme", 1)
@@ -146,7 +146,7 @@ func TestUndoRetention(t *testing.T) {
 		}
 		return outcome
 	}
-	sweep(100*hour, "acme", 11) // takes what is before, too
+	sweep(100*hour, "acme", 11) // this tombstone also covers earlier partitions
 	sweep(102*hour, "acme", 10)
 	sweep(102*hour, "acme", 12)
 	sweep(102*hour, "other", 10)
@@ -162,7 +162,7 @@ func TestUndoRetention(t *testing.T) {
 	if record := retentionRecord(r); record.GetUndone() != 103*hour {
 		t.Errorf("the record is %v", record)
 	}
-	// What is added again keeps its object without an undo, too.
+	// A block that is added again keeps its object, even without an undo.
 	wantStatus(t, r.apply(addCommand(young)), raftlogv1.Result_STATUS_OK)
 	sweep(104*hour, "acme", 12)
 	if left := lines(stored(t, r), "tombstone"); len(left) != 3 {
@@ -172,7 +172,7 @@ func TestUndoRetention(t *testing.T) {
 	if left := lines(stored(t, r), "tombstone"); len(left) != 2 {
 		t.Errorf("left %v", left)
 	}
-	// Objects may be deleted once their tombstones wait as others do.
+	// Tombstones cannot be withdrawn once their extra delay has ended, because their objects may be deleted.
 	if got := undo(125*hour, 0); got.GetIndexShards()+got.GetLate() != 1 {
 		t.Errorf("undone %v", got)
 	}
@@ -181,8 +181,7 @@ func TestUndoRetention(t *testing.T) {
 	}
 }
 
-// A partition that changed keeps those after it: the tombstone of a later one takes the
-// objects of all before it.
+// If a partition has changed, a sweep must keep later partitions too, because their tombstones would also delete its objects.
 func TestSweepSparesWhatFollows(t *testing.T) {
 	r := filled(t, inPartition(10, 1, "acme", 1), inPartition(11, 1, "acme", 1), inPartition(11, 1, "other", 1))
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
@@ -190,16 +189,15 @@ func TestSweepSparesWhatFollows(t *testing.T) {
 	for _, info := range listed(t, r) {
 		decision.Shards = append(decision.Shards, expired(info))
 	}
-	r.apply(addCommand(inPartition(10, 2, "acme", 1))) // late
+	r.apply(addCommand(inPartition(10, 2, "acme", 1))) // a late block changes partition 10
 	wantStatus(t, r.sweep(&raftlogv1.RetentionSweep{Decision: decision}), raftlogv1.Result_STATUS_OK)
 	if left := listed(t, r); len(left) != 2 || left[0].Tenant != "acme" || left[1].Tenant != "acme" {
 		t.Errorf("left %v", left)
 	}
 }
 
-// Segments that a worker compacts stay until it is done. Else its results would be deleted,
-// and with them blocks of the same names that their tenants use: rebuilt ones, that another
-// metastore's job had made.
+// A sweep keeps segments that a worker is compacting. Otherwise the job's results would be deleted, and so would live tenant
+// blocks with the same ids, which a rebuild can have added from another metastore's job.
 func TestSweepSparesCompactedSegments(t *testing.T) {
 	a, b := inPartition(10, 1, "", 0), inPartition(10, 2, "", 0)
 	live := inPartition(10, 1, "acme", 1)

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// tenantNames are the tenants of manyTenants.
+// tenantNames returns n tenant names for manyTenants.
 func tenantNames(n int) []string {
 	names := make([]string, n)
 	for i := range names {
@@ -26,8 +26,8 @@ func tenantNames(n int) []string {
 	return names
 }
 
-// manyTenants is a group in which each tenant has a block of its own, a dataset in a
-// segment of 100 tenants, and took over from a stream.
+// manyTenants returns a group in which each tenant has one block, a dataset in a segment of 100 tenants, and an accepted
+// transfer.
 func manyTenants(t testing.TB, names []string) *statemachine.Machine {
 	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), group)
 	machine := statemachine.NewData(db, statemachine.NewCache(64<<20))
@@ -78,7 +78,7 @@ func manyTenants(t testing.TB, names []string) *statemachine.Machine {
 	return machine
 }
 
-// spansOf is what routers ask a group for that has everything: streams, and each tenant's span.
+// spansOf returns the spans that a router sends to a group that owns everything: all streams, and each tenant's span.
 func spansOf(names []string) []*clusterv1.RangeRef {
 	spans := []*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, Epoch: 1}}
 	for _, name := range names {
@@ -88,7 +88,7 @@ func spansOf(names []string) []*clusterv1.RangeRef {
 	return spans
 }
 
-// A query of many tenants at once.
+// BenchmarkQueryOfManyTenants measures one query that names many tenants.
 func BenchmarkQueryOfManyTenants(b *testing.B) {
 	for _, count := range []int{100, 1000, 10_000} {
 		names := tenantNames(count)

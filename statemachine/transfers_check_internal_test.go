@@ -24,14 +24,14 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// waitingBlock is one of stream 1.
+// waitingBlock returns a block of tenant acme in stream 1.
 func waitingBlock(serial byte) (ulid.ULID, *metastorev1.BlockMeta) {
 	id := ulid.ULID{0, 1, 2, 15: serial}
 	return id, &metastorev1.BlockMeta{Id: id.String(), Tenant: 1, Shard: 1, StringTable: []string{"", "acme"}}
 }
 
-// withTransfers runs a function over a store with transfers 1 to 3 of stream 1 to
-// acme, of which the first is finished, and what was accepted of stream 4.
+// withTransfers calls fn on a store that has transfers 1 to 3 from stream 1 to acme, of which the first is finished. The store
+// also has an accepted mark for stream 4.
 func withTransfers(t *testing.T, fn func(*kv.Tx) error) {
 	t.Helper()
 	db := kvtest.DB(t, 1)
@@ -73,8 +73,7 @@ func withTransfers(t *testing.T, fn func(*kv.Tx) error) {
 	}
 }
 
-// Each row of a transfer that is lost, or wrong, is reported, by the invariant
-// that it breaks.
+// Check reports each missing or corrupt transfer row, and names the invariant that it breaks.
 func TestCheckTransfers(t *testing.T) {
 	slowtest.Skip(t)
 	faults := func(tx *kv.Tx) string {
@@ -118,7 +117,7 @@ func TestCheckTransfers(t *testing.T) {
 				}
 				got := faults(tx)
 				if name == "torn" && key[0] == 'q' {
-					return nil // its value says nothing
+					return nil // the value of an order row is unused
 				}
 				if got == "" || name == "lost" && !strings.Contains(got, lost[key[0]]) {
 					t.Errorf("%s: %c: %q", name, key[0], got)
@@ -161,7 +160,7 @@ func TestCheckTransfers(t *testing.T) {
 	})
 }
 
-// People can read each row of transfers, and no damaged one stops them.
+// DescribeRow gives a readable form of every transfer row, and tolerates corrupt rows.
 func TestDescribeTransfers(t *testing.T) {
 	described := map[string]string{}
 	withTransfers(t, func(tx *kv.Tx) error {
@@ -213,8 +212,7 @@ func TestDescribePackedTransfers(t *testing.T) {
 	}
 }
 
-// withPacked makes a machine with so many packed transfers of stream 1 to acme, each of one
-// block.
+// withPacked returns a machine with count packed transfers from stream 1 to acme, each with one block.
 func withPacked(t *testing.T, count int) (*Machine, *kv.DB) {
 	t.Helper()
 	db := kvtest.DB(t, 1)
@@ -251,7 +249,7 @@ func withPacked(t *testing.T, count int) (*Machine, *kv.DB) {
 	return m, db
 }
 
-// applyOne applies a command about all streams.
+// applyOne applies a command whose span covers all streams.
 func applyOne(t *testing.T, m *Machine, at uint64, kind raftlogv1.Kind, payload interface{ MarshalVT() ([]byte, error) }) raftlogv1.Result_Status {
 	t.Helper()
 	encoded, err := payload.MarshalVT()
@@ -275,7 +273,7 @@ func applyOne(t *testing.T, m *Machine, at uint64, kind raftlogv1.Kind, payload 
 
 var allStreams = &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, Epoch: 1}
 
-// waitingQueries ask for what waits for acme, in each way that there is.
+// waitingQueries returns one query of each type that reads acme's blocks in the outbox.
 func waitingQueries(t *testing.T) map[string]Query {
 	blocks := BlockQuery{Context: t.Context(), Ranges: []*clusterv1.RangeRef{allStreams}, Tenants: []string{"acme"}, End: 100, Labels: []string{"svc"}}
 	return map[string]Query{
@@ -286,7 +284,7 @@ func waitingQueries(t *testing.T) map[string]Query {
 	}
 }
 
-// A full outbox is searched like any other. How long that takes is in the log.
+// Queries work on a full outbox, and the test logs how long they take. A query of all blocks decodes all 10,000 transfers.
 func TestFullOutbox(t *testing.T) {
 	m, _ := withPacked(t, outbox.MaxTransfers)
 	for name, query := range waitingQueries(t) {
@@ -321,8 +319,7 @@ func TestFullOutbox(t *testing.T) {
 	}
 }
 
-// However a packed transfer is damaged, reads and deletions end, with an error if they need
-// what is not there.
+// Reads and deletions terminate however a packed transfer is corrupted. They return an error if they need the corrupt part.
 func TestDamagedPackedTransfers(t *testing.T) {
 	m, db := withPacked(t, 1)
 	applied := uint64(1)
@@ -344,7 +341,7 @@ func TestDamagedPackedTransfers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// use returns what fails with a row.
+	// use stores value as the transfer's row, and returns the names of the operations that then fail.
 	use := func(value []byte) (failed []string) {
 		t.Helper()
 		write(value)
@@ -411,8 +408,7 @@ func TestDamagedPackedTransfers(t *testing.T) {
 	}
 }
 
-// A deletion takes blocks of the index out of transfers that name them. A packed one keeps
-// its block, even if a worker gave it a name that was there already.
+// Forget removes indexed blocks from their transfers. A packed transfer must keep its block, even if that has the same id.
 func TestForgettingSparesPackedTransfers(t *testing.T) {
 	_, db := withPacked(t, 1)
 	id := ulid.ULID{0, 1, 2}

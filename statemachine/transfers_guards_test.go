@@ -13,15 +13,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// deletionShards is how many shards of the index one command deletes.
+// deletionShards is the number of index shards that one command deletes.
 const deletionShards = 500
 
 func transferOf(number uint64, blocks ...*metastorev1.BlockMeta) *raftlogv1.OutgoingTransfer {
 	return &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "acme", Previous: number - 1, Number: number, Blocks: blocks}
 }
 
-// What must not come back is not filed, and its objects go; the transfer counts
-// as accepted all the same.
+// Blocks that arrive after their data was deleted are not indexed, and get tombstones. Their transfer still counts as accepted.
 func TestAcceptedTooLate(t *testing.T) {
 	b := claimed(t)
 	epoch, _ := b.leadership()
@@ -32,10 +31,10 @@ func TestAcceptedTooLate(t *testing.T) {
 	late, before, after := inPartition(10, 3, "acme", 1), inPartition(9, 4, "acme", 2), inPartition(11, 5, "acme", 1)
 	want(t, b.accept(transferOf(2, late, before, after)), "[2]")
 	want(t, found(t, b, "acme"), []string{after.Id, left.Id})
-	want(t, len(lines(stored(t, b), "tombstone late")), 2) // each is of one level
+	want(t, len(lines(stored(t, b), "tombstone late")), 2) // one tombstone for each level
 	want(t, b.status().Blocks, 2)
 
-	// A block that was compacted meanwhile: its data is in another one.
+	// A block that was compacted in the meantime must not come back.
 	b.completeJob(b.startJob([]*metastorev1.BlockMeta{left}), []*metastorev1.BlockMeta{inPartition(20, 6, "acme", 2)})
 	want(t, b.accept(transferOf(3, left)), "[3]")
 	if slices.Contains(found(t, b, "acme"), left.Id) {
@@ -57,7 +56,7 @@ func TestAcceptedTooLate(t *testing.T) {
 	b.check()
 }
 
-// A tombstone that is carried out hides its partition no longer.
+// Once a partition's tombstone has been processed, the partition accepts blocks again.
 func TestBuriedPartitionsEnd(t *testing.T) {
 	b := claimed(t)
 	epoch, _ := b.leadership()
@@ -84,7 +83,7 @@ func TestBuriedPartitionsEnd(t *testing.T) {
 	b.check()
 }
 
-// A stream that was rewound begins anew: its numbers are compared within its life.
+// A restored stream starts a new incarnation. Transfer numbers are compared only within an incarnation.
 func TestAcceptedIncarnations(t *testing.T) {
 	b := claimed(t)
 	send := func(incarnation, previous, number uint64) uint64 {
@@ -93,14 +92,14 @@ func TestAcceptedIncarnations(t *testing.T) {
 		return b.accept(transfer)[0]
 	}
 	want(t, send(1, 0, 7), 7)
-	want(t, send(2, 3, 4), 7) // what comes before it must come first
+	want(t, send(2, 3, 4), 7) // refused, because transfer 3 has not been accepted yet
 	want(t, send(2, 0, 3), 3)
-	want(t, send(1, 7, 9), 3) // of the former life
+	want(t, send(1, 7, 9), 3) // refused, because its incarnation is old
 	want(t, send(2, 3, 4), 4)
 	want(t, b.seen("acme"), "1<acme:2.4 ")
 }
 
-// Each of these is refused and changes nothing, and no garbage stops a replica.
+// Malformed transfers are refused and change nothing. Random bytes do not stop a replica.
 func TestMalformedTransfers(t *testing.T) {
 	b := claimed(t)
 	good := func() *raftlogv1.OutgoingTransfer { return transferOf(1, inPartition(10, 1, "acme", 1)) }
@@ -166,7 +165,7 @@ func FuzzTransfers(f *testing.F) {
 	})
 }
 
-// Watermarks are of the spans that are asked for, wherever ranges are cut.
+// A query returns the watermarks of exactly the requested spans, wherever the ranges are split.
 func TestWatermarksOfSpans(t *testing.T) { eachWay(t, testWatermarksOfSpans) }
 
 func testWatermarksOfSpans(t *testing.T, kinds []raftlogv1.Kind) {
@@ -210,7 +209,7 @@ func testWatermarksOfSpans(t *testing.T, kinds []raftlogv1.Kind) {
 	}
 	want(t, r.outgoing(), before)
 	wantStatus(t, r.apply(acceptCommand(before...)), raftlogv1.Result_STATUS_ROUTE)
-	for _, transfer := range before { // known, whatever became of the ranges
+	for _, transfer := range before { // the split must not lose the accepted numbers
 		c := acceptCommand(transfer)
 		c.Range = pointRef("acme", transfer.Stream)
 		c.Range.Epoch = 2
@@ -220,8 +219,7 @@ func testWatermarksOfSpans(t *testing.T, kinds []raftlogv1.Kind) {
 	r.check()
 }
 
-// A deletion takes what is old enough out of the transfers that wait, and no more:
-// the rest is sent, and the chain does not break.
+// A deletion removes only the old enough blocks from waiting transfers. The transfers are still sent, so the chain has no gaps.
 func TestDeletionOfWaitingBlocks(t *testing.T) { eachWay(t, testDeletionOfWaitingBlocks) }
 
 func testDeletionOfWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
@@ -235,7 +233,7 @@ func testDeletionOfWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
 		r.check()
 	}
 	want(t, []int{len(a.outgoing()[0].Blocks), len(a.outgoing()[1].Blocks)}, "[0 1]")
-	want(t, b.accept(sent[0]), "[1]") // sent before the deletion
+	want(t, b.accept(sent[0]), "[1]") // this transfer was sent before the deletion
 	want(t, b.accept(a.outgoing()...), "[1 2]")
 	want(t, found(t, b, "acme"), []string{fresh.Id})
 	buried := strings.Join(lines(stored(t, a), "tombstone deleted"), "")
@@ -246,8 +244,8 @@ func testDeletionOfWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
 	b.check()
 }
 
-// A deletion that is repeated, say since its answer was lost, spares what a job made
-// that knew of it: the block's id is older than what it holds.
+// A repeated deletion, for example after a lost response, keeps the results of jobs that already knew of it. Such a block's id is
+// older than its data.
 func TestRepeatedDeletionSparesYoungerTransfers(t *testing.T) {
 	eachWay(t, testRepeatedDeletionSparesYoungerTransfers)
 }
@@ -269,18 +267,17 @@ func testRepeatedDeletionSparesYoungerTransfers(t *testing.T, kinds []raftlogv1.
 	want(t, found(t, b, "acme"), []string{result.Id})
 	a.check()
 	b.check()
-	// A later one takes it.
+	// A deletion with a later cutoff removes the block.
 	a.deleteTenant("acme", until+10)
 	want(t, len(found(t, a, "acme")), 0)
-	want(t, len(a.outgoing()), 1) // of nothing
+	want(t, len(a.outgoing()), 1) // the transfer stays, but is empty
 	want(t, a.tenants(), "[]")
 	a.check()
 }
 
-// A deletion that the stream knew before the tenant's group did: what the transfer
-// brings is younger, and stays when the deletion comes, comes again, and after it was
-// compacted. What is older goes with the transfer. (The id of a block is that of its
-// first source.)
+// The stream learns of a deletion before the tenant's group does. Accepting the transfer then deletes the tenant's older blocks.
+// The transfer's own blocks hold newer data, although their ids carry the time of their first source. They must survive the late
+// deletion and its repeats, also after they were compacted.
 func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	const until = 20*partitionMillis + 5
 	b := claimed(t)
@@ -296,9 +293,9 @@ func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	aware.DeletedUntil = until
 	want(t, b.accept(aware), "[2]")
 	want(t, found(t, b, "acme"), []string{younger.Id, others.Blocks[0].Id})
-	want(t, b.accept(transferOf(3, late)), "[3]") // sent before
+	want(t, b.accept(transferOf(3, late)), "[3]") // this transfer was made without knowing of the deletion
 	wantStatus(t, b.apply(addCommand(inPartition(19, 5, "acme", 1))), raftlogv1.Result_STATUS_ALREADY)
-	b.deleteTenant("acme", until-1) // another one before it
+	b.deleteTenant("acme", until-1) // another deletion with an earlier cutoff
 	b.deleteTenant("acme", until)
 	want(t, found(t, b, "acme"), []string{younger.Id})
 	compacted := inPartition(20, 3, "acme", 2)
@@ -311,8 +308,7 @@ func TestDelayedDeletionSparesYoungerTransfers(t *testing.T) {
 	b.check()
 }
 
-// A transfer that comes before a deletion of many shards waits until all are gone: each
-// attempt is short.
+// If a transfer first has to apply a deletion of many index shards, it is accepted only after several short attempts.
 func TestDelayedDeletionInParts(t *testing.T) {
 	slowtest.Skip(t)
 	const until = 5000 * partitionMillis
@@ -331,7 +327,7 @@ func TestDelayedDeletionInParts(t *testing.T) {
 	b.check()
 }
 
-// Two deletions in one command leave tombstones of their own.
+// Two deletions in one command get separate tombstones.
 func TestDelayedDeletionsInOneCommand(t *testing.T) {
 	b := claimed(t)
 	want(t, b.accept(transferOf(1, inPartition(10, 1, "acme", 1), inPartition(20, 2, "acme", 1))), "[1]")
@@ -343,8 +339,8 @@ func TestDelayedDeletionsInOneCommand(t *testing.T) {
 	b.check()
 }
 
-// However long ago a partition ended, a deletion takes its blocks and not what comes into
-// it: a job that knew of the deletion may begin with a segment of that time.
+// A deletion creates tombstones for single blocks and never for a partition, however old. A later job can still put a result into
+// that partition, if its first source is from that time.
 func TestDeletionOfOldPartitionsTakesBlocksOnly(t *testing.T) {
 	const until = 20*partitionMillis + 5
 	b := claimed(t)
@@ -367,8 +363,7 @@ func TestDeletionOfOldPartitionsTakesBlocksOnly(t *testing.T) {
 	b.check()
 }
 
-// What a deletion takes from an outbox waits in no queue: that of the same tenant and
-// shard, in a group that owns both, keeps its blocks.
+// In a group that owns both stream and tenant, deleting blocks from the outbox must not remove blocks from the tenant's queue.
 func TestDeletionFromOutboxLeavesTheQueue(t *testing.T) {
 	eachWay(t, testDeletionFromOutboxLeavesTheQueue)
 }

@@ -12,7 +12,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Blocks that wait are found like all others: by tenant, time and labels, wherever they wait.
+// Queries find outbox blocks by tenant, time and labels like any other blocks, in every outbox layout.
 func TestWaitingBlocksAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
 	for seed := range uint64(6) {
@@ -43,8 +43,8 @@ func TestWaitingBlocksAgainstModel(t *testing.T) {
 	}
 }
 
-// A deletion changes so many packed transfers in a command, and takes the others in the next
-// ones. Younger blocks stay, and so do all transfers.
+// A deletion changes a limited number of packed transfers per command, and the rest in later commands. Newer blocks stay, and no
+// transfer is dropped.
 func TestDeletionOfManyPackedTransfers(t *testing.T) {
 	slowtest.Skip(t)
 	const count, until = deletionShards + 100, 20*partitionMillis + 500

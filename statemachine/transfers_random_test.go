@@ -23,24 +23,24 @@ const (
 	streams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// span is a range of a layout; a hi of 0 is the end.
+// span is a range in a layout. A hi of 0 means the end of the keyspace.
 type span struct {
 	keyspace clusterv1.Keyspace
 	lo, hi   uint64
 }
 
-// layouts are which group owns what; the first one owns the streams.
+// layouts lists the ranges of each group. The first group owns the streams.
 var layouts = map[string][][]span{
 	"three groups": {{{streams, 0, 0}}, {{tenants, 0, half}}, {{tenants, half, 0}}},
 	"one group":    {{{streams, 0, 0}, {tenants, 0, 0}}},
 	"two groups":   {{{streams, 0, 0}, {tenants, 0, half}}, {{tenants, half, 0}}},
 }
 
-// made is a tenant's block of the model.
+// made is a tenant block in the model.
 type made struct {
 	tenant string
 	stream uint32
-	// Numbers count the tenant's transfers in the stream, from 1 on.
+	// number counts the stream's transfers to the tenant, starting at 1.
 	number int
 }
 
@@ -49,52 +49,51 @@ type running struct {
 	completion *raftlogv1.JobCompletion
 	sources    []*metastorev1.BlockMeta
 	stream     uint32
-	// When it began, among all events; times of its first and last source.
+	// begun is the event number at which the job started. oldest and newest are the times of its first and last source.
 	begun          int
 	oldest, newest uint64
 }
 
-// deleted is a deletion: of a tenant, until when.
+// deleted is a tenant's deletion, with its cutoff time.
 type deleted struct {
 	tenant string
 	until  uint64
 }
 
-// sent is a message on its way.
+// sent is a message in flight.
 type sent struct {
 	to      int
 	command *raftlogv1.Command
 }
 
-// exchange is groups that exchange transfers over a network that loses, repeats
-// and delays, and what a naive model knows of it.
+// exchange is a set of groups that exchange transfers over a network that loses, repeats and delays messages. It also holds a
+// naive model of the expected state.
 type exchange struct {
 	t        *testing.T
 	random   *rand.Rand
 	groups   []*replica
 	messages []sent
 	jobs     []running
-	// Segments that no job has taken, by stream.
+	// segments holds the segments that are not in a job, by stream.
 	segments map[uint32][]*metastorev1.BlockMeta
-	nextID   uint64 // of ranges
+	nextID   uint64 // the next range id
 	clock    uint64 // milliseconds
 	serial   int
 	events   int
 
-	// The model: blocks that are to be seen, transfers issued to each tenant by
-	// each stream, and deletions that the streams know: until when, and since when.
+	// alive holds the blocks that queries must see. issued counts the transfers of each stream and tenant. deleted holds the
+	// deletions that the streams have applied: the cutoff time, and the event number.
 	alive   map[string]made
 	issued  map[string]int
 	deleted map[string][2]uint64
-	// What is deleted, and may be seen still; the deletions, each of which may come to
-	// any group at any time again; and those that the streams do not know yet.
+	// dying holds deleted blocks that queries may still see. deletions holds all deletions, which any group may receive again at
+	// any time. pending holds the deletions that the streams have not applied yet.
 	dying     map[string]bool
 	deletions []deleted
 	pending   map[string]uint64
-	// Transfers that were refused as too early, or as known, and messages that
-	// were refused for their range.
+	// early and again count transfers that arrived too early or twice. routed counts messages that got a routing error.
 	early, again, routed int
-	// Nil if ranges do not move.
+	// mover is nil if ranges do not move.
 	mover *mover
 }
 
@@ -135,7 +134,7 @@ func (e *exchange) owner(keyspace clusterv1.Keyspace, point uint64) (int, *clust
 	return 0, nil
 }
 
-// home is the group of a stream.
+// home returns the group that owns a stream.
 func (e *exchange) home(stream uint32) *replica {
 	to, _ := e.owner(streams, clusterv1.StreamPoint(stream))
 	return e.groups[to]
@@ -167,7 +166,7 @@ func (e *exchange) add(stream uint32) {
 	e.segments[stream] = append(e.segments[stream], segment)
 }
 
-// start begins a job of what a stream has.
+// start starts a job with a stream's segments.
 func (e *exchange) start(stream uint32) {
 	sources := e.segments[stream]
 	if len(sources) == 0 {
@@ -177,8 +176,7 @@ func (e *exchange) start(stream uint32) {
 	e.jobs = append(e.jobs, running{e.home(stream).startJob(sources), sources, stream, e.events, createdAt(sources[0]), createdAt(sources[len(sources)-1])})
 }
 
-// finish completes a job, with blocks of some tenants; those whose tenant was
-// deleted meanwhile are not to be seen.
+// finish completes a job with blocks of some tenants. Blocks of tenants that were deleted in the meantime must stay invisible.
 func (e *exchange) finish() {
 	if len(e.jobs) == 0 {
 		return
@@ -203,7 +201,7 @@ func (e *exchange) finish() {
 			switch {
 			case !filed:
 			case job.oldest <= e.pending[tenant]:
-				e.dying[block.Id] = true // the streams do not know yet
+				e.dying[block.Id] = true // the streams have not applied the deletion yet
 			default:
 				e.alive[block.Id] = made{tenant, job.stream, e.issued[chain]}
 			}
@@ -216,7 +214,7 @@ func (e *exchange) finish() {
 	e.home(job.stream).completeJob(job.completion, results)
 }
 
-// send puts what waits on its way, some of it, from somewhere on, in batches.
+// send sends a random part of the waiting transfers, in batches.
 func (e *exchange) send() {
 	q := statemachine.PendingTransfers{MaxTransfers: 1 + e.random.IntN(6), MaxBytes: 1 + e.random.IntN(2000)}
 	if e.random.IntN(3) == 0 {
@@ -235,7 +233,7 @@ func (e *exchange) send() {
 		for _, p := range pending.Transfers {
 			q.After = p.At
 			if e.random.IntN(8) == 0 {
-				continue // out of order
+				continue // skip a transfer, so that later ones arrive out of order
 			}
 			to, ref := e.owner(tenants, clusterv1.TenantPoint(p.Transfer.Tenant, p.Transfer.Stream))
 			if e.random.IntN(4) == 0 {
@@ -251,7 +249,7 @@ func (e *exchange) send() {
 			if err != nil {
 				e.t.Fatal(err)
 			}
-			batch.command.Payload = append(batch.command.Payload, one...) // messages that follow each other are one
+			batch.command.Payload = append(batch.command.Payload, one...) // concatenated protobuf messages decode as one
 		}
 	}
 	for _, ref := range slices.Sorted(maps.Keys(batches)) {
@@ -267,8 +265,7 @@ func (e *exchange) acceptKind() raftlogv1.Kind {
 	return raftlogv1.Kind_KIND_ACCEPT_TRANSFERS
 }
 
-// deliver brings one message to its group, perhaps not for the last time; what
-// was accepted is acknowledged by another message.
+// deliver delivers one message, which may be delivered again later. An accepted transfer creates an acknowledgement message.
 func (e *exchange) deliver() {
 	if len(e.messages) == 0 {
 		return
@@ -278,7 +275,7 @@ func (e *exchange) deliver() {
 	if fate := e.random.IntN(10); fate > 2 {
 		e.messages = slices.Delete(e.messages, n, n+1)
 	} else if fate == 2 {
-		e.messages = slices.Delete(e.messages, n, n+1) // lost
+		e.messages = slices.Delete(e.messages, n, n+1) // the message is lost
 		return
 	}
 	result := e.groups[message.to].apply(message.command)
@@ -333,8 +330,7 @@ func (e *exchange) reshape() {
 	}
 }
 
-// forget deletes a tenant: all that it has by now. It may be seen until the deletion
-// is everywhere.
+// forget deletes all current data of a tenant. Queries may see the data until every group has applied the deletion.
 func (e *exchange) forget() {
 	tenant := exchanged[e.random.IntN(len(exchanged))]
 	if e.pending[tenant] != 0 {
@@ -351,8 +347,8 @@ func (e *exchange) forget() {
 	e.clock++
 }
 
-// remind brings a deletion to some range, for the first time or again; to the streams
-// all at once, which is when it counts for jobs.
+// remind applies a deletion to a random range, possibly as a repeat. All stream ranges get it at once, and from then on it
+// affects jobs.
 func (e *exchange) remind(d deleted) {
 	r := e.groups[e.random.IntN(len(e.groups))]
 	rows := r.status().Ranges
@@ -429,11 +425,10 @@ func (e *exchange) step() {
 	}
 }
 
-// watermark is what the two sides say of a stream and tenant.
+// watermark holds the transfer numbers that the stream and the tenant's group report.
 type watermark struct{ issued, finished, accepted uint64 }
 
-// look compares what all groups together answer, by the watermarks, with the
-// model: each block is seen once.
+// look merges the responses of all groups by their watermarks, and checks against the model that each block is seen exactly once.
 func (e *exchange) look() {
 	e.t.Helper()
 	marks, seen := map[string]watermark{}, map[string]string{}
@@ -485,7 +480,7 @@ func (e *exchange) look() {
 	}
 }
 
-// settle brings everything to its end without further faults.
+// settle finishes all pending work without injecting more faults.
 func (e *exchange) settle() {
 	e.t.Helper()
 	everywhere := func() {
@@ -575,16 +570,26 @@ func (e *exchange) settle() {
 	}
 }
 
-// usualSeeds are run always: in each of them everything happens.
+// usualSeeds is the default number of seeds. Each of these seeds covers every kind of event.
 const usualSeeds = 5
 
 var exchangeWays = [][]raftlogv1.Kind{packing, indexing, inTurn, upgrading, bundling}
 
 var transferSeeds = flag.Uint64("transfers", usualSeeds, "seeds of TestTransfersAgainstModel")
 
-// Groups exchange transfers over a bad network, crash, split and merge their
-// ranges and delete tenants: at any time each block is seen once, as the
-// watermarks tell, and at the end each is where it belongs.
+// Groups exchange transfers over an unreliable network, crash, split and merge ranges, and delete tenants. Using the watermarks,
+// queries must see each block exactly once at all times. At the end each block must be in its tenant's group.
+//
+// This test and those in transfers_*_test.go show that each part of the protocol is needed:
+//   - Transfers are accepted in order. Otherwise a transfer that overtakes another would hide it for ever.
+//   - The accepted number is kept for ever. Otherwise a late repeat would bring back compacted blocks.
+//   - The accepted number is stored at the tenant's point. Otherwise a range would lose it in a move.
+//   - An acknowledgement must name a waiting transfer of the current incarnation. Otherwise the finished number could pass the
+//     accepted number, and queries would wait for ever.
+//   - In data formats 1 and 2, empty outbox index shards are dropped. Otherwise a stream would keep rows of its former tenants.
+//   - The tenant's group checks tombstones and deletions. Otherwise deleted data would come back.
+//   - A transfer carries deleted_until, and that deletion is applied first. Otherwise the deletion would also remove newer data,
+//     because a block's id has the time of its first source.
 func TestTransfersAgainstModel(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// finishJob compacts segments of a stream to blocks of tenants.
+// finishJob compacts segments of a stream into tenant blocks.
 func (r *replica) finishJob(sources, results []*metastorev1.BlockMeta) {
 	r.t.Helper()
 	for _, source := range sources {
@@ -23,7 +23,7 @@ func (r *replica) finishJob(sources, results []*metastorev1.BlockMeta) {
 	r.completeJob(r.startJob(sources), results)
 }
 
-// startJob runs a job up to its assignment.
+// startJob creates and assigns a job, and returns its completion.
 func (r *replica) startJob(sources []*metastorev1.BlockMeta) *raftlogv1.JobCompletion {
 	r.t.Helper()
 	epoch, token := r.leadership()
@@ -44,7 +44,7 @@ func (r *replica) completeJob(completion *raftlogv1.JobCompletion, results []*me
 	completion.Blocks = results
 	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
 		state, err := v.Jobs.Get(completion.Job.Name)
-		completion.Job.Revision = state.GetRevision() // another one in another group
+		completion.Job.Revision = state.GetRevision() // a move changes the job's revision
 		return err
 	}})
 	r.decide(&raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: token, Complete: []*raftlogv1.JobCompletion{completion}}, raftlogv1.Result_STATUS_OK)
@@ -65,7 +65,7 @@ func (r *replica) pending(q statemachine.PendingTransfers) *statemachine.Pending
 	return r.lookup(q).(*statemachine.Pending)
 }
 
-// outgoing is all that waits.
+// outgoing returns all waiting transfers.
 func (r *replica) outgoing() []*raftlogv1.OutgoingTransfer {
 	r.t.Helper()
 	var all []*raftlogv1.OutgoingTransfer
@@ -80,7 +80,7 @@ func (r *replica) tenants() []string {
 	return r.lookup(statemachine.ListTenants{Context: r.t.Context(), Ranges: wholeSpans()}).([]string)
 }
 
-// times are the bounds of a tenant's data, asked for alone and with others.
+// times returns the time range of a tenant's data. It queries the tenant both alone and together with others.
 func (r *replica) times(tenant string) string {
 	r.t.Helper()
 	one := r.lookup(statemachine.TenantStats{Context: r.t.Context(), Ranges: wholeSpans(), Tenant: tenant}).(*nodev1.TenantStatsResponse).GetStats()
@@ -99,7 +99,7 @@ func acceptCommand(transfers ...*raftlogv1.OutgoingTransfer) *raftlogv1.Command 
 	return c
 }
 
-// accept hands transfers over, and returns up to where each is accepted.
+// accept delivers transfers, and returns the last accepted number for each.
 func (r *replica) accept(transfers ...*raftlogv1.OutgoingTransfer) []uint64 {
 	r.t.Helper()
 	result := r.apply(acceptCommand(transfers...))
@@ -130,8 +130,7 @@ func ackOf(transfer *raftlogv1.OutgoingTransfer) *raftlogv1.TransferAck {
 	return &raftlogv1.TransferAck{Stream: transfer.Stream, Incarnation: transfer.Incarnation, Tenant: transfer.Tenant, Number: transfer.Number}
 }
 
-// seen is a query's answer: blocks, those that wait with their transfers, and how
-// far the transfers are.
+// seen formats a query's response: the blocks, the transfer numbers of outbox blocks, and the watermarks.
 func (r *replica) seen(tenants ...string) string {
 	r.t.Helper()
 	answer := r.lookup(statemachine.QueryBlocks((request{tenants, 0, 9000, `{}`, nil}).parsed(r.t))).(*nodev1.QueryBlocksResponse)
@@ -159,7 +158,7 @@ func want(t *testing.T, got, want any) {
 	}
 }
 
-// claimed is a group that owns everything, with a leader that makes decisions of the kinds.
+// claimed returns a group that owns everything and has a leader. Its compaction decisions use the given kinds.
 func claimed(t *testing.T, kinds ...raftlogv1.Kind) *replica {
 	r := newReplica(t)
 	r.kinds = kinds
@@ -168,8 +167,7 @@ func claimed(t *testing.T, kinds ...raftlogv1.Kind) *replica {
 	return r
 }
 
-// The way of two transfers, from one group to another: what each group answers
-// at each step, and what is left at the end.
+// The test follows two transfers from one group to another. It checks both groups' responses at each step, and their final rows.
 func TestTransfers(t *testing.T) { eachWay(t, testTransfers) }
 
 func testTransfers(t *testing.T, kinds []raftlogv1.Kind) {
@@ -182,9 +180,9 @@ func testTransfers(t *testing.T, kinds []raftlogv1.Kind) {
 		return blocks
 	}
 	a.applyEntry(&raftlogv1.Entry{ProposedAt: 50, Commands: []*raftlogv1.Command{claim("node", 2)}})
-	a.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, results("acme", "acme", "other")) // 2, 3; 4
+	a.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, results("acme", "acme", "other")) // creates blocks 2 and 3 of acme, and block 4 of other
 	a.applyEntry(&raftlogv1.Entry{ProposedAt: 60, Commands: []*raftlogv1.Command{claim("node", 3)}})
-	a.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, results("acme")) // 6
+	a.finishJob([]*metastorev1.BlockMeta{m.fresh("", 0)}, results("acme")) // creates block 6
 	want(t, a.seen("acme"), "acme/0002@1 acme/0003@1 acme/0006@2 1>acme:1.0/2 ")
 	want(t, a.tenants(), "[acme other]")
 	want(t, a.times("acme"), "true 1000 2000")
@@ -199,10 +197,10 @@ func testTransfers(t *testing.T, kinds []raftlogv1.Kind) {
 	acme, other, next := sent[0], sent[1], sent[2]
 	want(t, []any{acme.Tenant, other.Tenant, next.Tenant, acme.Previous, next.Previous, len(acme.Blocks)}, "[acme other acme 0 1 2]")
 
-	want(t, b.accept(next), "[0]") // a gap
+	want(t, b.accept(next), "[0]") // not accepted, because the previous transfer is missing
 	want(t, b.seen("acme"), "")
 	want(t, b.accept(acme, next), "[1 2]")
-	want(t, b.accept(next, acme), "[2 2]") // again
+	want(t, b.accept(next, acme), "[2 2]") // repeats change nothing
 	want(t, b.seen("acme", "other"), "acme/0002 acme/0003 acme/0006 1<acme:1.2 ")
 	want(t, len(lines(stored(t, b), "queued 1 acme")), 3)
 	want(t, b.accept(other), "[1]")
@@ -229,14 +227,14 @@ func testTransfers(t *testing.T, kinds []raftlogv1.Kind) {
 	}
 	want(t, a.status().Blocks, 0)
 	want(t, b.status().Blocks, 4)
-	if left := lines(stored(t, a), "tombstone"); len(left) != 2 { // of the two jobs' segments
+	if left := lines(stored(t, a), "tombstone"); len(left) != 2 { // one tombstone for the segments of each job
 		t.Errorf("tombstones %v", left)
 	}
 	a.check()
 	b.check()
 }
 
-// A block that waits is read as one of the stream.
+// GetBlocks finds an outbox block through the range of its stream.
 func TestGetWaitingBlocks(t *testing.T) { eachWay(t, testGetWaitingBlocks) }
 
 func testGetWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
@@ -249,7 +247,7 @@ func testGetWaitingBlocks(t *testing.T, kinds []raftlogv1.Kind) {
 	want(t, get(pointRef("", 1)), 1)
 	want(t, get(pointRef("acme", 1)), 0)
 	transfer := a.outgoing()[0]
-	a.accept(transfer) // one group is both
+	a.accept(transfer) // this group owns both the stream and the tenant
 	want(t, []int{get(pointRef("", 1)), get(pointRef("acme", 1))}, "[1 1]")
 	want(t, a.seen("acme"), "acme/0001 acme/0001@1 1>acme:1.0/1 1<acme:1.1 ")
 	a.apply(ackCommand(ackOf(transfer)))

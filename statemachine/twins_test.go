@@ -17,16 +17,16 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// twins are a machine and another one that remembers nothing between transactions. Both are told
-// and asked the same, must answer the same, byte for byte, and end with the same store.
+// twins pairs a machine with a second one that caches nothing between transactions. Both get the same entries and queries. Their
+// responses must be identical byte for byte, and so must their final stores.
 type twins struct {
 	*statemachine.Machine
-	// Index of the last entry that it applied.
+	// applied is the index of the last entry that the caching machine has applied.
 	applied   uint64
 	forgetful *forgetful
 }
 
-// forgetful outlives crashes of the other one.
+// forgetful is the machine without caches. It keeps its state when the other machine crashes.
 type forgetful struct {
 	*statemachine.Machine
 	t       *testing.T
@@ -70,7 +70,7 @@ func (m *twins) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	applied, err := m.Machine.Update(entries)
 	if err == nil && len(entries) > 0 {
 		m.applied = entries[len(entries)-1].Index
-		// What a crash lost comes again, but the other one has it.
+		// Skip entries that are replayed after a crash, because the machine without caches has already applied them.
 		again = slices.DeleteFunc(again, func(e sm.Entry) bool { return e.Index <= m.forgetful.applied })
 	}
 	if len(again) == 0 && len(entries) > 0 {
@@ -105,7 +105,7 @@ func (m *twins) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	return err
 }
 
-// Lookup asks both, unless one has to catch up.
+// Lookup runs a query on both machines and compares the responses, unless one machine is behind.
 func (m *twins) Lookup(query any) (any, error) {
 	answer, err := m.Machine.Lookup(query)
 	if _, once := query.(statemachine.Inspect); once || m.applied != m.forgetful.applied {
@@ -137,7 +137,7 @@ func sameAnswers(one, other any) bool {
 	return err == nil && otherErr == nil && bytes.Equal(x, y)
 }
 
-// withoutWork leaves out of an answer what it took to find it.
+// withoutWork removes the query cost from a response, because the cost depends on the caches.
 func withoutWork(answer any) any {
 	clear := func(cost *nodev1.QueryCost) {
 		if cost != nil {
@@ -157,11 +157,11 @@ func withoutWork(answer any) any {
 	return answer
 }
 
-// sameStores demands that both hold the same rows.
+// sameStores checks that both machines hold the same rows.
 func (m *twins) sameStores() {
 	m.forgetful.t.Helper()
 	if m.applied != m.forgetful.applied {
-		return // a crash lost something, and the test ends
+		return // the test ended before it replayed the entries that a crash lost
 	}
 	one, err := m.Machine.Lookup(statemachine.ReadHash{})
 	other, otherErr := m.forgetful.Lookup(statemachine.ReadHash{})

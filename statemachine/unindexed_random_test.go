@@ -33,15 +33,15 @@ type layoutPair struct {
 	now       int64
 	clock     uint64 // the time in new ids, in milliseconds
 	serial    uint16
-	known     []*metastorev1.BlockMeta // every block of a tenant that was ever made
+	known     []*metastorev1.BlockMeta // every tenant block that was ever created
 	sent      []*raftlogv1.OutgoingTransfer
 	jobs      []*raftlogv1.CompactionJob
-	unindexed int // the most unindexed blocks that a comparison has seen
+	unindexed int // the highest number of unindexed blocks in any comparison
 }
 
 var layoutTenants = []string{"acme", "a", "b"}
 
-// apply applies a command of format 8 to both groups, in its format 9 kind once they have switched.
+// apply applies a format-8 command to both groups. After the switch, the second group gets the command's format-9 kind.
 func (p *layoutPair) apply(c *raftlogv1.Command) *raftlogv1.Result {
 	p.t.Helper()
 	newer := proto.CloneOf(c)
@@ -100,7 +100,7 @@ func (p *layoutPair) block(tenant string, shard, level uint32) *metastorev1.Bloc
 	if p.random.IntN(40) == 0 {
 		block.StringTable = append(block.StringTable, strings.Repeat("x", heads.MaxBlockBytes))
 	}
-	// One dataset that every query of the tenant finds.
+	// Add one dataset that every query of the tenant finds.
 	block.MinTime, block.MaxTime = min(block.MinTime, block.MaxTime), max(block.MinTime, block.MaxTime)
 	block.Datasets = append(block.Datasets, &metastorev1.Dataset{Tenant: block.Tenant, MinTime: block.MinTime, MaxTime: block.MaxTime, Labels: []int32{0}})
 	if tenant != "" {
@@ -109,7 +109,7 @@ func (p *layoutPair) block(tenant string, shard, level uint32) *metastorev1.Bloc
 	return block
 }
 
-// some returns one of the last blocks that were made for a pair, or nil.
+// some returns a recently created block of a tenant and shard, or nil.
 func (p *layoutPair) some(tenant string, shard uint32) *metastorev1.BlockMeta {
 	for _, block := range slices.Backward(p.known) {
 		if block.TenantName() == tenant && block.GetShard() == shard && p.random.IntN(4) == 0 {
@@ -158,7 +158,7 @@ func (p *layoutPair) start(job *raftlogv1.CompactionJob) bool {
 	return p.decide(&raftlogv1.CompactionDecision{Assign: []*raftlogv1.JobLease{{Job: ref, ExpiresAt: 1}}})
 }
 
-// deliver accepts some of the waiting transfers, and acknowledges some that were ever sent.
+// deliver accepts some of the waiting transfers, and acknowledges some transfers that were sent earlier.
 func (p *layoutPair) deliver() {
 	transfers := slices.DeleteFunc(p.old.outgoing(), func(*raftlogv1.OutgoingTransfer) bool { return p.random.IntN(6) == 0 })
 	if len(transfers) > 0 {
@@ -187,7 +187,7 @@ func (p *layoutPair) wasSent(ack *raftlogv1.TransferAck) bool {
 	return slices.ContainsFunc(p.sent, func(t *raftlogv1.OutgoingTransfer) bool { return proto.Equal(ackOf(t), ack) })
 }
 
-// startTenantJob starts a job of queued blocks, of a returned batch, or of blocks that may not wait at all.
+// startTenantJob starts a job with queued blocks, with a returned batch, or with blocks that may not be queued at all.
 func (p *layoutPair) startTenantJob() {
 	tenant, shard := p.pair()
 	job := &raftlogv1.CompactionJob{Tenant: tenant, Shard: shard, Level: uint32(1 + p.random.IntN(5)/4)}
@@ -219,7 +219,7 @@ func (p *layoutPair) startTenantJob() {
 	}
 }
 
-// endTenantJob completes a job, with all of its sources or not, or gives it up.
+// endTenantJob completes a job with all or some of its sources, or releases it.
 func (p *layoutPair) endTenantJob() {
 	if len(p.jobs) == 0 {
 		return
@@ -243,7 +243,7 @@ func (p *layoutPair) endTenantJob() {
 	p.decide(&raftlogv1.CompactionDecision{Complete: []*raftlogv1.JobCompletion{completion}})
 }
 
-// operate does something that operators and clients do to single blocks.
+// operate applies a random client or operator command to a single block.
 func (p *layoutPair) operate() {
 	tenant, shard := p.pair()
 	block := p.some(tenant, shard)
@@ -280,7 +280,7 @@ func (p *layoutPair) deleteTenant() {
 	}
 }
 
-// expire indexes a pair's blocks, as the sweeper does, and removes its oldest index shard.
+// expire indexes the blocks of a tenant and shard, as the sweeper does, and removes their oldest index shard.
 func (p *layoutPair) expire() {
 	tenant, shard := p.pair()
 	if p.switched {
@@ -291,7 +291,7 @@ func (p *layoutPair) expire() {
 	p.applyEach(older, newer)
 }
 
-// expireOldest returns a command that removes a pair's oldest index shard with blocks.
+// expireOldest returns a command that removes the oldest non-empty index shard of a tenant and data shard.
 func expireOldest(r *replica, tenant string, shard uint32) *raftlogv1.Command {
 	decision := &raftlogv1.RetentionDecision{}
 	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
@@ -379,7 +379,8 @@ func (p *layoutPair) visible(r *replica, requests []request) (lines []string) {
 				add(batch.Key, batch.BlockBatch, err)
 			}
 		}
-		// A deletion numbers its tombstones, and orders their blocks, by the index shards, which differ.
+		// A deletion names and fills its tombstones by index shard, and the two layouts have different index shards. So ignore
+		// names and order.
 		first := len(lines)
 		err := v.Tombstones.All(func(t *raftlogv1.Tombstone) bool {
 			if strings.HasPrefix(t.GetName(), tombstones.Deleted) {
@@ -449,6 +450,10 @@ var layoutSeeds = flag.Uint64("layouts", 4, "seeds of TestLayoutsAgree")
 
 // Data format 9 changes only how blocks and transfers are stored. Whenever a group switches to it, every command has the
 // same result and every read the same response as in format 8. A backup restores to the same contents.
+//
+// This test checks the invariants "same behaviour", "one queue" and "floor" of internal/heads/DESIGN.md. See also
+// TestHeadsAreBounded (one queue), TestFloorCoversOlderRows (floor), TestFullHeadsAreIndexedInSteps (bounded) and
+// TestSweepSparesUnindexedBlocks (seen by retention).
 func TestLayoutsAgree(t *testing.T) {
 	slowtest.Skip(t)
 	for seed := range *layoutSeeds {

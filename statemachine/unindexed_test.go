@@ -39,7 +39,8 @@ func (r *replica) acmeBlocks() int {
 	return len(request{[]string{"acme"}, math.MinInt64, math.MaxInt64, `{}`, nil}.blocks(r.t, r))
 }
 
-// Under a backlog a pair's blocks are indexed, in their order. Once its queue is empty, new blocks are unindexed again.
+// Under a backlog, a head's blocks are indexed and keep their queue order. Once the queue is empty, new blocks are unindexed
+// again.
 func TestHeadsAreBounded(t *testing.T) {
 	r := claimed(t, bundling...)
 	var blocks []*metastorev1.BlockMeta
@@ -69,7 +70,7 @@ func TestHeadsAreBounded(t *testing.T) {
 	r.check()
 }
 
-// When many heads fill up in one command, it indexes only some of them, unless a head reaches its hard limit.
+// When many heads fill up in one command, only some of them are indexed. A head that reaches its hard limit always is.
 func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 	r := claimed(t)
 	const shards, perCommand = 40, 16
@@ -95,8 +96,8 @@ func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 	want(t, fmt.Sprint(r.unindexed(), r.status().Blocks), fmt.Sprint(0, shards*(heads.MaxBlocks+1)))
 }
 
-// The tombstone of a partition deletes all objects up to it. So a sweep that has not seen an unindexed block of such a
-// partition must remove nothing of that pair.
+// A partition's tombstone deletes all objects up to that partition. So a sweep that has missed an unindexed block in those
+// partitions must remove nothing of that tenant and shard.
 func TestSweepSparesUnindexedBlocks(t *testing.T) {
 	for name, created := range map[string]uint64{"earlier partition": partitionMillis, "same partition": 3*partitionMillis - 1} {
 		t.Run(name, func(t *testing.T) {
@@ -120,10 +121,11 @@ func TestSweepSparesUnindexedBlocks(t *testing.T) {
 	wantStatus(t, r.apply(expireOldest(r, "acme", 1)), raftlogv1.Result_STATUS_OK)
 	want(t, fmt.Sprint(r.acmeBlocks(), r.unindexed()), "1 1")
 	r.acceptUnindexed(tenantBlock(1, 1, 3*partitionMillis-1))
-	want(t, r.acmeBlocks(), 1) // the tombstone takes its object
+	want(t, r.acmeBlocks(), 1) // the new block is dropped, because the partition's tombstone covers it
 }
 
-// A head that is started for a pair with older rows must know their blocks, or it would take a repeat for a new block.
+// When a head row is converted to format 9, its floor must cover all older blocks. Otherwise a repeat would look like a new
+// block.
 func TestFloorCoversOlderRows(t *testing.T) {
 	block := tenantBlock(1, 1, 2*partitionMillis+5)
 	removal := func(kind raftlogv1.Kind) *raftlogv1.Command {
@@ -180,7 +182,7 @@ func TestDeletionOfManyUnindexedBlocks(t *testing.T) {
 	r.check()
 }
 
-// Check finds any row of the new layout that is missing, and DescribeRow knows all of them.
+// Check reports any missing row of the format-9 layout, and DescribeRow can format all of them.
 func TestNewRowsAreChecked(t *testing.T) {
 	r := claimed(t, bundling...)
 	m := newTables()

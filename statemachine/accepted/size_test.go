@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// BenchmarkMarks tells what it costs to keep a mark for ever: 64 streams, each with data of
-// every tenant.
+// BenchmarkMarks measures the disk space of marks, which are never deleted. Each of 64 streams has data of every tenant.
 func BenchmarkMarks(b *testing.B) {
 	const streams, tenants = 64, 4000
 	for b.Loop() {

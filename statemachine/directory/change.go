@@ -230,6 +230,7 @@ func allocate(counter *uint64) uint64 {
 const minRepairAfter = int64(10 * time.Second)
 
 // changeSettings replaces the settings as a whole.
+// Its checks must never change, so the proposer validates newer settings, such as those for rebalancing.
 func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, error) {
 	odd := func(n uint32) bool { return n == 0 || n%2 == 1 && n <= clusterv1.MaxReplicas }
 	switch {

@@ -176,7 +176,7 @@ func (c *change) succeed(old, id uint64, nodes []string) error {
 
 func (c *change) giveUpOperations(group uint64) error {
 	known, err := c.w.Operations()
-	why := fmt.Sprintf("group %d lost its majority", group)
+	why := fmt.Sprintf("group %d lost its majority", group) // this text is stored in a row, so it must never change
 	for _, op := range known {
 		switch id := op.GetOperationId(); {
 		case err != nil:

@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Jobs that nobody has come in the order in which they were created, those in progress
-// in that of their leases; both with few failures first.
+// Jobs are listed by failure count first. Then unassigned jobs are sorted by creation time, and assigned jobs by lease expiry.
 func TestOrder(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	state := func(name string, inProgress bool, failures uint32, created, lease int64) *raftlogv1.JobState {
@@ -65,8 +64,7 @@ func TestOrder(t *testing.T) {
 			t.Errorf("in progress %v, %d failures: %s, want %s", test.inProgress, test.failuresMin, got, test.want)
 		}
 	}
-	// One is begun, and loses its owner: it is in the place that it had, behind those
-	// with fewer failures.
+	// A job is assigned and then fails. It is sorted by its creation time again, after the jobs with fewer failures.
 	i := slices.IndexFunc(all, func(job *raftlogv1.JobState) bool { return job.GetJob().GetName() == "late" })
 	for _, is := range []*raftlogv1.JobState{state("late", true, 0, 30, 150), state("late", false, 1, 30, 0)} {
 		if err := db.Update(func(tx *kv.Tx) error {

@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Blocks that come to be queued, of 16 shards in turn, by how many a transaction has.
-// One operation is one block.
+// BenchmarkPush queues blocks of 16 shards in turn, with several numbers of blocks in a transaction. One operation is one block.
 func BenchmarkPush(b *testing.B) {
 	for _, batch := range []int{1, 16, 64} {
 		b.Run(fmt.Sprintf("batch=%d", batch), func(b *testing.B) {

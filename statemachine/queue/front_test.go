@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// HasAll is Has of each, and what it has read ahead changes no row: whichever blocks are asked for, taken, or
-// come in between, at whatever time.
+// HasAll agrees with calling Has for each block, and its read-ahead changes no row, in any order of lookups, takes and pushes.
 func TestReadingAheadChangesNothing(t *testing.T) {
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	key := queue.Key{Shard: 1}
@@ -62,7 +61,7 @@ func TestReadingAheadChangesNothing(t *testing.T) {
 	}
 }
 
-// wantOldest demands that a key is ordered by the time of its first block.
+// wantOldest checks that a key is listed under the arrival time of its first block.
 func wantOldest(t *testing.T, db *kv.DB, key queue.Key) {
 	t.Helper()
 	if err := db.View(func(tx *kv.Tx) error {

@@ -13,13 +13,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// What writers remember changes nothing: the rows are those of writers that remember
-// nothing, whether blocks come in order, overtake each other, come again, or are taken.
+// Writers with and without a cache write the same rows, whether blocks arrive in order, out of order or twice, or are taken.
 func TestKnowledgeChangesNothing(t *testing.T) {
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	random := rand.New(rand.NewPCG(3, 4))
 	keys := []queue.Key{{Shard: 1}, {Tenant: "a", Shard: 1, Level: 1}, {Shard: 2}}
-	// More keys than are remembered, now and then.
+	// Use many keys, so that the cache sometimes has to evict.
 	for n := range uint32(1200) {
 		keys = append(keys, queue.Key{Tenant: "many", Shard: n, Level: 2})
 	}

@@ -12,12 +12,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Totals are what a walk over the queue would count, whatever was done to it.
+// After random changes, Totals matches a count of all queued blocks.
 func TestTotals(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(1, 2))
 	keys := []queue.Key{{Shard: 1}, {Tenant: "a", Shard: 1, Level: 1}, {Tenant: "b", Shard: 2, Level: 1}, {Tenant: "a", Shard: 1, Level: 2}}
-	// No block is in two batches, whatever their keys.
+	// Each key has its own block ids, so no block is in batches of two keys.
 	block := func(key int) ulid.ULID { return ulid.ULID{1, 9: byte(key), 15: byte(random.IntN(12))} }
 	known := queue.NewKnown()
 	for range 100 {
@@ -41,7 +41,7 @@ func TestTotals(t *testing.T) {
 					}
 				case 4:
 					if held, _ := w.Batch(key, second); held != nil && random.IntN(2) == 0 {
-						id = second // what Forget left of a batch
+						id = second // Forget may have removed the batch's first block
 					}
 					err = w.TakeBatch(key, id)
 				case 5:

@@ -8,8 +8,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// The search finds what a look at each row finds, with holes and at both ends of
-// the space.
+// Check's binary search agrees with a scan of all rows, including at gaps and at both ends of the keyspace.
 func TestCheckAgainstScan(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 300 {
@@ -17,13 +16,13 @@ func TestCheckAgainstScan(t *testing.T) {
 		for keyspace := clusterv1.Keyspace(1); keyspace <= 2; keyspace++ {
 			var cuts []uint64
 			for range random.IntN(12) {
-				cuts = append(cuts, random.Uint64N(40)*uint64(len(cuts)%2*2-1)) // near both ends
+				cuts = append(cuts, random.Uint64N(40)*uint64(len(cuts)%2*2-1)) // near either end of the keyspace
 			}
 			cuts = append(cuts, 0)
 			slices.Sort(cuts)
 			cuts = slices.Compact(cuts)
 			for i, lo := range cuts {
-				if random.IntN(5) > 0 { // else a hole
+				if random.IntN(5) > 0 { // otherwise leave a gap
 					rows = append(rows, &clusterv1.Range{Keyspace: keyspace, Lo: lo, Hi: append(cuts, 0)[i+1], Epoch: 1 + random.Uint64N(3)})
 				}
 			}

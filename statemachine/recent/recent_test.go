@@ -44,7 +44,7 @@ func TestAgeForgetsWhatIsNotUsed(t *testing.T) {
 	}
 }
 
-// Whatever was forgotten, no id of the set is called absent; and one above all always is.
+// Absent never returns true for an id in the set, even after eviction. It always returns true for an id greater than all others.
 func TestIDsNeverDenyWhatCame(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	id := func(n int) ulid.ULID { return ulid.ULID{14: byte(n >> 8), 15: byte(n)} }

@@ -13,12 +13,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// What writers remember does not change what they tell of compacted blocks.
+// Writers with and without a cache agree on which blocks have tombstones.
 func TestKnowledgeChangesNothing(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(5, 6))
 	owner := func() (string, uint32) { return []string{"", "a", "b"}[random.IntN(3)], uint32(random.IntN(2)) }
-	// Some do not differ but in the last byte, which may be the highest.
+	// Some ids differ only in the last byte, which may be 0xff.
 	block := func() (id ulid.ULID) {
 		id[0], id[15] = byte(random.IntN(2)*0x7f), byte(0xff-random.IntN(12))
 		if random.IntN(8) == 0 {
@@ -66,7 +66,7 @@ func TestKnowledgeChangesNothing(t *testing.T) {
 				}
 				seen[got]++
 			}
-			// What yields goes, however much is remembered of it.
+			// SparePartition must drop yielding tombstones, whatever the cache holds.
 			tenant, shard = owner()
 			partition := 1 + random.Uint64N(9)
 			if fresh.Buried(tenant, shard, partition) {

@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
-// Totals are what a walk over the tombstones would count, whatever was done to
-// them.
+// After random changes, Totals matches a count of all tombstones.
 func TestTotals(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(1, 4))

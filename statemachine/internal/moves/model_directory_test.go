@@ -16,8 +16,8 @@ func (s *modelState) becomes(move int, state uint8, visit modelVisit) {
 	visit(modelEvent{what: "directory: " + what, group: -1, move: move, copy: -1}, &n)
 }
 
-// direct has the directory decide about an operation and end it, and groups get what its leader
-// sends for that. It does not wait for one answer before it sends the next step.
+// direct generates the directory's events: it decides and ends an operation, and its leader sends the steps to the groups. The
+// leader does not wait for a response before it sends the next step.
 func (m *model) direct(s *modelState, i int, visit modelVisit) {
 	_, source := s.place(i)
 	target := 1 - source
@@ -43,7 +43,7 @@ func (m *model) direct(s *modelState, i int, visit modelVisit) {
 	case givenUp, failed:
 		send(source, keep)
 	}
-	// What an ended operation has left anywhere is in the way of the next one.
+	// Rows that an ended operation has left in a group block the next operation, so the leader has them purged.
 	if state == givenUp || state >= done || m.mistake == dropsUnknown {
 		send(target, leave, purge)
 	}
@@ -52,7 +52,7 @@ func (m *model) direct(s *modelState, i int, visit modelVisit) {
 	}
 }
 
-// followed tells whether both groups have done what was decided.
+// followed reports whether both groups have applied the directory's decision.
 func (s *modelState) followed(i int) bool {
 	_, source := s.place(i)
 	from, to := s.groups[source], s.groups[1-source]
@@ -63,8 +63,7 @@ func (s *modelState) followed(i int) bool {
 		s.moves[i].state == givenUp && from.owns == keptBy(i)
 }
 
-// settles tells whether the directory alone, without any driver, can end what is under way so that
-// writes are taken.
+// settles reports whether the directory alone, without a driver, can end the running move so that writes are accepted again.
 func (m *model) settles(s *modelState) bool {
 	last := s.begun() - 1
 	if last < 0 || s.moves[last].state >= done {

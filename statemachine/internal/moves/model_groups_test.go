@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/ranges"
 )
 
-// deliver has a group judge a step and take it, and the driver that sent it hear the answer.
+// deliver applies a step to a group, and passes the response to the driver that sent the step.
 func (m *model) deliver(s *modelState, e modelEvent, visit modelVisit) {
 	v := m.judge(s, e)
 	phase, sealed := v.answers(s, e)
@@ -28,8 +28,8 @@ func (m *model) deliver(s *modelState, e modelEvent, visit modelVisit) {
 	}
 }
 
-// answers tells to which phase an answer brings the driver, 0 for none, and whether the directory
-// hears that the source is sealed.
+// answers returns the driver's next phase after this response (0 for no change), and whether the directory learns that the source
+// is sealed.
 func (v modelVerdict) answers(s *modelState, e modelEvent) (phase uint8, sealed bool) {
 	if e.copy < 0 {
 		return 0, false
@@ -52,7 +52,7 @@ func (v modelVerdict) answers(s *modelState, e modelEvent) (phase uint8, sealed 
 	return phase, sealed && s.moves[e.move].state == running
 }
 
-// take changes a group as the verdict says.
+// take applies a verdict to a group.
 func (s *modelState) take(e modelEvent, v modelVerdict) {
 	g := &s.groups[e.group]
 	data := g.data
@@ -75,7 +75,7 @@ func (s *modelState) take(e modelEvent, v modelVerdict) {
 	}
 }
 
-// modelQuestion is all that a verdict depends on: the group without its data, and the step.
+// modelQuestion holds all inputs of a verdict: the step, and the group's state without its data.
 type modelQuestion struct {
 	is                            modelGroup
 	group, source, before         uint8
@@ -84,13 +84,13 @@ type modelQuestion struct {
 
 type modelVerdict struct {
 	refused bool
-	// The group knows, or knew, that the range is sealed.
+	// sealed is true if the range is or was sealed in the group.
 	sealed  bool
 	taken   bool
 	becomes modelGroup
 }
 
-// judge asks the rules, once for each question.
+// judge evaluates the real rules for a step, and caches the verdict.
 func (m *model) judge(s *modelState, e modelEvent) modelVerdict {
 	before, source := s.place(e.move)
 	q := modelQuestion{
@@ -150,7 +150,7 @@ func (m *model) ask(s *modelState, q modelQuestion) modelVerdict {
 	return v
 }
 
-// modelRange is a range of all points. Each operation raises the epoch.
+// modelRange returns a range that covers all points. Each operation raises the epoch.
 func modelRange(id uint8, group int) *clusterv1.Range {
 	return &clusterv1.Range{RangeId: uint64(id), Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: uint64(id/2 + 1), GroupId: uint64(group + 1)}
 }

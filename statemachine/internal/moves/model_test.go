@@ -9,30 +9,30 @@ import (
 
 const (
 	modelKeys   = 2
-	modelMoves  = 3 // at most
-	modelCopies = 3 // of each move, at most
-	modelWrites = 4 // at most: each may need a command with rows of its own
+	modelMoves  = 3 // maximum number of moves
+	modelCopies = 3 // maximum number of copies in a move
+	modelWrites = 4 // maximum number of writes; each may need its own ROWS command
 	modelRows   = modelKeys + modelWrites
 )
 
-// modelState is what all parties know. What was ever sent may arrive at any time, any number of
-// times, so messages follow from what their senders know.
+// modelState is the state of all parties. It has no message queue: any message that was ever sent may arrive at any time and any
+// number of times, so the possible messages are derived from the senders' states.
 type modelState struct {
 	groups [2]modelGroup
-	// Of each key the last value written. Values are numbered, beginning with 1.
+	// latest holds the last value written to each key. Values count up from 1.
 	latest  [modelKeys]uint8
 	written uint8
 	moves   [modelMoves]modelMove
 	drivers [modelMoves][modelCopies]modelDriver
 }
 
-// modelGroup is what a group knows.
+// modelGroup is the state of one group.
 type modelGroup struct {
-	// Of each key a value, 0 for none.
+	// data holds the value of each key, or 0 if it has none.
 	data [modelKeys]uint8
-	// Id of the range that it owns, 0 for none.
+	// owns is the id of the group's range, or 0 if it has none.
 	owns uint8
-	// The move that it takes part in, as in raftlogv1.Move.
+	// These fields describe the group's current move, as in raftlogv1.Move.
 	operation, state, copy, number uint8
 	received                       uint8
 }
@@ -71,49 +71,49 @@ const (
 
 type modelMove struct {
 	state uint8
-	// A driver has said that the source is sealed.
+	// sealed is true once a driver has reported that the source is sealed.
 	sealed bool
 }
 
-// Phases of a driver: what it has sent last, or does.
+// A driver's phase is the step that it sent last, or the work that it is doing.
 const (
 	opens = iota
 	receives
-	copies     // all keys, then those that change
-	copiesRest // the same behind the fence
+	copies     // copies all keys, then the changed keys
+	copiesRest // copies the remaining changes after the fence
 	completes
 	seals
 )
 
-// modelDriver makes one copy. It may stop for ever, or go on when others have taken its place.
+// modelDriver makes one copy of a range. It may stop at any time, or keep running after another driver has replaced it.
 type modelDriver struct {
 	phase uint8
-	// Keys that have changed since it read them, as bits.
+	// changed is a bit set of the keys that have changed since the driver read them.
 	changed uint8
-	// Commands with rows: a key and its value in each.
+	// sent counts the driver's ROWS commands, and rows holds the key and value of each.
 	sent uint8
 	rows [modelRows]struct{ key, value uint8 }
 }
 
-// mistake is what senders do wrong.
+// mistake is a protocol violation by a driver or by the directory's leader.
 type mistake int
 
 const (
 	_ mistake = iota
 	// Drivers do not fence the source.
 	neverFences
-	// They do, but do not wait for the answer before they read what is left.
+	// Drivers read the remaining changes before the response to FENCE arrives.
 	readsEarly
-	// They seal it while the target may not have everything.
+	// Drivers seal the source before the target has confirmed that its copy is complete.
 	sealsEarly
-	// They give their copies the same number.
+	// Different drivers use the same copy number.
 	sharesNumbers
-	// A leader of the directory that is behind takes an operation for forgotten that it does not
-	// know yet, and has the target drop what is in the way.
+	// A lagging directory leader mistakes an operation that it does not know yet for an ended one, and has the target drop its
+	// rows.
 	dropsUnknown
 )
 
-// model is the size of a search, and what does not hold in it.
+// model holds the limits of a search, and the rule or sender behaviour that is deliberately broken in it.
 type model struct {
 	moves, copies, writes int
 	rules                 Rules
@@ -122,14 +122,14 @@ type model struct {
 	verdicts map[modelQuestion]modelVerdict
 }
 
-// begin is the state in which the first group has the range, and a value for each key.
+// begin returns the initial state, in which the first group has the range and each key has a value.
 func (m *model) begin() modelState {
 	s := modelState{latest: [modelKeys]uint8{1, 1}, written: 1}
 	s.groups[0] = modelGroup{owns: 1, data: s.latest}
 	return s
 }
 
-// place is where an operation finds the range, or the last one left it: its id, and the group.
+// place returns the range's id and group before the given move.
 func (s *modelState) place(move int) (id uint8, group int) {
 	id = 1
 	for i, earlier := range s.moves[:move] {
@@ -140,11 +140,11 @@ func (s *modelState) place(move int) (id uint8, group int) {
 	return id, group
 }
 
-// Ids of the ranges that take the place of the one before.
+// movedBy and keptBy return the range's new id after a move has succeeded or was given up.
 func movedBy(move int) uint8 { return uint8(2*move + 2) }
 func keptBy(move int) uint8  { return uint8(2*move + 3) }
 
-// begun is the number of operations so far.
+// begun returns the number of operations that have started.
 func (s *modelState) begun() int {
 	for i, move := range s.moves {
 		if move.state == notBegun {
@@ -154,11 +154,11 @@ func (s *modelState) begun() int {
 	return modelMoves
 }
 
-// modelEvent is something that happens. Those that do not apply are -1.
+// modelEvent is one state transition. Fields that do not apply are -1.
 type modelEvent struct {
 	what              string
 	group, move, copy int
-	// What arrives at the group, if anything, and its number.
+	// step is the move step that arrives at the group, if any. number is its ROWS number.
 	step   raftlogv1.MoveStep_Step
 	number int
 }
@@ -183,12 +183,12 @@ func (e modelEvent) String() string {
 	return text
 }
 
-// copyNumber grows with each copy to either group.
+// copyNumber returns a number that grows with each copy, whichever group is the target.
 func copyNumber(move, copy int) uint8 { return uint8(move*modelCopies + copy + 1) }
 
 type modelVisit func(modelEvent, *modelState)
 
-// events are all that may happen next.
+// events visits all possible next events.
 func (m *model) events(s *modelState, visit modelVisit) {
 	for g := range s.groups {
 		for k := range modelKeys {
@@ -214,7 +214,7 @@ func (m *model) events(s *modelState, visit modelVisit) {
 	}
 }
 
-// put changes a key. Drivers that copy the range see that.
+// put writes a key, and marks it as changed for the drivers that are copying the range.
 func (s *modelState) put(group, key int, value uint8) {
 	s.groups[group].data[key] = value
 	for i := range s.begun() {
@@ -229,7 +229,7 @@ func (s *modelState) put(group, key int, value uint8) {
 	}
 }
 
-// drive has a driver read and send a key, or find that all is sent.
+// drive generates the events in which a driver reads and sends a key, or finds that it has sent all keys.
 func (m *model) drive(s *modelState, i, c int, visit modelVisit) {
 	d := s.drivers[i][c]
 	id, source := s.place(i)
@@ -257,7 +257,7 @@ func (m *model) drive(s *modelState, i, c int, visit modelVisit) {
 	visit(modelEvent{what: what, group: -1, move: i, copy: c}, &n)
 }
 
-// arrive has groups get what a driver has sent.
+// arrive generates the events in which a group receives a step that a driver has sent.
 func (m *model) arrive(s *modelState, i, c int, visit modelVisit) {
 	d := &s.drivers[i][c]
 	_, source := s.place(i)

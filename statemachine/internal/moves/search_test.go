@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-// modelSearch visits all states of a model, breadth first: the first way to a fault is a shortest
-// one. It knows states by hashes of 64 bits.
+// modelSearch visits all states of a model breadth first, so the first path to a violation is a shortest one. It identifies
+// states by 64-bit hashes.
 type modelSearch struct {
 	*model
 	seed  maphash.Seed
 	known map[uint64]struct{}
-	// Of each state, the one that it was found from, and by which of its events.
+	// parents and events record, for each state, the state from which it was reached and the event that led to it.
 	parents []uint32
 	events  []uint8
-	// States in which all operations have ended, each with a move.
+	// ended counts the states in which the last operation has moved the range.
 	ended int
 }
 
-// search returns the first fault, if there is one, and how it comes about.
+// search returns the first invariant violation and the events that lead to it, or "" if there is none.
 func (m *model) search() (s *modelSearch, fault string) {
 	m.verdicts = map[modelQuestion]modelVerdict{}
 	s = &modelSearch{model: m, seed: maphash.MakeSeed(), known: map[uint64]struct{}{}}
@@ -62,7 +62,7 @@ func (s *modelSearch) add(state *modelState, parent uint32, event uint8) bool {
 	return true
 }
 
-// way tells how the last state came about.
+// way describes the events that led to the last state.
 func (s *modelSearch) way() string {
 	var events []uint8
 	for at := len(s.parents) - 1; at > 0; at = int(s.parents[at]) {

@@ -65,7 +65,8 @@ const (
 	OnlyCompleteOwned
 )
 
-// Rules decides whether a group accepts a move step.
+// Rules decides whether a group accepts a move step. FencedFirst, OnlySealedLeave and OnlyCompleteOwned matter only if a sender
+// breaks the protocol.
 type Rules struct {
 	// Without turns off one rule, for tests.
 	Without Rule

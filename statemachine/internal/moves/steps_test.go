@@ -15,7 +15,7 @@ var (
 	movesWrites     = flag.Int("moves.writes", 1, "writes meanwhile, at most 4")
 )
 
-// fault tells what must never be.
+// fault returns the invariant that a state violates, or "".
 func (m *model) fault(s *modelState) string {
 	if s.groups[0].writes() && s.groups[1].writes() {
 		return "two writers"
@@ -41,8 +41,11 @@ func (m *model) fault(s *modelState) string {
 	return ""
 }
 
-// Whatever is lost, late, repeated or out of order, and whoever stops: one group at most takes
-// writes, reads find the last write, and the range can be used again.
+// TestMovesHold visits all states of a model with two groups that use the real rules, a directory, and drivers. Messages may be
+// lost, late, repeated or reordered, and drivers may stop. At most one group may accept writes, reads must see the last write,
+// and the directory alone must always be able to make the range writable again.
+//
+// A larger search of 2 million states takes 10 s: add -moves.operations 2 -moves.copies 2 -moves.writes 1.
 func TestMovesHold(t *testing.T) {
 	slowtest.Skip(t)
 	models := []*model{
@@ -66,16 +69,17 @@ func TestMovesHold(t *testing.T) {
 	}
 }
 
-// What happens without each rule, and when senders break the protocol.
+// The test shows what goes wrong without each rule, and when senders break the protocol. With -v it prints the shortest path to
+// each violation.
 func TestMovesNeedEachRule(t *testing.T) {
 	slowtest.Skip(t)
 	seen := map[Rule]bool{noRule: true}
 	for name, test := range map[string]struct {
 		without Rule
 		mistake mistake
-		// How the fault begins, empty if there is none.
+		// want is a prefix of the expected violation, or empty if none is expected.
 		want string
-		// A range that goes there and back, with one copy each; otherwise one operation with two.
+		// back moves the range there and back, with one copy each. Otherwise the model has one move with two copies.
 		back bool
 	}{
 		"OnlyNewerCopies":                   {without: OnlyNewerCopies, want: "stuck"},
@@ -87,7 +91,7 @@ func TestMovesNeedEachRule(t *testing.T) {
 		"InTurn":                            {without: InTurn, want: "lost write"},
 		"AllReceived":                       {without: AllReceived, want: "lost write"},
 
-		// These matter only if a sender makes a mistake.
+		// These rules matter only if a sender makes a mistake.
 		"FencedFirst":                     {without: FencedFirst},
 		"FencedFirst, never fenced":       {without: FencedFirst, mistake: neverFences, want: "lost write"},
 		"never fenced":                    {mistake: neverFences},
@@ -95,7 +99,7 @@ func TestMovesNeedEachRule(t *testing.T) {
 		"OnlyCompleteOwned, sealed early": {without: OnlyCompleteOwned, mistake: sealsEarly, want: "lost write"},
 		"OnlySealedLeave":                 {without: OnlySealedLeave},
 
-		// No rule helps against these.
+		// No rule protects against these mistakes.
 		"rest read early":            {mistake: readsEarly, want: "lost write"},
 		"sealed early":               {mistake: sealsEarly, want: "stuck"},
 		"two copies with one number": {mistake: sharesNumbers, want: "lost write"},

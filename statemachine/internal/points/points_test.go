@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// A set says the same as a look at each span.
+// A Set gives the same results as checking each span.
 func TestAgainstSpans(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	keyspaces := []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM}
@@ -28,7 +28,7 @@ func TestAgainstSpans(t *testing.T) {
 		spans := make([]*clusterv1.RangeRef, random.IntN(8))
 		for i := range spans {
 			lo, hi := edge(), edge()
-			for lo > hi-1 { // no span
+			for lo > hi-1 { // retry until the span is valid
 				lo, hi = edge(), edge()
 			}
 			spans[i] = &clusterv1.RangeRef{Keyspace: keyspaces[random.IntN(2)], Lo: lo, Hi: hi}

@@ -8,8 +8,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// A look-up must not pass all pieces: thousands of tenants are looked up among thousands of spans.
-// A piece that it looks at is one whose change it notices.
+// A lookup must not scan all pieces, because a query looks up thousands of tenants among thousands of spans. To count the pieces
+// that a lookup reads, the test changes each piece in turn and checks whether the result changes.
 func TestFewPiecesAreLookedAt(t *testing.T) {
 	const count, size = 4096, 1 << 40
 	var spans []*clusterv1.RangeRef

@@ -19,8 +19,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// Jobs complete in any order, and their ids interleave. Each id must be remembered for a day, no other id ever, and
-// the table must end up empty.
+// Jobs complete in any order, and their ids interleave. Each replaced id must be remembered for a day, no other id may be
+// reported as replaced, and the table must end up empty.
 func TestAgainstModel(t *testing.T) {
 	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
 	must(t, err)
