@@ -11,11 +11,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Workers take blocks within seconds of the moment they are due.
+// compactionLate is how long blocks may be due before that is reported. Workers normally take them within seconds.
 const compactionLate = 15 * time.Minute
 
-// examineCompaction looks for groups whose blocks no worker takes, and for those whose
-// compaction is paused, as an import that was interrupted leaves them.
+// examineCompaction reports groups whose due blocks no worker takes. It also reports groups whose compaction is paused, for
+// example by an interrupted import.
 func (d *review) examineCompaction() {
 	answer := d.Compaction
 	var paused, late []uint64
@@ -39,7 +39,7 @@ func (d *review) examineCompaction() {
 			Command:     "see whether compaction-workers run, reach the metastore and are enough: skerry compaction status; skerry compaction jobs",
 		})
 	}
-	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // those have findings of their own
+	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // a restore or a mirror has its own finding
 		return
 	}
 	d.find(&nodev1.Finding{
@@ -50,7 +50,7 @@ func (d *review) examineCompaction() {
 	})
 }
 
-// backlogged is the level of a group whose blocks are due for the longest time.
+// backlogged describes the compaction level of a group that has been due the longest.
 type backlogged struct {
 	level *nodev1.LevelBacklog
 	waits time.Duration
@@ -74,13 +74,13 @@ func (b backlogged) String() string {
 }
 
 const (
-	// Dead letters are recovered within seconds. What waits longer is held up.
+	// lettersLate is the age at which a dead letter is reported. Recovery normally takes seconds.
 	lettersLate = 15 * time.Minute
-	// As many or more are left after each sweep for that long.
+	// lettersStuck is how long the number of dead letters may fail to decrease before that is reported.
 	lettersStuck = 5 * time.Minute
 )
 
-// examineLetters looks for dead letters that are not recovered. Nodes that do not answer are found elsewhere.
+// examineLetters reports dead letters that are not being recovered. Unreachable nodes are reported by other checks.
 func (d *review) examineLetters() {
 	answer := d.DeadLetters
 	d.examineObjects(answer.GetNodes())
@@ -110,7 +110,7 @@ func (d *review) examineLetters() {
 	}
 }
 
-// examineObjects looks for nodes that look for dead letters where nobody leaves any.
+// examineObjects reports nodes that have no object store configured, and so look for dead letters in the wrong place.
 func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	var unset []*adminv1.NodeDLQ
 	for _, node := range nodes {
@@ -130,14 +130,14 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 		Command: "set Pyroscope's bucket on each node: -storage.backend and the bucket's name, or -storage.filesystem.dir; " +
 			"without Pyroscope: -metastore.index.dlq-recovery-check-interval 0",
 	}
-	if first.GetStatus().GetLeftAlone() { // no writer has come yet
+	if first.GetStatus().GetLeftAlone() { // no writer has connected yet
 		finding.Severity = info
 	}
 	d.find(finding)
 }
 
-// lettersLeftAlone tells of a bucket that the cluster has not taken over. If what is left
-// there gets old, no other metastore takes it either.
+// lettersLeftAlone returns the finding for a bucket that the cluster has not taken over. Old dead letters make it a warning,
+// because they show that no other metastore recovers them either.
 func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
 		Severity: info, Code: "dead-letters-left", Subject: "objects",
@@ -184,10 +184,10 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 	}
 }
 
-// Transfers that wait for so long are held up by more than a restart.
+// transfersLate is the age at which a pending transfer is reported. It is longer than a restart takes.
 const transfersLate = 5 * time.Minute
 
-// examineTransfers looks for streams that cannot hand over what they compacted. Groups that do not answer are found elsewhere.
+// examineTransfers reports streams that cannot deliver their compacted blocks. Unreachable groups are reported by other checks.
 func (d *review) examineTransfers() {
 	answer := d.Transfers
 	for _, group := range answer.GetGroups() {
@@ -226,7 +226,7 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	})
 }
 
-// age returns how long ago a moment was, both in Unix nanoseconds. It is empty for the moment 0.
+// age formats the time between at and now, both in Unix nanoseconds. It returns "" if at is 0.
 func age(now, at int64) string {
 	if at == 0 {
 		return ""
@@ -234,7 +234,7 @@ func age(now, at int64) string {
 	return waited(time.Duration(max(0, now-at)))
 }
 
-// waited writes a duration as the commands that show these backlogs do: unlike span, with days and without leading zeros.
+// waited formats a duration like the commands that show these backlogs. Unlike span, it uses days and no leading zeros.
 func waited(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// bucket reports nodes that hold deletions back because of the bucket's owner record.
+// bucket reports nodes that have suspended deletions because of the bucket's owner record.
 func (d *diagnosis) bucket() {
 	superseded, mirrored, owned, unreadable := alike{}, alike{}, alike{}, alike{}
 	for _, n := range d.Nodes {
@@ -44,7 +44,7 @@ func (d *diagnosis) bucket() {
 	}
 }
 
-// mirrored reports whether a node holds back for a mirror.
+// mirrored reports whether a node has seen that skerry mirror has reserved the bucket.
 func (d *review) mirrored() bool {
 	for _, n := range d.State.GetNodes() {
 		if n.GetAlive() && n.GetReport().GetBucket().GetMirror() {

@@ -7,7 +7,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// BucketFault is a node's error from its bucket. Cause and Remedy are those of an objects.Cause, which a planner may not import.
+// BucketFault is an error that a node got from its bucket. Cause and Remedy are copied from an objects.Cause, because planners
+// must not import that package.
 type BucketFault struct{ Cause, Text, Remedy string }
 
 var bucketFindings = []struct {
@@ -24,7 +25,7 @@ var bucketFindings = []struct {
 	{cause: "failing", Code: "bucket-failing"},
 }
 
-// examineBucket makes one finding of all nodes whose bucket fails for the same cause.
+// examineBucket reports bucket errors, with one finding for all nodes that have the same cause.
 func (d *review) examineBucket(nodes []*adminv1.NodeDLQ) {
 	for _, kind := range bucketFindings {
 		var ids []string

@@ -7,11 +7,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// shortlyAfter is how soon a certificate's end is told although it is not due yet: somebody
-// may have made it for a try.
+// A certificate that expires within shortlyAfter is mentioned even if its renewal is not due yet. It may be a short-lived test
+// certificate that nothing renews.
 const shortlyAfter = 7 * 24 * time.Hour
 
-// certificates tells which end, by the cluster's time: a node's own clock may be wrong.
+// certificates reports expired and expiring certificates. It uses the cluster's time, because a node's own clock may be wrong.
 func (d *diagnosis) certificates() {
 	ended, due, young := alike{}, alike{}, alike{}
 	for _, n := range d.Nodes {

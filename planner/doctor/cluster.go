@@ -28,7 +28,7 @@ func (d *diagnosis) operations(all []*clusterv1.Operation) {
 	}
 }
 
-// move judges a move by what holds it up: that it lasts is no fault, as it copies data.
+// move reports a range move that is paused or blocked. A long duration alone is normal, because a move copies data.
 func (d *diagnosis) move(o *clusterv1.Operation, lasting time.Duration) {
 	subject := fmt.Sprintf("operation %d", o.GetOperationId())
 	what := fmt.Sprintf("a move from group %d to group %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
@@ -49,7 +49,7 @@ func because(err string) string {
 	return ": " + err
 }
 
-// formats says whether an upgrade waits for its end.
+// formats reports an unfinished upgrade.
 func (d *diagnosis) formats() {
 	active := d.picture.Map.GetCluster().GetActiveVersion()
 	lowest := ^uint32(0)
@@ -83,7 +83,7 @@ func (d *diagnosis) formats() {
 	}
 }
 
-// namelessCallers are hosts of routers that are refused in the second data format.
+// namelessCallers returns the hosts of old routers, which are rejected from data format 2 on.
 func (d *diagnosis) namelessCallers() []string {
 	var hosts []string
 	for _, node := range d.Nodes {
@@ -95,7 +95,7 @@ func (d *diagnosis) namelessCallers() []string {
 	return slices.Compact(hosts)
 }
 
-// leaders looks for a spread that balance should have evened out.
+// leaders reports a leader distribution so uneven that balancing should have corrected it.
 func (d *diagnosis) leaders() {
 	if d.picture.Map.GetCluster().GetSettings().GetLeaderBalanceOff() || !d.Settled || d.picture.Unsteady {
 		return
@@ -112,7 +112,7 @@ func (d *diagnosis) leaders() {
 			high = &d.Nodes[i]
 		}
 	}
-	// As much as the heaviest leader twice, and the directory's, which stays.
+	// Tolerate a difference of twice the heaviest leader, plus the directory's leader, which is never moved for balance.
 	usual, counted := 5, "streams count twice"
 	for _, weight := range d.picture.Weights {
 		usual, counted = max(usual, 5+2*weight.Leader), "weighed by their adds"

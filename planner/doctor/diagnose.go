@@ -17,14 +17,14 @@ const (
 	critical = nodev1.Finding_SEVERITY_CRITICAL
 )
 
-// Bounds after which something is worth a word.
+// A temporary node state is reported after forgottenAfter, and an unfinished operation after stuckAfter.
 const (
 	forgottenAfter = time.Hour
 	stuckAfter     = 10 * time.Minute
 )
 
-// Diagnose returns what an operator should know: the worst first, then by code and
-// subject. Operations are those of the directory; finished ones are ignored.
+// Diagnose returns the findings about a cluster, most severe first, then by code and subject. operations are the directory's
+// operations; finished ones are ignored.
 func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placement.Config) []*nodev1.Finding {
 	if p.Map.GetCluster() == nil {
 		return nil
@@ -71,7 +71,7 @@ func (d *diagnosis) find(severity nodev1.Finding_Severity, code, subject, cause,
 	})
 }
 
-// findTogether joins findings about groups that are alike.
+// findTogether adds a finding about a group. Findings with the same code and cause are merged into one.
 func (d *diagnosis) findTogether(group uint64, severity nodev1.Finding_Severity, code, cause, consequence, command string) {
 	key := code + "\x00" + cause
 	if d.together[key] == nil {
@@ -81,7 +81,7 @@ func (d *diagnosis) findTogether(group uint64, severity nodev1.Finding_Severity,
 	d.together[key].groups = append(d.together[key].groups, group)
 }
 
-// Nodes that one finding names.
+// namesMax is the maximum number of nodes that one finding lists.
 const namesMax = 10
 
 func (d *diagnosis) join() {
@@ -101,7 +101,7 @@ func (d *diagnosis) row(id string) *clusterv1.Node {
 	return nil
 }
 
-// since is the time from a moment that somebody wrote down.
+// since returns the time elapsed since a timestamp in Unix nanoseconds, or 0 if the timestamp is not set.
 func (d *diagnosis) since(at int64) time.Duration {
 	if at == 0 {
 		return 0
@@ -109,7 +109,7 @@ func (d *diagnosis) since(at int64) time.Duration {
 	return time.Duration(int64(d.picture.Now) - at)
 }
 
-// span is a length of time for people.
+// span formats a duration for operators.
 func span(t time.Duration) string {
 	switch {
 	case t >= time.Hour:

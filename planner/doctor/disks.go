@@ -34,7 +34,7 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	}
 }
 
-// halted lists the groups that have no quorum, for want of space on this node among others.
+// halted lists the groups that have lost their quorum because of full disks, including this node's.
 func (d *diagnosis) halted(node string) []uint64 {
 	var groups []uint64
 	for _, g := range d.Groups {
@@ -46,7 +46,7 @@ func (d *diagnosis) halted(node string) []uint64 {
 	return groups
 }
 
-// waitForSpace counts the voters that will be back once their nodes' disks have room.
+// waitForSpace counts the voters that will resume once their nodes have free disk space.
 func waitForSpace(g placement.GroupHealth) int {
 	n := 0
 	for _, r := range g.Replicas {
@@ -59,7 +59,7 @@ func suspended(r placement.ReplicaHealth) bool {
 	return r.Voter && r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_SUSPENDED
 }
 
-// slowDisk tells of a disk that is slow, alone or like most.
+// slowDisk reports a slow disk. The advice depends on whether most other disks are slow too.
 func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 	cause := "a write to its disk takes seconds"
 	if sync := time.Duration(n.Report.GetDisk().GetSync()); sync > 0 {
@@ -73,5 +73,5 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 		"look for a failing or overloaded disk, or "+decommission(n.ID))
 }
 
-// short words a latency.
+// short formats a latency, rounded to milliseconds.
 func short(d time.Duration) string { return max(d.Round(time.Millisecond), time.Millisecond).String() }

@@ -1,9 +1,12 @@
-// Package doctor decides what is wrong with a cluster, what follows from it, and what to do, in words for operators.
-// Its callers only gather facts, and each has its own view:
+// Package doctor turns facts about a cluster into findings for operators: what is wrong, what the impact is, and what to do.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
+//
+// Its callers only collect the facts. Each caller has its own entry point and input:
 //
 //	the directory's leader        Diagnose          the picture that package placement plans with
 //	a router without that leader  WithoutDirectory  its map, and the nodes' responses
 //	skerry doctor                 Survey.Findings   the responses of one router
 //
-// It changes nothing, and repeats nothing that heals by itself within seconds.
+// The package changes nothing, and does not report problems that resolve themselves within seconds.
 package doctor

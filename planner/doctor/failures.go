@@ -9,7 +9,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// stopped returns the failure of a replica that has stopped for good, and nil for any other replica.
+// stopped returns the failure of a replica that has stopped permanently, and nil for any other replica.
 func stopped(r placement.ReplicaHealth) *nodev1.ReplicaFailure {
 	if r.Report.GetState() != nodev1.ReplicaState_REPLICA_STATE_FAILED {
 		return nil
@@ -17,7 +17,7 @@ func stopped(r placement.ReplicaHealth) *nodev1.ReplicaFailure {
 	return r.Report.GetFailure()
 }
 
-// groupStopped reports a group in which so many voters have stopped that starting nodes cannot give it a quorum again.
+// groupStopped reports a group in which so many voters have stopped permanently that starting nodes cannot restore its quorum.
 func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 	var failures []*nodev1.ReplicaFailure
 	for _, r := range g.Replicas {
@@ -32,8 +32,8 @@ func (d *diagnosis) groupStopped(g placement.GroupHealth) bool {
 	return finding != nil
 }
 
-// stoppedFinding returns the finding about a group whose stopped voters leave it no majority, and nil if they do leave one.
-// The recovery is the command for all groups without a majority, if that is known.
+// stoppedFinding returns the finding for a group that has lost its majority to stopped voters, or nil if a majority remains.
+// recovery is the command that recovers all groups without a majority, or empty if it is unknown.
 func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailure, recovery string) *nodev1.Finding {
 	if len(failures) == 0 || 2*(voters-len(failures)) > voters {
 		return nil
@@ -57,7 +57,7 @@ func stoppedFinding(groupID uint64, voters int, failures []*nodev1.ReplicaFailur
 	return finding
 }
 
-// replicaFailure reports a replica that has stopped for good or is damaged.
+// replicaFailure reports a replica that has stopped permanently or is damaged.
 func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaHealth, subject string) {
 	failure, whole := r.Report.GetFailure(), 0
 	for _, other := range g.Replicas {
@@ -79,8 +79,8 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads that meet the damage go to other replicas, or fail", remedy)
 }
 
-// findStoppedGroups reports the groups that have stopped, as far as the nodes tell the router. It is for when the directory
-// does not answer. Such a finding takes the place of those that only say that the group has no leader.
+// findStoppedGroups reports stopped groups from the nodes' responses to the router. It is used when the directory is unavailable.
+// Its finding replaces any that only say that the group has no leader.
 func (d *review) findStoppedGroups() {
 	byReplica := map[uint64]*nodev1.ReplicaFailure{}
 	for _, node := range d.Status.GetNodes() {

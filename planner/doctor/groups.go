@@ -21,7 +21,7 @@ func (d *diagnosis) groups() {
 		}
 		switch {
 		case g.Alive < g.Quorum:
-			if beyondQuorum(g) { // else disk-full tells it
+			if beyondQuorum(g) { // otherwise the disk-full finding covers it
 				d.noQuorum(g)
 			}
 		case g.Creating:
@@ -68,7 +68,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		consequence, remedy)
 }
 
-// lost counts the voters on nodes that never come back.
+// lost counts the voters on nodes that have permanently left the cluster.
 func (d *diagnosis) lost(g placement.GroupHealth) int {
 	n := 0
 	for _, r := range g.Replicas {
@@ -77,14 +77,14 @@ func (d *diagnosis) lost(g placement.GroupHealth) int {
 	return n
 }
 
-// redundancy says which failures a group survives.
+// redundancy reports groups that survive fewer failures than they should.
 func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	nodes := 0
 	for _, n := range d.Nodes {
 		nodes += one(n.State == clusterv1.NodeState_NODE_STATE_UP)
 	}
 	switch {
-	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // disk-full tells it
+	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // the disk-full finding covers it
 	case slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && r.CutOff }):
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters take part", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
 			"see the findings about their nodes")
@@ -97,14 +97,14 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	case nodes == 1 && g.Voters == 1:
 		d.findTogether(g.ID, info, "single-replica", "the cluster has one node", "there is one copy of the index; "+fails(0),
 			"add nodes: with three of them each group has three voters")
-	case g.Voters == 1 && g.Factor == 1: // the setting says so, and is easily forgotten
+	case g.Voters == 1 && g.Factor == 1: // configured deliberately, but easily forgotten
 		setting := "replication-factor"
 		if g.ID == placement.DirectoryGroup {
 			setting = "directory-replicas"
 		}
 		d.findTogether(g.ID, warning, "single-replica", fmt.Sprintf("the setting %s is 1, though there are %d nodes", setting, nodes),
 			"there is one copy: with its node's disk it is lost for ever", "skerry settings set "+setting+"=default")
-	// A directory of three is what a cluster of three nodes has.
+	// A directory with three voters is normal in a three-node cluster, so it is not reported.
 	case g.Voters < g.Factor && g.Voters%2 == 1 && (g.ID != placement.DirectoryGroup || g.Voters < 3):
 		d.findTogether(g.ID, info, "few-nodes", fmt.Sprintf("%s instead of %d: there are not enough nodes", count(g.Voters, "voter"), g.Factor), fails(g.Alive-g.Quorum), "add nodes")
 	}
@@ -117,7 +117,7 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	}
 }
 
-// moving groups are about to change.
+// moving reports whether the group has a replica that is being added or removed.
 func (d *diagnosis) moving(g placement.GroupHealth) bool {
 	return slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Role != clusterv1.ReplicaRole_REPLICA_ROLE_VOTER })
 }

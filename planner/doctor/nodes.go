@@ -25,7 +25,7 @@ func (d *diagnosis) nodes() {
 	}
 }
 
-// reads tells whose questions leave no room for others'.
+// reads reports a node that is overloaded by queries, and names the tenant that causes most of the load.
 func (d *diagnosis) reads(n placement.NodeHealth) {
 	r := n.Report.GetReads()
 	if !n.Alive || r.GetRefused() == 0 && r.GetMillicoresAll() < r.GetMillicoresMost()/2 || r.GetMillicores() == 0 {
@@ -72,7 +72,7 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, "+d.replacement(n.ID))
 }
 
-// cutOff reports a node that runs and reports, but whose replicas do not answer their leaders.
+// cutOff reports a node that runs and sends reports, but whose replicas do not respond to their leaders.
 func (d *diagnosis) cutOff(n placement.NodeHealth) {
 	if !n.CutOff || n.Report.GetDisk().GetHealth() == nodev1.DiskReport_HEALTH_STALLED { // disk-stalled reports that cause
 		return
@@ -94,7 +94,7 @@ func (d *diagnosis) cutOff(n placement.NodeHealth) {
 		`look for "cannot be reached by Raft" in the logs of all nodes; check -raft.advertise-address, DNS, firewalls and certificates`)
 }
 
-// clocks says which are wrong, or that they differ without a majority.
+// clocks reports the nodes whose clock is wrong, or that no majority of clocks agrees.
 func (d *diagnosis) clocks() {
 	split := false
 	for _, n := range d.Nodes {
@@ -116,7 +116,7 @@ func (d *diagnosis) clocks() {
 	}
 }
 
-// forgotten states were meant to pass.
+// forgotten reports a node that has been in a temporary state, such as DRAINING, for too long.
 func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	row := d.row(n.ID)
 	lasting := d.since(row.GetStateSince())

@@ -38,7 +38,7 @@ func (d *diagnosis) openPorts() {
 	}
 }
 
-// examineRouterPorts reports the open ports of the router that the client has asked. The directory reports those of nodes.
+// examineRouterPorts reports the open ports of the router that the client called. The directory reports the nodes' open ports.
 func (d *review) examineRouterPorts() {
 	if len(d.OpenPorts) == 0 {
 		return

@@ -9,11 +9,11 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// beyondQuorum reports whether a group lacks a majority, and would lack it with room on all disks too.
+// beyondQuorum reports whether a group would lack a majority even if all full disks had free space again.
 func beyondQuorum(g placement.GroupHealth) bool { return g.Alive+waitForSpace(g) < g.Quorum }
 
-// recovery returns the command that brings back all groups without a majority, because it refuses to take only some of
-// them. It is empty if there are none.
+// recovery returns the command that recovers all groups without a majority, or "" if there are none. The command must list all
+// such groups, because skerry recover rejects a subset.
 func (d *diagnosis) recovery() string {
 	var lost []string
 	for _, g := range d.Groups {
@@ -31,8 +31,8 @@ func (d *diagnosis) recovery() string {
 	return "skerry recover " + strings.Join(lost, " ")
 }
 
-// replacement says how to go on without the data of a node that is stopped. The replace command copies from the other
-// replicas, so it is refused, and would lose data if it were forced, while a group needs the node for its majority.
+// replacement returns advice for a stopped node whose data is lost. skerry replace copies from the other replicas. So while a
+// group needs the node for its majority, the command is rejected, and would lose data if forced.
 func (d *diagnosis) replacement(node string) string {
 	remaining := slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.ID != node && !d.row(n.ID).Gone() })
 	if !remaining {
@@ -56,7 +56,8 @@ func (d *diagnosis) replacement(node string) string {
 	return "first give its groups a majority without it: start their other nodes, or follow the finding no-quorum"
 }
 
-// decommission says how to take a node out. The command is refused if no other node can take its replicas.
+// decommission returns advice for removing a node. It starts with adding a node, because the command is rejected if no other node
+// can take the replicas.
 func decommission(node string) string {
 	return "add a node in its place, then: skerry decommission " + node
 }

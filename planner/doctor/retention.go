@@ -9,11 +9,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// spreadAfter is how long nodes may take to get their copies of a new overrides file.
+// spreadAfter is how long a new overrides file may take to reach all nodes.
 const spreadAfter = 5 * time.Minute
 
-// retention tells what is wrong with the periods that nodes follow. Each has its own
-// copy of the overrides file.
+// retention reports problems with the nodes' retention settings. They can differ, because each node has its own copy of the
+// overrides file.
 func (d *diagnosis) retention() {
 	stopped, faulty, following := alike{}, alike{}, alike{}
 	tenants, spreading := map[string]uint32{}, false
@@ -65,7 +65,7 @@ func (d *diagnosis) retention() {
 	}
 }
 
-// unanswered tells what retention waits for.
+// unanswered reports the removals that are waiting for an operator's approval.
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
@@ -75,7 +75,8 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	}
 }
 
-// undeleted reports objects of deleted tenants that workers have reported as deleted, if the bucket does not confirm that.
+// undeleted reports objects of deleted tenants that workers claim to have deleted, but whose deletion the bucket does not
+// confirm.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	const consequence = "data of a deleted tenant may remain in the bucket; the tombstones stay, and workers get them again"
 	for _, u := range groups {
@@ -89,13 +90,13 @@ func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 	}
 }
 
-// periods is what nodes have in common that follow the same ones: words, and behind a
-// zero what else tells them apart.
+// periods returns a key that is equal for nodes with the same retention settings: a description for operators, a NUL byte, and
+// the settings' digest.
 func periods(r *nodev1.RetentionReport) string {
 	return fmt.Sprintf("%s, %s with a period of their own\x00%x", days(r.GetDefaultPeriod()), count(int(r.GetTenants()), "tenant"), r.GetDigest())
 }
 
-// days words a retention period in nanoseconds.
+// days formats a retention period that is given in nanoseconds.
 func days(nanoseconds int64) string {
 	const day = 24 * time.Hour
 	switch period := time.Duration(nanoseconds); {
@@ -108,7 +109,7 @@ func days(nanoseconds int64) string {
 	}
 }
 
-// alike joins nodes of which the same can be said.
+// alike groups nodes by the text of their finding, so that each text is reported once.
 type alike struct{ all []*nodesAlike }
 
 type nodesAlike struct {

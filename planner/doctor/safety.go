@@ -9,7 +9,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// backups speaks only of clusters with a schedule.
+// backups reports failed and overdue backups, if the cluster has a backup schedule.
 func (d *diagnosis) backups() {
 	cluster := d.picture.Map.GetCluster()
 	settings, last := cluster.GetSettings(), cluster.GetBackup()

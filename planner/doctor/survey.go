@@ -16,7 +16,7 @@ import (
 type Survey struct {
 	// Router is the address that the client called.
 	Router string
-	// StatusFailure is set if the first call failed. The rest of the survey is empty then.
+	// Status is the response to the first call. If that call failed, StatusFailure is set and the rest of the survey is empty.
 	Status        *adminv1.StatusResponse
 	StatusFailure *Failure
 	State         *nodev1.ClusterStateResponse
@@ -24,22 +24,22 @@ type Survey struct {
 	// OpenPorts names the settings of the router's ports that need no credentials.
 	OpenPorts   []string
 	DeadLetters *adminv1.GetDLQStatusResponse
-	// BucketFaults has the nodes' errors in DeadLetters that the bucket has caused, by node.
+	// BucketFaults holds, by node id, those errors in DeadLetters that the bucket caused.
 	BucketFaults map[string]BucketFault
 	Transfers    *adminv1.TransferStatusResponse
 	Compaction   *adminv1.CompactionStatusResponse
-	// Later is another look, for copies of the map that were behind at first.
+	// Later holds a second check. It is made only if a copy of the cluster map was outdated at the first.
 	Later *LaterLook
 }
 
 // Failure describes a call to the router that failed.
 type Failure struct {
 	Cause string
-	// NoCluster is the router's message if no node that it reaches belongs to a cluster.
+	// NoCluster is the router's message if none of the nodes that it reaches belongs to a cluster.
 	NoCluster string
 	// Unimplemented means that the router's release does not have the call.
 	Unimplemented bool
-	// ClientRemedy is set if the client speaks another protocol than the router.
+	// ClientRemedy is advice for a client whose protocol does not match the router's. It is empty otherwise.
 	ClientRemedy string
 }
 
@@ -50,7 +50,7 @@ type LaterLook struct {
 	State  *nodev1.ClusterStateResponse
 }
 
-// Findings returns the findings in the cluster's state, and those that only a client can see. They are not sorted.
+// Findings returns the findings from the cluster's state, plus those that only a client can see. They are not sorted.
 func (s Survey) Findings() []*nodev1.Finding {
 	d := &review{Survey: s, findings: slices.Clone(s.State.GetFindings())}
 	if s.StatusFailure != nil {
@@ -125,8 +125,8 @@ func (d *review) directoryFailed(failed *Failure) {
 	d.examineLeaders()
 }
 
-// examineLeaders looks for groups that nobody leads, as far as the router's own
-// questions tell: the directory does it better.
+// examineLeaders reports groups without a leader, based on the nodes' responses to the router. It is a less accurate fallback for
+// when the directory is unavailable.
 func (d *review) examineLeaders() {
 	leads := map[uint64]bool{}
 	for _, node := range d.Status.GetNodes() {
@@ -156,7 +156,7 @@ func (d *review) examineNodes() {
 		known := slices.IndexFunc(d.findings, func(f *nodev1.Finding) bool { return strings.Contains(f.GetSubject(), node.GetNodeId()) })
 		live := d.liveness(node.GetNodeId())
 		if known >= 0 && !live.GetAlive() {
-			// Why it is silent, if it runs.
+			// The node runs but has a certificate problem. Add that cause to the existing finding.
 			if f := d.findings[known]; strings.Contains(node.GetError(), "certificate") && f.GetCode() == "node-silent" {
 				d.findings[known] = &nodev1.Finding{ // a copy, because the survey must stay as it is
 					Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause + "; the router cannot call it: " + node.GetError(),
@@ -171,7 +171,7 @@ func (d *review) examineNodes() {
 			Command:     "see whether it runs, and whether the router can reach its address; see: skerry nodes",
 		}
 		if live.GetAlive() {
-			// It may have ended since: the directory takes seconds to notice.
+			// The node may have died just now, because the directory takes a few seconds to notice.
 			finding.Consequence = fmt.Sprintf("it was alive %s ago: if it still is, this router does not reach it, and calls that need it fail here",
 				time.Duration(live.GetSilentFor()).Round(100*time.Millisecond))
 		}
@@ -179,7 +179,7 @@ func (d *review) examineNodes() {
 	}
 }
 
-// liveness returns what the cluster's state has about a node, or nil.
+// liveness returns a node's entry in the cluster state, or nil.
 func (s Survey) liveness(id string) *nodev1.NodeLiveness {
 	for _, live := range s.State.GetNodes() {
 		if live.GetNodeId() == id {
@@ -189,14 +189,13 @@ func (s Survey) liveness(id string) *nodev1.NodeLiveness {
 	return nil
 }
 
-// gone tells a node that was removed, or is given up: it may well be switched off.
+// gone reports whether a node was removed or marked as lost. Such a node is expected to be unreachable.
 func (s Survey) gone(id string) bool {
 	known := slices.Concat(s.Status.GetMap().GetNodes(), s.State.GetMap().GetNodes())
 	return slices.ContainsFunc(known, func(n *clusterv1.Node) bool { return n.GetNodeId() == id && n.Gone() })
 }
 
-// examineVersions compares the router with the nodes; these the directory
-// compares with each other.
+// examineVersions compares the router's version with the nodes' versions. The directory compares the nodes with each other.
 func (d *review) examineVersions() {
 	router, versions := d.Status.GetVersion(), map[string]bool{}
 	for _, node := range d.Status.GetMap().GetNodes() {
@@ -214,7 +213,8 @@ func (d *review) examineVersions() {
 	})
 }
 
-// examineMaps reports copies of the map that are still behind at a later look. Nodes report theirs each second.
+// examineMaps reports copies of the cluster map that are still outdated at the second check. Nodes report their map version every
+// second.
 func (d *review) examineMaps() {
 	if d.Later == nil {
 		return
@@ -230,8 +230,8 @@ func (d *review) examineMaps() {
 	}
 }
 
-// MapsBehind reports whether a copy of the map was behind at the latest look. That is normal for a moment, so it is a
-// finding only after a later look.
+// MapsBehind reports whether a copy of the cluster map was outdated at the latest check. That is normal for a moment, so it
+// becomes a finding only after a second check.
 func (s Survey) MapsBehind() bool { return len(s.behind()) > 0 }
 
 type copyOfMap struct {
@@ -239,7 +239,7 @@ type copyOfMap struct {
 	version uint64
 }
 
-// behind returns the copies that were older, at the latest look, than the directory's map at the first one.
+// behind returns the map copies that, at the latest check, were older than the directory's map at the first check.
 func (s Survey) behind() []copyOfMap {
 	status, state, want := s.Status, s.State, s.State.GetMap().GetCluster().GetMapVersion()
 	if s.Later != nil {

@@ -11,8 +11,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// WithoutDirectory returns the findings of a router that cannot reach the directory's leader, for the given reason. The
-// router has asked the nodes of the map itself: statuses has their responses, in the map's order.
+// WithoutDirectory returns the findings of a router that cannot reach the directory's leader, for the given reason. The router
+// has called each node in the map directly, and statuses holds the responses in the map's order.
 func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason string) (findings []*nodev1.Finding) {
 	alive, full, led := map[string]bool{}, map[string]bool{}, map[uint64]bool{}
 	disks := map[string]*nodev1.DiskReport{}
@@ -36,7 +36,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 		}
 	}
 	halted := map[string][]uint64{}
-	leaderless := map[string]*nodev1.Finding{} // of groups on the same nodes, which fail for one reason
+	leaderless := map[string]*nodev1.Finding{} // one finding for groups that share their nodes and cause
 	lost := map[string][]uint64{}
 	for _, group := range m.Proto().GetGroups() {
 		id := group.GetGroupId()
@@ -69,8 +69,8 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 	return append(findings, silent...)
 }
 
-// haltedByDisks names the nodes of a group that has no quorum, but would have one if they
-// had space on their disks.
+// haltedByDisks returns the nodes whose full disks cost a group its quorum. It returns nil if the group has a quorum, or would
+// lack one even with free space.
 func haltedByDisks(group *clusterv1.Group, alive, full map[string]bool) []string {
 	voters, running := group.Voters(), 0
 	var stopped []string
@@ -106,8 +106,8 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	}
 }
 
-// directoryRecovery returns the advice for a directory whose missing voters never come back. It is empty while a majority of the
-// voters answers, because the recover command refuses then.
+// directoryRecovery returns the advice for a directory whose missing voters are permanently lost. It is empty while a majority of
+// the voters responds, because skerry recover is rejected then.
 func directoryRecovery(m *clusterv1.Map, alive map[string]bool) string {
 	voters, answering := m.Group(clusterv1.DirectoryGroup).Voters(), 0
 	for _, voter := range voters {
@@ -126,7 +126,7 @@ func directoryRecovery(m *clusterv1.Map, alive map[string]bool) string {
 	return "; if all nodes are lost for good, start new ones, and restore a backup: skerry init -nodes HOST:PORT,... -restore BACKUP"
 }
 
-// members counts the nodes of a group that live, and says what to do about the others.
+// members counts a group's reachable nodes, and returns advice about the others.
 func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bool) (up int, remedy string) {
 	var down, filled, well []string
 	for _, replica := range group.GetReplicas() {
@@ -143,7 +143,7 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 		}
 		up++
 	}
-	slices.Sort(down) // groups on the same nodes are told together
+	slices.Sort(down) // sorted, so that groups on the same nodes share one finding
 	slices.Sort(filled)
 	slices.Sort(well)
 	var steps []string
@@ -159,7 +159,7 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 	return up, strings.Join(steps, "; ")
 }
 
-// whereIs is a node's address, for people: it has none while another node is at its last one.
+// whereIs returns a node's address for use in a message. A node has no address while another node uses its last one.
 func whereIs(node *clusterv1.Node) string {
 	if address := node.GetApiAddress(); address != "" {
 		return address

@@ -18,20 +18,18 @@ import (
 	"github.com/skerrydb/skerry/internal/textfile"
 )
 
-// Client says how a program calls a server that has a gate.
+// Client holds the credentials with which a program calls a server that is protected by a Gate.
 type Client struct {
-	// TokenFile holds a token and nothing else; empty to send none. It is read
-	// again while it is used.
+	// TokenFile is a file that contains only the token. It is re-read periodically. If it is empty, no token is sent.
 	TokenFile string
-	// TLS encrypts; nil for plaintext.
+	// TLS holds the transport credentials, or nil for plaintext.
 	TLS credentials.TransportCredentials
-	// SendTokenInPlaintext sends the token even where others could read it: over a
-	// connection without TLS that leaves this machine.
+	// SendTokenInPlaintext allows sending the token to another machine without TLS, where others could read it.
 	SendTokenInPlaintext bool
 }
 
-// DialOptions are the options of a connection, transport credentials included. A
-// token file that is wrong is an error now, not at the first call.
+// DialOptions returns the options for a connection, including transport credentials. It reads the token file, so that an invalid
+// file is reported now and not at the first call.
 func (c Client) DialOptions() ([]grpc.DialOption, error) {
 	transport := c.TLS
 	if transport == nil {
@@ -48,8 +46,8 @@ func (c Client) DialOptions() ([]grpc.DialOption, error) {
 	return append(options, grpc.WithPerRPCCredentials(token)), nil
 }
 
-// plaintext notes of a connection whether it stays on this machine. The address
-// of the connection counts: names may lead anywhere.
+// plaintext is transport credentials without TLS that record whether a connection is local. It checks the connection's remote
+// address, because a host name could resolve to anything.
 type plaintext struct {
 	credentials.TransportCredentials
 }
@@ -59,15 +57,15 @@ type plaintextInfo struct {
 	local bool
 }
 
-// AuthType is part of gRPC's interface.
+// AuthType implements credentials.AuthInfo.
 func (plaintextInfo) AuthType() string { return "insecure" }
 
-// ClientHandshake does nothing to the connection.
+// ClientHandshake leaves the connection unchanged, and records whether it is local.
 func (p plaintext) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return raw, plaintextInfo{credentials.CommonAuthInfo{SecurityLevel: credentials.NoSecurity}, isLocal(raw.RemoteAddr())}, nil
 }
 
-// Clone is part of gRPC's interface.
+// Clone implements credentials.TransportCredentials.
 func (p plaintext) Clone() credentials.TransportCredentials {
 	return plaintext{p.TransportCredentials.Clone()}
 }
@@ -95,18 +93,17 @@ type fileToken struct {
 	at    time.Time
 }
 
-// RequireTransportSecurity is false since the answer depends on the connection:
-// see GetRequestMetadata.
+// RequireTransportSecurity returns false, because GetRequestMetadata decides for each connection whether the token may be sent.
 func (f *fileToken) RequireTransportSecurity() bool { return false }
 
 type withoutToken struct{}
 
-// WithoutToken returns a context whose calls carry no token. It is for a server that may not be the one that is meant.
+// WithoutToken returns a context whose calls carry no token. Use it when the server may not be the intended one.
 func WithoutToken(ctx context.Context) context.Context {
 	return context.WithValue(ctx, withoutToken{}, true)
 }
 
-// GetRequestMetadata refuses to send the token where others could read it.
+// GetRequestMetadata returns the authorization header. It fails if the connection is one that others could read.
 func (f *fileToken) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	if ctx.Value(withoutToken{}) != nil {
 		return nil, nil
@@ -132,7 +129,7 @@ func (f *fileToken) mayBeSent(ctx context.Context) error {
 	return errors.New("the token is not sent over a connection that others could read: use TLS, or allow it with -insecure-token")
 }
 
-// read returns the token. One that was read before stays while the file is wrong.
+// read returns the token. If the file has become invalid, it keeps returning the last valid token.
 func (f *fileToken) read(now time.Time) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -150,7 +147,7 @@ func (f *fileToken) read(now time.Time) (string, error) {
 	return f.token, nil
 }
 
-// A token in UTF-16, with lines around it.
+// tokenFileBytesMax is large enough for a token in UTF-16 with surrounding blank lines.
 const tokenFileBytesMax = 4 << 10
 
 func readToken(path string) (string, error) {

@@ -22,18 +22,18 @@ import (
 const (
 	fileBytesMax = 4 << 20
 	nameBytesMax = 128
-	// tokenBytesMax bounds what is hashed for a caller that is not known yet.
+	// tokenBytesMax limits how many bytes are hashed for an unauthenticated caller.
 	tokenBytesMax = 512
 )
 
-// policy is what an access file says. It is never changed.
+// policy is a parsed access file. It is immutable.
 type policy struct {
-	// By secret hash of the token's hash; see tokenKey.
+	// tokens is keyed by a secret hash of the token's hash; see tokenKey.
 	tokens map[[sha256.Size]byte]tokenHolder
 	secret [sha256.Size]byte
-	// By common name. A name that is not here has the roles of its certificate.
+	// certificates maps common names to roles. A certificate that is not listed gets the roles that it carries itself.
 	certificates map[string]Roles
-	// Of callers that show nothing.
+	// anonymous holds the roles of callers without credentials.
 	anonymous Roles
 }
 
@@ -43,7 +43,7 @@ type tokenHolder struct {
 	roles Roles
 }
 
-// fileContent is the file as written.
+// fileContent is the YAML structure of an access file.
 type fileContent struct {
 	Tokens []struct {
 		Name   string   `yaml:"name"`
@@ -57,7 +57,7 @@ type fileContent struct {
 	Anonymous []string `yaml:"anonymous"`
 }
 
-// Validate reads an access file and reports every fault.
+// Validate reads an access file, and returns an error that lists all its problems.
 func Validate(path string) error {
 	content, err := readFile(path)
 	if err != nil {
@@ -67,7 +67,7 @@ func Validate(path string) error {
 	return err
 }
 
-// NewToken makes a token and what an access file keeps of it.
+// NewToken generates a token, and the hash to put in the access file.
 func NewToken() (token, sha256Hex string) {
 	var random [32]byte
 	rand.Read(random[:]) // never fails
@@ -75,7 +75,7 @@ func NewToken() (token, sha256Hex string) {
 	return token, HashToken(token)
 }
 
-// HashToken returns what an access file keeps of a token.
+// HashToken returns the hash of a token, as it is stored in an access file.
 func HashToken(token string) string {
 	hash := sha256.Sum256([]byte(token))
 	return hex.EncodeToString(hash[:])
@@ -89,8 +89,8 @@ func readFile(path string) ([]byte, error) {
 	return content, nil
 }
 
-// parse understands a file and reports every fault. It never quotes a hash: who
-// wrote a token in its place would find it in the log.
+// parse parses an access file, and returns an error that lists all its problems. Errors never quote a hash, because a token
+// pasted there by mistake would end up in the log.
 func parse(content []byte) (*policy, error) {
 	if err := textfile.Check(content); err != nil {
 		return nil, fmt.Errorf("access file: %w", err)
@@ -162,7 +162,7 @@ func parse(content []byte) (*policy, error) {
 	return p, errors.Join(faults...)
 }
 
-// parseHash takes a hash, also with the file's name that sha256sum writes behind it.
+// parseHash parses a hexadecimal SHA-256. It ignores the file name that sha256sum prints after the hash.
 func parseHash(text string) ([sha256.Size]byte, error) {
 	digits, _, _ := strings.Cut(strings.TrimSpace(text), " ")
 	hash, err := hex.DecodeString(digits)
@@ -172,14 +172,13 @@ func parseHash(text string) ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(hash), nil
 }
 
-// hashes returns the hash of a token, and those of files with the token as their only
-// line. No token ends with a line's end, so they stand for the same one.
+// hashes returns the hashes of a token alone, followed by LF, and followed by CRLF, so that the hash of a token file also
+// matches. This is unambiguous, because no token ends in a line break.
 func hashes(token string) [][sha256.Size]byte {
 	return [][sha256.Size]byte{sha256.Sum256([]byte(token)), sha256.Sum256([]byte(token + "\n")), sha256.Sum256([]byte(token + "\r\n"))}
 }
 
-// yamlLine keeps the place of a parser's fault, and not the text, which may hold
-// a token.
+// yamlLine extracts the line number from a YAML error. It drops the rest of the text, which may contain a token.
 func yamlLine(err error) string {
 	_, after, found := strings.Cut(err.Error(), "line ")
 	digits := len(after) - len(strings.TrimLeft(after, "0123456789"))
@@ -214,13 +213,13 @@ func checkName(name string) error {
 	return nil
 }
 
-// tokenKey is where a token is looked up. It depends on a secret of this process,
-// so how long a look-up takes tells nothing about the hashes that are there.
+// tokenKey returns the map key for a token's hash. The key depends on a per-process secret, so lookup times reveal nothing about
+// the stored hashes.
 func (p *policy) tokenKey(hash [sha256.Size]byte) [sha256.Size]byte {
 	return sha256.Sum256(append(p.secret[:], hash[:]...))
 }
 
-// holder finds a token.
+// holder returns the name and roles that belong to a token.
 func (p *policy) holder(token string) (tokenHolder, bool) {
 	for _, hash := range hashes(token) {
 		if found, ok := p.tokens[p.tokenKey(hash)]; ok && subtle.ConstantTimeCompare(found.hash[:], hash[:]) == 1 {

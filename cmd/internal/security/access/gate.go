@@ -1,16 +1,14 @@
-// Package access decides who may call what.
+// Package access authenticates callers and authorizes their calls.
 //
-// A caller is known by a bearer token, else by its certificate, else it is
-// anonymous. Tokens have their roles in the access file; certificates have those
-// that the file gives their common name, else those of their organizational units
-// (skerry:read). Each method takes one role; what has none is refused.
+// A caller is identified by its bearer token or, without one, by its client certificate. Otherwise it is anonymous. The access
+// file gives tokens their roles. A certificate has the roles that the file lists for its common name or, if it is not listed,
+// those in its organizational units (skerry:read). Each method requires one role, and unknown methods are denied.
 //
 //	connection ─► tap ──identity──► interceptor ─► handler
 //	               │                    │
 //	     UNAUTHENTICATED        PERMISSION_DENIED
 //
-// It is no store of users: tokens are random, the file holds only their hashes,
-// and nothing of a token is ever logged.
+// There is no user database. Tokens are random, the file holds only their hashes, and no part of a token is ever logged.
 package access
 
 import (
@@ -25,23 +23,22 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// DefaultReloadInterval is the time between two looks at the access file.
+// DefaultReloadInterval is how often the access file is re-read by default.
 const DefaultReloadInterval = 10 * time.Second
 
-// Options of a gate. The zero value knows callers by certificates alone.
+// Options configure a Gate. With the zero value, callers are identified only by certificates.
 type Options struct {
-	// File is the access file; empty for none. It is read again and again: a change
-	// holds for calls that begin after it; one that is wrong changes nothing.
+	// File is the path of the access file, or empty for none. The file is reloaded periodically, and a change applies to calls
+	// that start afterwards. An invalid file is ignored.
 	File string
-	// ReloadInterval is the time between two looks at it; 0 is
-	// DefaultReloadInterval, less is never.
+	// ReloadInterval is how often the file is re-read. 0 means DefaultReloadInterval, and a negative value disables reloading.
 	ReloadInterval time.Duration
-	// Denied, unless nil, hears of every refused gRPC call. It is called while the
-	// call waits, concurrently, and maybe very often.
+	// Denied, if not nil, is called for every denied gRPC call. It blocks that call, and may be called concurrently and very
+	// often.
 	Denied func(Denial)
 }
 
-// Denial is a refused call.
+// Denial describes a denied call.
 type Denial struct {
 	Method   string
 	Identity Identity
@@ -50,8 +47,7 @@ type Denial struct {
 	Reason string
 }
 
-// Gate decides about calls. A nil Gate lets everything pass. All methods may be
-// called concurrently.
+// Gate authorizes calls. A nil Gate allows everything. All methods are safe for concurrent use.
 type Gate struct {
 	options    Options
 	log        *zap.Logger
@@ -61,9 +57,9 @@ type Gate struct {
 
 	policy atomic.Pointer[policy]
 
-	// Of looks at the file: only one runs at a time.
+	// looking serializes reloads of the file.
 	looking sync.Mutex
-	// Content in use, and the last fault that was logged; empty after success.
+	// content is the file content in use. fault is the last logged reload error, and is empty after a success.
 	content []byte
 	fault   string
 
@@ -71,8 +67,7 @@ type Gate struct {
 	stopped chan struct{}
 }
 
-// New opens a gate and follows its file, which must be right, until Close. The
-// logger and the registerer may be nil.
+// New returns a Gate that reloads its access file until Close. The file must be valid now. log and registerer may be nil.
 func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Gate, error) {
 	if options.ReloadInterval == 0 {
 		options.ReloadInterval = DefaultReloadInterval
@@ -82,7 +77,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	}
 	g := &Gate{
 		options: options, registerer: registerer, stopped: make(chan struct{}),
-		// Whoever knocks all the time fills no disk; the metric counts everything.
+		// Sample the log, so that a flood of denied calls cannot fill the disk. The metric still counts all of them.
 		log: log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, 10*time.Second, 3, 0)
 		})),
@@ -142,7 +137,7 @@ func (g *Gate) register() error {
 	return nil
 }
 
-// Close ends the following of the file. The gate stays as it is.
+// Close stops reloading the file. The Gate keeps working with the last policy.
 func (g *Gate) Close() {
 	if g == nil {
 		return
@@ -172,8 +167,7 @@ func (g *Gate) follow(ctx context.Context) {
 	}
 }
 
-// Reload looks at the file now, as is done again and again anyway. Its error says
-// why it was not taken.
+// Reload re-reads the access file now, without waiting for the next periodic reload. It returns an error if the file is rejected.
 func (g *Gate) Reload() error {
 	if g == nil || g.options.File == "" {
 		return nil
@@ -199,7 +193,7 @@ func (g *Gate) Reload() error {
 	return nil
 }
 
-// fail counts each fault and logs it once, until it is another or gone.
+// fail counts a failed reload. It logs the error only if it differs from the previous one.
 func (g *Gate) fail(err error) error {
 	g.reloads.WithLabelValues("failure").Inc()
 	if text := err.Error(); text != g.fault {

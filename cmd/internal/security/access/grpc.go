@@ -14,17 +14,18 @@ import (
 	"google.golang.org/grpc/tap"
 )
 
-// OpenPortsHeader lists, in a router's response to a health check, the settings of its ports that other machines can
-// use without authentication.
+// OpenPortsHeader is a header in a router's health check response. It lists the setting names of the ports that other machines
+// can use without authentication.
 const OpenPortsHeader = "skerry-open-ports"
 
-// headerBytesMax bounds the headers of a call. The library's own bound is 16 MB.
+// headerBytesMax limits the size of a call's headers. gRPC's default limit is 16 MB.
 const headerBytesMax = 64 << 10
 
-// ServerOptions guard a gRPC server. They come before other options with
-// interceptors: who may not call should not wait in their queues. The decision is
-// made twice, when the headers have arrived, so that strangers' messages are not
-// received, and where the server is sure which method it calls.
+// ServerOptions returns the options that protect a gRPC server. Put them before other interceptors, so that unauthorized calls
+// never wait in those interceptors' queues.
+//
+// Each call is checked twice. The first check runs when the headers arrive, so that the server never reads an unauthorized
+// caller's message. The second runs in the interceptor, where the method is known for certain.
 func (g *Gate) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.MaxHeaderListSize(headerBytesMax),
@@ -38,7 +39,7 @@ func (g *Gate) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 	return g.enter(ctx, info.FullMethodName)
 }
 
-// Unary is an interceptor. The handler's context carries the identity.
+// Unary is the unary server interceptor. It adds the caller's identity to the handler's context.
 func (g *Gate) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	ctx, err := g.enter(ctx, info.FullMethod)
 	if err != nil {
@@ -47,8 +48,8 @@ func (g *Gate) Unary(ctx context.Context, request any, info *grpc.UnaryServerInf
 	return handler(ctx, request)
 }
 
-// Stream is an interceptor. A stream is judged when it begins: what is taken from
-// its caller later counts at the next one.
+// Stream is the stream server interceptor. A stream is authorized only when it starts, so revoking a role affects only later
+// streams.
 func (g *Gate) Stream(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx, err := g.enter(stream.Context(), info.FullMethod)
 	if err != nil {
@@ -64,7 +65,7 @@ type identified struct {
 
 func (i identified) Context() context.Context { return i.ctx }
 
-// enter decides about a call; the context that it returns knows who calls.
+// enter authorizes a call, and returns a context with the caller's identity.
 func (g *Gate) enter(ctx context.Context, method string) (context.Context, error) {
 	state := tlsState(ctx)
 	if g == nil {
@@ -73,12 +74,12 @@ func (g *Gate) enter(ctx context.Context, method string) (context.Context, error
 		}
 		return withIdentity(ctx, unchecked(state)), nil
 	}
-	identity, known := FromContext(ctx) // by the tap
+	identity, known := FromContext(ctx) // already set if the tap handler has run
 	if !known {
 		var refused *refusal
 		headers, _ := metadata.FromIncomingContext(ctx)
 		identity, refused = g.policy.Load().identify(headers.Get("authorization"), state)
-		// The open methods are for load balancers, whatever those send along.
+		// Open methods ignore invalid credentials, because load balancers call them with arbitrary headers.
 		if role, ok := MethodRole(method); refused != nil && !(ok && role == Open) {
 			return ctx, g.refuse(ctx, identity, method, refused)
 		}
@@ -94,7 +95,7 @@ func (g *Gate) enter(ctx context.Context, method string) (context.Context, error
 	return ctx, nil
 }
 
-// unchecked names a caller where nothing is decided by it.
+// unchecked returns a caller's identity on a server without access control. It has all roles.
 func unchecked(state *tls.ConnectionState) Identity {
 	everything := Read | Write | Operate | Node
 	if state != nil && len(state.VerifiedChains) > 0 {

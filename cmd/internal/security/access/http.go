@@ -7,15 +7,15 @@ import (
 	"go.uber.org/zap"
 )
 
-// paths are those that take less than Operate. A path that is not exactly one of
-// them takes Operate, however the server behind reads it.
+// paths lists the paths that need less than the Operate role. Any path that is not an exact match needs Operate, however the
+// handler would interpret it.
 var paths = map[string]Roles{
 	"/healthz": Open, "/readyz": Open, "/ready": Open,
 	"/": Read, "/metrics": Read, "/buildinfo": Read,
 }
 
-// HTTP guards the operator's endpoints. Probes are open. Metrics and the paths of pages need the role read, and everything
-// else needs operate.
+// HTTP protects the operator's HTTP endpoints. Health probes are open. Metrics and the paths in pages need the read role, and
+// everything else needs operate.
 func (g *Gate) HTTP(next http.Handler, pages ...string) http.Handler {
 	if g == nil {
 		return next
@@ -32,8 +32,8 @@ func (g *Gate) HTTP(next http.Handler, pages ...string) http.Handler {
 			next.ServeHTTP(w, request)
 			return
 		}
-		// Browsers cannot send a bearer token, so they send it as a password. That opens only what the role read opens,
-		// because a browser also sends the password with requests that other sites cause.
+		// Browsers cannot send a bearer token, so they send it as a basic auth password. That is accepted only on read-only
+		// paths, because a browser also sends the password with cross-site requests.
 		authorization := request.Header.Values("Authorization")
 		if _, token, basic := request.BasicAuth(); basic && role == Read && len(authorization) == 1 {
 			authorization = []string{"Bearer " + token}

@@ -9,20 +9,20 @@ import (
 	"strings"
 )
 
-// How a caller was identified.
+// How is the method by which a caller was identified.
 type How string
 
-// Ways to be identified.
+// These are the authentication methods.
 const (
-	// ByToken: a bearer token that the access file knows.
+	// ByToken means that the caller sent a bearer token that is in the access file.
 	ByToken How = "token"
-	// ByCertificate: a verified client certificate.
+	// ByCertificate means that the caller presented a verified client certificate.
 	ByCertificate How = "certificate"
-	// Anonymous: it showed nothing.
+	// Anonymous means that the caller presented no credentials.
 	Anonymous How = "anonymous"
 )
 
-// Identity is who calls.
+// Identity describes a caller.
 type Identity struct {
 	// Name is the token's name or the certificate's common name; empty if Anonymous.
 	Name  string
@@ -30,7 +30,7 @@ type Identity struct {
 	How   How
 }
 
-// String is for logs and messages.
+// String formats the identity for logs and error messages.
 func (i Identity) String() string {
 	if i.How == Anonymous || i.How == "" {
 		return "an anonymous caller"
@@ -40,8 +40,7 @@ func (i Identity) String() string {
 
 type identityKey struct{}
 
-// FromContext returns who made the call that the context belongs to; false if it
-// did not pass a gate.
+// FromContext returns the identity of the caller. It returns false if the call has not passed through a Gate.
 func FromContext(ctx context.Context) (Identity, bool) {
 	identity, ok := ctx.Value(identityKey{}).(Identity)
 	return identity, ok
@@ -51,7 +50,7 @@ func withIdentity(ctx context.Context, identity Identity) context.Context {
 	return context.WithValue(ctx, identityKey{}, identity)
 }
 
-// Reasons to refuse a call, as the metric and denials name them.
+// These are the reasons for denying a call, as used in the metric's label and in Denial.Reason.
 const (
 	reasonNoCredentials  = "no_credentials"
 	reasonMalformed      = "malformed_credentials"
@@ -65,18 +64,17 @@ const (
 
 var reasons = []string{reasonNoCredentials, reasonMalformed, reasonUnknownToken, reasonNoRoles, reasonMissingRole, reasonUnknownMethod}
 
-// refusal is why a caller may not do something.
+// refusal explains why a call is denied.
 type refusal struct {
 	reason string
-	// Whether other credentials are asked for (UNAUTHENTICATED, 401), or the known
-	// caller may not (PERMISSION_DENIED, 403).
+	// unauthenticated selects UNAUTHENTICATED (401), which asks for other credentials. Otherwise the caller is known but lacks a
+	// role, and gets PERMISSION_DENIED (403).
 	unauthenticated bool
 	text            string
 }
 
-// identify finds out who calls, from all headers named authorization and the TLS
-// connection, which may be nil. Wrong credentials are an error even if others
-// are good: whoever shows them should learn that they do not work.
+// identify authenticates a caller from its authorization headers and its TLS state, which may be nil. An invalid token is an
+// error even if the certificate is valid, so that the caller learns that the token does not work.
 func (p *policy) identify(authorization []string, state *tls.ConnectionState) (Identity, *refusal) {
 	if len(authorization) > 0 {
 		return p.byToken(authorization)
@@ -116,15 +114,14 @@ func (p *policy) byCertificate(leaf *x509.Certificate) Identity {
 	identity := Identity{Name: certificateName(leaf), How: ByCertificate}
 	for _, unit := range leaf.Subject.OrganizationalUnit {
 		if roleName, ours := strings.CutPrefix(unit, organizationalPrefix); ours {
-			role, _ := parseRole(roleName) // one that is not known gives nothing
+			role, _ := parseRole(roleName) // an unknown role name grants nothing
 			identity.Roles |= role
 		}
 	}
 	return identity
 }
 
-// certificateName is a certificate's common name, if it is fit to be printed, or
-// its serial number.
+// certificateName returns a certificate's common name or, if that is not a valid printable name, its serial number.
 func certificateName(leaf *x509.Certificate) string {
 	if checkName(leaf.Subject.CommonName) != nil {
 		return fmt.Sprintf("serial %.40x", leaf.SerialNumber)
@@ -132,7 +129,7 @@ func certificateName(leaf *x509.Certificate) string {
 	return leaf.Subject.CommonName
 }
 
-// permit tells whether a known caller has a role, for something that has a name.
+// permit returns nil if the caller has the role, and a refusal otherwise. what names the method or path for the error text.
 func permit(identity Identity, role Roles, what string) *refusal {
 	if role == Open || identity.Roles.allow(role) {
 		return nil
@@ -154,7 +151,7 @@ func howToPermit(identity Identity, role Roles) string {
 	return "give it the role in the access file, or use other credentials"
 }
 
-// CheckNode returns an error unless a certificate has the role node. Unlike CheckPeer, it counts no denial.
+// CheckNode returns an error unless a certificate has the node role. Unlike CheckPeer, it does not count a failure in the metric.
 func (g *Gate) CheckNode(leaf *x509.Certificate) error {
 	if refused := permit(g.policy.Load().byCertificate(leaf), Node, "a call to a node"); refused != nil {
 		return errors.New(refused.text)
@@ -162,8 +159,8 @@ func (g *Gate) CheckNode(leaf *x509.Certificate) error {
 	return nil
 }
 
-// CheckPeer returns an error unless a verified certificate is that of a node: for
-// connections that carry no calls, such as Raft's.
+// CheckPeer returns an error unless a verified certificate has the node role. It is for connections that do not use gRPC, such as
+// Raft's.
 func (g *Gate) CheckPeer(leaf *x509.Certificate) error {
 	if g == nil {
 		return nil

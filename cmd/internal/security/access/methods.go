@@ -5,9 +5,9 @@ import "strings"
 // Open is the role of methods that everybody may call.
 const Open Roles = 0
 
-// services says by the beginning of a full method name how its role is found.
-// Within a service names decide, so that a new method is not forgotten: what does
-// not look like reading takes the stronger role. The longest rules come first.
+// services maps each gRPC service's prefix to the function that finds a method's role. In services that mostly read, the method
+// name decides, so a new method is safe by default: unless its name looks read-only, it needs the stronger role. Longer prefixes
+// come first.
 var services = []struct {
 	prefix string
 	role   func(method string) (Roles, bool)
@@ -26,8 +26,8 @@ var services = []struct {
 	{"/metastore.v1.CompactionService/", only(map[string]Roles{"PollCompactionJobs": Write})},
 }
 
-// MethodRole returns the role that a full method name takes, Open if none; false
-// for methods that nobody may call.
+// MethodRole returns the role that a gRPC method requires, or Open if it requires none. It returns false for methods that nobody
+// may call.
 func MethodRole(fullMethod string) (Roles, bool) {
 	for _, service := range services {
 		if method, ok := strings.CutPrefix(fullMethod, service.prefix); ok && method != "" && !strings.Contains(method, "/") {
@@ -42,7 +42,7 @@ func always(role Roles) func(string) (Roles, bool) {
 	return func(string) (Roles, bool) { return role, true }
 }
 
-// only lists every method of a service.
+// only takes the role of every method of a service from a table. Methods that are not listed are denied.
 func only(methods map[string]Roles) func(string) (Roles, bool) {
 	return func(method string) (Roles, bool) {
 		role, ok := methods[method]
@@ -50,14 +50,14 @@ func only(methods map[string]Roles) func(string) (Roles, bool) {
 	}
 }
 
-// Methods that change nothing begin or end so.
+// The names of read-only methods start with one of these prefixes, or end with one of these suffixes.
 var (
 	readPrefixes = []string{"Get", "List", "Query", "Plan", "Doctor", "Watch", "Describe", "Explain", "Status"}
 	readSuffixes = []string{"Status", "State"}
 )
 
-// reading asks for Read if the name says that nothing is changed, and otherwise
-// for another role. A verb at the begin wins: SetState changes.
+// reading requires Read for methods whose name looks read-only, and the given role for all others. A suffix alone is not enough:
+// SetState is not read-only.
 func reading(otherwise Roles) func(string) (Roles, bool) {
 	return func(method string) (Roles, bool) {
 		for _, prefix := range readPrefixes {
@@ -66,7 +66,7 @@ func reading(otherwise Roles) func(string) (Roles, bool) {
 			}
 		}
 		for _, suffix := range readSuffixes {
-			// The nouns that have a state: a list, since the rest may be a verb.
+			// Accept only known nouns before the suffix, because any other word could be a verb.
 			if noun, ok := strings.CutSuffix(method, suffix); ok && (noun == "Compaction" || noun == "Transfer" || noun == "Cluster" || noun == "Group" || noun == "Node") {
 				return Read, true
 			}

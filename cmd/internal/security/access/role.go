@@ -8,17 +8,15 @@ import (
 // Roles is a set of roles.
 type Roles uint8
 
-// The roles, each a set of one.
+// Each of these constants is a set with a single role.
 const (
-	// Read: queries, tenants, the state of the cluster, metrics.
+	// Read allows queries, and reading tenants, the cluster's state and metrics.
 	Read Roles = 1 << iota
-	// Write: adding blocks, compaction workers' polls.
+	// Write allows adding blocks and polling for compaction jobs.
 	Write
-	// Operate: whatever changes the cluster or deletes; profiles of the process.
-	// Who may operate may read.
+	// Operate allows changing the cluster, deleting data and profiling the process. It includes Read.
 	Operate
-	// Node: everything on the node API, and Raft between nodes. Of the other APIs
-	// nothing.
+	// Node allows the whole node API and Raft connections between nodes, but none of the other APIs.
 	Node
 )
 
@@ -27,7 +25,7 @@ var roleNames = []struct {
 	name string
 }{{Read, "read"}, {Write, "write"}, {Operate, "operate"}, {Node, "node"}}
 
-// allow tells whether one role of the set is, or includes, a role.
+// allow reports whether the set grants the given role, directly or through Operate.
 func (r Roles) allow(role Roles) bool {
 	if r&Operate != 0 {
 		r |= Read
@@ -35,7 +33,7 @@ func (r Roles) allow(role Roles) bool {
 	return r&role != 0
 }
 
-// String lists the roles: read,write.
+// String returns the role names separated by commas, such as "read,write".
 func (r Roles) String() string {
 	var names []string
 	for _, known := range roleNames {
@@ -49,7 +47,7 @@ func (r Roles) String() string {
 	return strings.Join(names, ",")
 }
 
-// parseRole returns the set of one role.
+// parseRole returns the role with the given name.
 func parseRole(name string) (Roles, error) {
 	for _, known := range roleNames {
 		if name == known.name {

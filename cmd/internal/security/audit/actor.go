@@ -12,8 +12,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// actorHeader names the person for whom a call is made. Commands send their user, and routers send their own caller to nodes.
-// The suffix lets gRPC carry names that are not ASCII.
+// actorHeader names the person on whose behalf a call is made. CLI commands send their user name, and routers forward their
+// caller's name to nodes. The -bin suffix lets gRPC carry non-ASCII names.
 const actorHeader = "skerry-actor-bin"
 
 const actorBytesMax = 256
@@ -25,7 +25,7 @@ func ActingFor(actor string) grpc.UnaryClientInterceptor {
 	}
 }
 
-// claimedActor returns for whom the caller says that it acts; empty if it does not say.
+// claimedActor returns the person on whose behalf the caller claims to act, or "" if it names nobody.
 func claimedActor(ctx context.Context, request any) string {
 	actor := operationOf(request).GetActor()
 	if named := metadata.ValueFromIncomingContext(ctx, actorHeader); actor == "" && len(named) > 0 {
@@ -34,7 +34,7 @@ func claimedActor(ctx context.Context, request any) string {
 	return shorten(strings.ToValidUTF8(actor, "?"), actorBytesMax)
 }
 
-// operationOf returns nil for requests that are no operation.
+// operationOf returns the OperateRequest in a request, or nil for other kinds of request.
 func operationOf(request any) *nodev1.OperateRequest {
 	if wrapped, ok := request.(*adminv1.OperateRequest); ok {
 		return wrapped.GetOperation()
@@ -43,7 +43,7 @@ func operationOf(request any) *nodev1.OperateRequest {
 	return operation
 }
 
-// forwardActor makes the calls of an action's handler name its caller, so that nodes record who acted, and not only the router.
+// forwardActor adds the caller's name to the handler's outgoing calls, so that nodes record the operator and not just the router.
 func forwardActor(ctx context.Context, attempt Record) context.Context {
 	actor := attempt.Who
 	if actor == "" {

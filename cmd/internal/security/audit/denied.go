@@ -7,22 +7,22 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 )
 
-// At most so many denials are kept per minute, and wait to be written: a stranger
-// must not push out what operators did.
+// deniedMax limits the denied calls that are logged per minute, and those queued for writing. Otherwise an unauthorized caller
+// could rotate the operators' actions out of the log.
 const deniedMax = 20
 
-// denials bounds the denied lines.
+// denials rate-limits the log lines for denied calls.
 type denials struct {
 	mu     sync.Mutex
 	closed bool
-	// Of the minute that began at since.
+	// kept counts the lines written in the minute that started at since.
 	since      time.Time
 	kept       int
 	suppressed uint64
 }
 
-// Denied keeps that somebody was refused an audited action: for
-// access.Options.Denied. It never waits. A nil log keeps nothing.
+// Denied records that an audited call was denied. It is meant for access.Options.Denied, and never blocks. A nil Log records
+// nothing.
 func (l *Log) Denied(denial access.Denial) {
 	if l == nil || !l.options.Audited(denial.Method) {
 		return
@@ -33,7 +33,7 @@ func (l *Log) Denied(denial access.Denial) {
 	})
 }
 
-// send passes a record on, or counts that it did not.
+// send queues a record for writing, or counts it as suppressed.
 func (d *denials) send(to chan<- Record, record Record) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -52,7 +52,7 @@ func (d *denials) send(to chan<- Record, record Record) {
 	d.suppressed++
 }
 
-// close ends the passing on.
+// close closes the queue. Later records are dropped.
 func (d *denials) close(to chan<- Record) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

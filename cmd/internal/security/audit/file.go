@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// rotated is the name of a file that was put aside; the current one for 0.
+// rotated returns the name of the i-th rotated file, or of the current file if i is 0.
 func rotated(path string, i int) string {
 	if i == 0 {
 		return path
@@ -18,8 +18,8 @@ func rotated(path string, i int) string {
 	return fmt.Sprintf("%s.%d", path, i)
 }
 
-// openFile opens the file at its end. A line that a crash tore is completed by a
-// newline, so that it spoils no other.
+// openFile opens the file for appending. If a crash left a partial last line, the next write starts with a newline, so that the
+// new record stays readable.
 func (l *Log) openFile() error {
 	file, err := os.OpenFile(l.options.Path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
@@ -31,7 +31,7 @@ func (l *Log) openFile() error {
 		_, err = file.ReadAt(last, size-1)
 	}
 	if err == nil {
-		// The name must outlive a power cut as well as the lines.
+		// Sync the directory too, so that a new file survives a power cut.
 		err = syncFolder(filepath.Dir(l.options.Path))
 	}
 	if err != nil {
@@ -58,7 +58,7 @@ func (l *Log) closeFile() error {
 	return err
 }
 
-// appendLine writes a whole line or, as far as it can be told, nothing.
+// appendLine writes a complete line. If that fails, it tries to remove what was written.
 func (l *Log) appendLine(line []byte, sync bool) error {
 	if err := l.reopen(); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (l *Log) appendLine(line []byte, sync bool) error {
 		l.size, l.torn = l.size+int64(written), false
 		return nil
 	}
-	// Take back what was written of it: the action will not happen.
+	// Remove the partial or unsynced line, because the action will not run.
 	if cut := l.file.Truncate(l.size); cut != nil {
 		l.log.Warn("the audit log may hold part of a line", zap.Error(cut))
 		l.size += int64(written)
@@ -88,8 +88,8 @@ func (l *Log) appendLine(line []byte, sync bool) error {
 	return err
 }
 
-// reopen makes sure that lines go to the file of that name: somebody may have
-// moved it, or a rotation failed half way.
+// reopen makes sure that the open file is still the one at Path. The file may have been moved, or a rotation may have failed
+// halfway.
 func (l *Log) reopen() error {
 	if l.file != nil {
 		named, err := os.Stat(l.options.Path)
@@ -110,9 +110,8 @@ func (l *Log) reopen() error {
 	return l.openFile()
 }
 
-// rotate puts the file aside and begins a new one. What fails half way is tried
-// again with the next line. Only the files before the first free name move, so
-// that trying again and again pushes none out.
+// rotate renames the current file and starts a new one. A rotation that fails halfway is retried with the next line. Only the
+// files before the first unused name are renamed, so that retries never delete additional old files.
 func (l *Log) rotate() error {
 	if err := l.file.Sync(); err != nil {
 		return err

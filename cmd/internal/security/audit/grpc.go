@@ -17,8 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 )
 
-// RequestIDHeader carries a request's id: a client may choose it, and is answered
-// with it.
+// RequestIDHeader carries a request's id. A client may choose the id, and the server returns it in the response headers.
 const RequestIDHeader = "x-request-id"
 
 const (
@@ -26,8 +25,8 @@ const (
 	messageBytesMax   = 1 << 10
 )
 
-// ServerOptions audit a gRPC server. They come after those of access, which tell
-// who calls. A nil log audits nothing.
+// ServerOptions returns the options that audit a gRPC server. Put them after those of package access, which identify the caller.
+// A nil Log audits nothing.
 func (l *Log) ServerOptions() []grpc.ServerOption {
 	if l == nil {
 		return nil
@@ -35,7 +34,7 @@ func (l *Log) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(l.Unary), grpc.ChainStreamInterceptor(l.Stream)}
 }
 
-// Unary is an interceptor.
+// Unary is the unary server interceptor.
 func (l *Log) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
 	if l == nil || !l.options.Audited(info.FullMethod) {
 		return handler(ctx, request)
@@ -50,8 +49,8 @@ func (l *Log) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo
 	return answer, err
 }
 
-// Stream is an interceptor. The action begins when its first message has come: of
-// a call that has one answer or more that is the request.
+// Stream is the stream server interceptor. It logs the attempt when the first message arrives, and records that message as the
+// request.
 func (l *Log) Stream(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	if l == nil || !l.options.Audited(info.FullMethod) {
 		return handler(server, stream)
@@ -85,19 +84,18 @@ func (s *auditedStream) RecvMsg(message any) error {
 	return err
 }
 
-// action is one that has begun.
+// action is an audited call in progress.
 type action struct {
 	log *Log
-	// The attempt.
+	// record is the attempt's log record.
 	record Record
-	// Whether the handler returned; else it panicked.
+	// returned is set when the handler returns. If it stays false, the handler panicked.
 	returned bool
-	// What a unary handler returned.
+	// response is the result of a unary handler.
 	response any
 }
 
-// begin writes the attempt. Its error is for the caller: the action must not
-// happen.
+// begin writes the attempt record. If that fails, it returns an error for the client, and the action must not run.
 func (l *Log) begin(ctx context.Context, method string, request any) (*action, error) {
 	identity, known := access.FromContext(ctx)
 	if !known {
@@ -118,8 +116,8 @@ func (l *Log) begin(ctx context.Context, method string, request any) (*action, e
 	return &action{log: l, record: record}, nil
 }
 
-// end writes the outcome. A fault of writing it does not change the answer: the
-// action has happened, and who is told otherwise would do it again.
+// end writes the outcome record. A write error does not change the response: the action has already run, and a caller that got an
+// error would repeat it.
 func (a *action) end(err *error) {
 	outcome := a.record
 	outcome.Time, outcome.Phase, outcome.Request = time.Now(), Outcome, nil
@@ -135,7 +133,7 @@ func (a *action) end(err *error) {
 	_ = a.log.write(outcome) // logged and counted
 }
 
-// requestID returns the caller's choice, or makes one, and tells the caller.
+// requestID returns the id that the caller chose, or generates one. It also sets the id in the response headers.
 func requestID(ctx context.Context) string {
 	var id string
 	headers, _ := metadata.FromIncomingContext(ctx)
@@ -146,7 +144,7 @@ func requestID(ctx context.Context) string {
 		rand.Read(random[:]) // never fails
 		id = hex.EncodeToString(random[:])
 	}
-	_ = grpc.SetHeader(ctx, metadata.Pairs(RequestIDHeader, id)) // a caller that has gone needs none
+	_ = grpc.SetHeader(ctx, metadata.Pairs(RequestIDHeader, id)) // an error means that the caller has gone
 	return id
 }
 

@@ -1,13 +1,12 @@
-// Package audit keeps a log of what operators do: one JSON line before an action,
-// synced, and one after it. An action whose first line cannot be written does not
-// happen: nobody changes a cluster unseen. One whose second line cannot be written
-// has happened; that is logged elsewhere and counted.
+// Package audit logs what operators do. It writes and syncs one JSON line before an action, and another after it. If the first
+// line cannot be written, the action is rejected, so no change goes unrecorded. If the second line cannot be written, the action
+// has already run; the failure is counted, and reported in the server's log.
 //
 //	call ─► access ─► attempt line, fsync ─► action ─► outcome line
 //	           │              │
 //	      denied line     UNAVAILABLE
 //
-// It holds no calls that only read.
+// Read-only calls are not audited.
 package audit
 
 import (
@@ -25,26 +24,24 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Bounds of what is kept unless options say otherwise.
+// These are the default file size and number of rotated files, and the upper limit of that number.
 const (
 	DefaultMaxBytes = 100 << 20
 	DefaultKeep     = 5
 	keepMax         = 100
 )
 
-// Options say where the log is kept.
+// Options configure the audit log.
 type Options struct {
-	// Path is the file; the folder must exist, and only one process may write it.
-	// Empty: lines go to the logger, and can be lost.
+	// Path is the log file. Its directory must exist, and only one process may write the file. If Path is empty, records go to
+	// the process's logger, where they can be lost.
 	Path string
-	// MaxBytes is the size at which a file is put aside; 0 is DefaultMaxBytes.
+	// MaxBytes is the size at which the file is rotated. 0 means DefaultMaxBytes.
 	MaxBytes int64
-	// Keep is how many files put aside are kept, as PATH.1, the newest, to PATH.N;
-	// 0 is DefaultKeep, 100 the most.
+	// Keep is the number of rotated files to keep, from PATH.1 (the newest) to PATH.N. It is at most 100; 0 means DefaultKeep.
 	Keep int
-	// Audited tells whether calls of a method are kept; nil: those that take the
-	// role operate, and those of the node API that change the cluster or delete data
-	// for an operator, whichever router sends them.
+	// Audited reports whether calls of a method are logged. If it is nil, the log covers the methods that need the operate role,
+	// and the node API methods through which routers change the cluster or delete data.
 	Audited func(fullMethod string) bool
 }
 
@@ -64,7 +61,7 @@ func (o Options) withDefaults() Options {
 				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName:
 				return true
 			case adminv1.AdminService_ReadTable_FullMethodName:
-				return false // there is one for each megabyte of a backup, and Pin comes first
+				return false // a backup makes one such call per megabyte, and its Pin call is already audited
 			}
 			role, ok := access.MethodRole(method)
 			return ok && role == access.Operate
@@ -73,7 +70,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid options.
 func (o Options) Validate() error {
 	o = o.withDefaults()
 	var faults []error
@@ -94,17 +91,17 @@ type Log struct {
 	records    *prometheus.CounterVec
 	failures   *prometheus.CounterVec
 	denials    denials
-	// Denials on their way to the file: those who report them must not wait.
+	// denied queues the records of denied calls, so that Denied never blocks.
 	denied  chan Record
 	drained chan struct{}
 
 	mu     sync.Mutex
 	closed bool
-	// The open file; nil without a path, and after a rotation that failed half way.
+	// file is nil if there is no path, and after a rotation that failed halfway.
 	file *os.File
-	// Bytes of whole lines.
+	// size is the file's length in bytes.
 	size int64
-	// Whether the file may end within a line.
+	// torn is set if the file may end in a partial line.
 	torn bool
 }
 
@@ -164,7 +161,7 @@ func (l *Log) register() error {
 	return nil
 }
 
-// Close ends the log: what is to be audited afterwards is refused.
+// Close closes the log. Audited calls are rejected from then on.
 func (l *Log) Close() error {
 	if l == nil {
 		return nil
@@ -184,8 +181,8 @@ func (l *Log) Close() error {
 	return l.closeFile()
 }
 
-// write adds a record, and syncs it unless it is of a denial, of which strangers
-// could cause many.
+// write appends a record and syncs the file. Records of denied calls are not synced, because unauthorized callers could cause
+// many of them.
 func (l *Log) write(record Record) error {
 	err := l.append(record)
 	if err != nil {

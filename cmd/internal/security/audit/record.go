@@ -12,19 +12,18 @@ import (
 	"go.uber.org/zap"
 )
 
-// Phase is when a record was written.
+// Phase says at which stage of an action a record was written.
 type Phase string
 
 // Phases of an action.
 const (
 	// Attempt is written and synced before the action begins.
 	Attempt Phase = "attempt"
-	// Outcome is written after it.
+	// Outcome is written after the action has ended.
 	Outcome Phase = "outcome"
-	// Denied is all there is of an action that its caller might not do.
+	// Denied is the only record of a call that the caller was not authorized to make.
 	Denied Phase = "denied"
-	// Unreadable stands, in what Read returns, for a line that is none of ours: the
-	// last one before a power cut, or an edit.
+	// Unreadable is what Read returns for a line that it cannot parse, such as one cut off by a power failure or edited by hand.
 	Unreadable Phase = "unreadable"
 )
 
@@ -36,37 +35,36 @@ type Record struct {
 	RequestID string `json:"request_id,omitempty"`
 	// Who is the caller's name; empty if anonymous.
 	Who string `json:"who"`
-	// How the caller was identified: token, certificate, anonymous.
+	// How is the authentication method: token, certificate or anonymous.
 	How  string `json:"how"`
 	Peer string `json:"peer,omitempty"`
-	// Actor is for whom the caller says that it acts: the user of a command, or the caller
-	// of a router. It is as trustworthy as the caller.
+	// Actor is the person on whose behalf the caller claims to act: a CLI command's user, or a router's client. The value is only
+	// as trustworthy as the caller.
 	Actor string `json:"actor,omitempty"`
-	// Method is the full name.
+	// Method is the full gRPC method name.
 	Method string `json:"method"`
-	// Action says what is done, where the method's name does not.
+	// Action summarizes the request, if the method name alone does not describe it.
 	Action string `json:"action,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
-	// Request is the request as protobuf's JSON, in an Attempt. One that is long is
-	// a string with its beginning, or only its size.
+	// Request is the request in protobuf JSON, and is set in Attempt records. A long request is replaced by a string that holds
+	// its start, or only its size.
 	Request json.RawMessage `json:"request,omitempty"`
 	// Response is the response in the same form, in the Outcome of a call that succeeded.
 	Response json.RawMessage `json:"response,omitempty"`
-	// Code is a gRPC code's name, in an Outcome; OK if it succeeded.
+	// Code is the name of the gRPC status code, and is set in Outcome records.
 	Code    string `json:"code,omitempty"`
 	Message string `json:"message,omitempty"`
-	// DurationSeconds is from the attempt to the outcome.
+	// DurationSeconds is the time from the attempt to the outcome.
 	DurationSeconds float64 `json:"duration_seconds,omitempty"`
-	// Reason says why the caller was denied, and Suppressed how many denials before
-	// were left out of the log because there were too many.
+	// Reason says why the call was denied. Suppressed counts the earlier denials that the rate limit left out of the log.
 	Reason     string `json:"reason,omitempty"`
 	Suppressed uint64 `json:"suppressed,omitempty"`
 }
 
-// What the log of a process shows of a request: that of a new cluster has its whole map.
+// loggedRequestBytesMax truncates requests in the process log. The request that creates a cluster contains the whole map.
 const loggedRequestBytesMax = 500
 
-// fields are a record's for the log of a process, which has a time of its own.
+// fields returns the record as fields for the process log. It omits the time, which the logger adds.
 func (r Record) fields() []zap.Field {
 	fields := []zap.Field{zap.String("method", r.Method), zap.String("who", r.Who), zap.String("how", r.How), zap.String("peer", r.Peer)}
 	for _, text := range [][2]string{
@@ -98,13 +96,11 @@ func (r Record) fields() []zap.Field {
 	return fields
 }
 
-// lineBytesMax bounds a line that is read back; those that are written are
-// shorter.
+// lineBytesMax limits the length of a line that is read back. Written lines are always shorter.
 const lineBytesMax = 64 << 10
 
-// Read returns the last records of a log and the files that it was rotated into,
-// at most limit of them, newest last. It may run while the log is written. No
-// file is no error if it has rotated ones.
+// Read returns up to limit of the latest records from a log and its rotated files, oldest first. It may run while the log is
+// being written. A missing current file is not an error if rotated files exist.
 func Read(path string, limit int) ([]Record, error) {
 	if limit <= 0 {
 		return nil, fmt.Errorf("limit is %d: want 1 or more", limit)
@@ -134,8 +130,8 @@ func Read(path string, limit int) ([]Record, error) {
 	return all, nil
 }
 
-// readFile returns the last records of one file, none if it is the one read last:
-// it was put aside meanwhile.
+// readFile returns the last records of one file. It returns none if this is the same file as last, which happens if a rotation
+// renamed it between two reads.
 func readFile(path string, last os.FileInfo, limit int) ([]Record, os.FileInfo, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// Requests of operators are some hundred bytes.
+	// requestJSONBytesMax limits the logged JSON. Operators' requests are typically a few hundred bytes.
 	requestJSONBytesMax = 4 << 10
-	// Beyond that a request is not even formatted.
+	// A request larger than requestBytesMax is logged only by its size.
 	requestBytesMax = 64 << 10
-	// Requests are not nested deeper than that, and tests hold them to it.
+	// nestingMax is the deepest nesting of any request message. A test checks this.
 	nestingMax = 8
 )
 
-// summarize says in a few words what a request does, where the name of its method does not. A long request is cut
-// off in the log, but its summary is not.
+// summarize describes a request in a few words, if its method name is not enough. The summary stays readable even if the request
+// is truncated in the log.
 func summarize(request any) string {
 	const tenantBytesMax = 1 << 10
 	switch request := request.(type) {
@@ -40,7 +40,7 @@ func summarize(request any) string {
 	return ""
 }
 
-// describe returns a request or a response for the log, and whether it is a dry run.
+// describe formats a request or a response for the log, and reports whether it is a dry run.
 func describe(request any) (json.RawMessage, bool) {
 	message, ok := request.(proto.Message)
 	if !ok {
@@ -56,7 +56,7 @@ func describe(request any) (json.RawMessage, bool) {
 	if err != nil {
 		return quote("unprintable: " + err.Error()), dry
 	}
-	// The library varies its spaces on purpose.
+	// protojson deliberately varies its whitespace, so compact the output.
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, formatted); err != nil {
 		return quote("unprintable: " + err.Error()), dry
@@ -75,7 +75,7 @@ func quote(text string) json.RawMessage {
 	return quoted
 }
 
-// shorten cuts a text to a number of bytes, and says so.
+// shorten truncates a text to the given number of bytes, and marks the cut with an ellipsis.
 func shorten(text string, most int) string {
 	if len(text) <= most {
 		return text
@@ -83,8 +83,7 @@ func shorten(text string, most int) string {
 	return strings.ToValidUTF8(text[:most], "") + "…"
 }
 
-// isDryRun looks for a field of that name, also in parts of the message: requests
-// to routers wrap those to nodes.
+// isDryRun reports whether a dry_run field is set. It also searches nested messages, because router requests wrap node requests.
 func isDryRun(message protoreflect.Message, nesting int) bool {
 	dry := false
 	message.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
@@ -100,7 +99,7 @@ func isDryRun(message protoreflect.Message, nesting int) bool {
 	return dry
 }
 
-// redact takes secrets out of a message.
+// redact removes secrets from a message.
 func redact(message protoreflect.Message, nesting int) {
 	message.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		switch {
@@ -128,7 +127,7 @@ func redact(message protoreflect.Message, nesting int) {
 	})
 }
 
-// isSecret goes by names, so that nobody has to remember it for a new field.
+// isSecret recognizes secret fields by their name, so that new fields are covered automatically.
 func isSecret(field protoreflect.FieldDescriptor) bool {
 	if field.Kind() != protoreflect.StringKind && field.Kind() != protoreflect.BytesKind {
 		return false

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// verify checks the certificate in the way that a peer with these authorities does; nil stands for the system's.
+// verify checks the certificate as a peer that trusts the given CAs would. A nil pool means the system's CAs.
 func (m *material) verify(authorities *x509.CertPool, usage x509.ExtKeyUsage, now time.Time) ([][]*x509.Certificate, error) {
 	intermediates := x509.NewCertPool()
 	for _, certificate := range m.intermediates {
@@ -15,18 +15,18 @@ func (m *material) verify(authorities *x509.CertPool, usage x509.ExtKeyUsage, no
 	return m.leaf.Verify(x509.VerifyOptions{Roots: authorities, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}, CurrentTime: now})
 }
 
-// findChain returns the authorities without which connections fail: the intermediates and the root that the certificate
-// depends on. Other authorities of a bundle do not count, so that a root that is no longer used raises no warning.
+// findChain returns the intermediates and the root that the certificate depends on. It ignores other CAs in the bundle, so that
+// an unused root causes no expiry warning.
 func (m *material) findChain(now time.Time) []*x509.Certificate {
 	if m.leaf != nil {
 		chains, err := m.verify(m.authorities, x509.ExtKeyUsageAny, now)
 		if err == nil {
-			// With cross-signed authorities there are several chains, and one is enough for a peer.
+			// Cross-signed CAs give several chains. A peer needs only one, so use the chain that expires last.
 			best := slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return byEnd(firstToEnd(a[1:], a[0]), firstToEnd(b[1:], b[0])) })
 			return best[1:]
 		}
 	}
-	// The chain has expired, or the CA file is only for the certificates of others.
+	// Verification failed: the chain has expired, or the CA file is only meant for the peers' certificates.
 	roots := m.issuers()
 	if len(roots) == 0 {
 		roots = m.bundle
@@ -37,7 +37,7 @@ func (m *material) findChain(now time.Time) []*x509.Certificate {
 	return append(slices.Clone(m.intermediates), slices.MaxFunc(roots, byEnd))
 }
 
-// issuers returns the authorities of the CA file that have signed a certificate of the certificate's file.
+// issuers returns the CAs in the CA file that have signed the leaf or one of its intermediates.
 func (m *material) issuers() []*x509.Certificate {
 	if m.leaf == nil {
 		return nil
@@ -50,7 +50,7 @@ func (m *material) issuers() []*x509.Certificate {
 
 func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// firstToEnd returns the certificate that ends first, or the fallback if there are none.
+// firstToEnd returns the certificate that expires first, or fallback if the list is empty.
 func firstToEnd(certificates []*x509.Certificate, fallback *x509.Certificate) *x509.Certificate {
 	if len(certificates) == 0 {
 		return fallback

@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// Client returns a config for connections to one host, a name or an IP address;
-// Options.ServerName takes its place if set. The certificate shown and the
-// authorities trusted are those of the moment of each handshake.
+// Client returns a TLS config for connections to one host, given as a name or an IP address. Options.ServerName overrides the
+// host. Each handshake uses the most recently loaded certificate and CAs.
 func (r *Reloader) Client(host string, protocols ...string) *tls.Config {
 	if r.options.ServerName != "" {
 		host = r.options.ServerName
@@ -28,15 +27,15 @@ func (r *Reloader) Client(host string, protocols ...string) *tls.Config {
 			}
 			return &tls.Certificate{}, nil
 		},
-		// The library would check against the authorities of this moment, for as
-		// long as the config is used. The check below does the same with the current.
+		// crypto/tls would keep verifying against the CAs that were loaded when this config was made. VerifyConnection does the
+		// same verification with the current CAs.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(state tls.ConnectionState) error { return r.verifyServer(host, state) },
 	}
 }
 
-// verifyServer does what the library does by default. The host is not taken from
-// the connection: there it is missing if it is an IP address.
+// verifyServer does the standard verification of a server's certificate. The host is passed in, because the connection state
+// lacks it for an IP address.
 func (r *Reloader) verifyServer(host string, state tls.ConnectionState) error {
 	if host == "" {
 		return errors.New("the server's name to check is not known: set the server name")
@@ -61,7 +60,7 @@ func (r *Reloader) verifyServer(host string, state tls.ConnectionState) error {
 // ClientGRPC returns credentials for gRPC connections to any host.
 func (r *Reloader) ClientGRPC() credentials.TransportCredentials { return clientCredentials{r} }
 
-// clientCredentials make a config for each handshake, so that it knows the host.
+// clientCredentials builds a TLS config for each handshake, so that the config knows the host.
 type clientCredentials struct{ reloader *Reloader }
 
 func (c clientCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -76,8 +75,8 @@ func (c clientCredentials) ClientHandshake(ctx context.Context, authority string
 	return judgedConn{conn}, info, nil
 }
 
-// judgedConn is a connection on which a server may still refuse the client's certificate:
-// TLS 1.3 says so with the first answer.
+// judgedConn explains the error that a server sends if it considers the client's certificate expired. With TLS 1.3, that error
+// arrives only with the first read after the handshake.
 type judgedConn struct{ net.Conn }
 
 var errJudged = errors.New("by the other side's clock the certificate shown to it is not valid: set that clock if it is wrong, else renew the certificate")
@@ -90,7 +89,7 @@ func (c judgedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write tells the refusal, too, if the server hung up before it was read.
+// Write also returns the certificate error, if the server closed the connection before the client read that error.
 func (c judgedConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
@@ -111,13 +110,12 @@ func (c clientCredentials) Info() credentials.ProtocolInfo {
 
 func (c clientCredentials) Clone() credentials.TransportCredentials { return c }
 
-// OverrideServerName is not offered: Options.ServerName is for that.
+// OverrideServerName is not supported. Use Options.ServerName instead.
 func (c clientCredentials) OverrideServerName(string) error {
 	return errors.New("set the server name in the options of the certificates")
 }
 
-// DialContext connects and shakes hands: for http.Transport.DialTLSContext and
-// for protocols of one's own, which offer none (ALPN).
+// DialContext connects and performs the TLS handshake, without ALPN. It suits http.Transport.DialTLSContext and custom protocols.
 func (r *Reloader) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// handshakeReasons classifies failed handshakes by their text, which is all that net/http passes on.
-// The first match counts. A failure without a match is a caller that left or stayed silent, such as a probe of the port.
+// handshakeReasons classifies failed handshakes by their error text, which is all that net/http provides. The first match wins.
+// Errors without a match are ignored: they come from callers that disconnected or sent nothing, such as port probes.
 var handshakeReasons = []struct{ text, reason string }{
 	{"client didn't provide a certificate", "no_certificate"},
 	{"x509: ", "bad_certificate"},
@@ -52,7 +52,8 @@ func (h handshakes) failed(peer, message string) {
 	for _, known := range handshakeReasons {
 		if strings.Contains(message, known.text) {
 			h.failures.WithLabelValues(known.reason).Inc()
-			// The sampler counts by message, so a flood of one reason hides no other. The caller can choose parts of the error.
+			// The sampler counts per message, so a flood of one reason does not hide others. The error is truncated, because the
+			// caller controls parts of it.
 			h.log.Warn("TLS handshake failed: "+known.reason, zap.String("peer", peer), zap.String("error", message[:min(len(message), 500)]))
 			return
 		}

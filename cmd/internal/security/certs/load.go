@@ -12,30 +12,31 @@ import (
 	"github.com/skerrydb/skerry/internal/textfile"
 )
 
-// A chain and a bundle of authorities are some kilobytes.
+// fileBytesMax limits the size of each file. A chain or a CA bundle is typically a few kilobytes.
 const fileBytesMax = 1 << 20
 
-// material is what the files held at one moment. It is never changed.
+// material is an immutable snapshot of the parsed certificate files.
 type material struct {
 	content content
-	// Without a certificate, or without authorities, these are nil.
+	// These fields are nil if the corresponding file is not configured.
 	certificate *tls.Certificate
 	leaf        *x509.Certificate
 	authorities *x509.CertPool
-	// The certificates that follow the leaf in its file, and all of the CA file, also expired ones.
+	// intermediates holds the certificates after the leaf in its file. bundle holds all certificates in the CA file, even expired
+	// ones.
 	intermediates, bundle []*x509.Certificate
-	// The authorities that connections depend on; see findChain.
+	// chain holds the CAs that connections depend on; see findChain.
 	chain []*x509.Certificate
 }
 
-// content is the bytes of the files; those that are not named are empty.
+// content holds the raw bytes of the files. A file that is not configured is empty.
 type content struct{ cert, key, ca []byte }
 
 func (c content) equal(other content) bool {
 	return bytes.Equal(c.cert, other.cert) && bytes.Equal(c.key, other.key) && bytes.Equal(c.ca, other.ca)
 }
 
-// load reads and checks everything.
+// load reads and validates all files.
 func (o Options) load(now time.Time) (*material, error) {
 	if err := o.shape(); err != nil {
 		return nil, err
@@ -47,9 +48,8 @@ func (o Options) load(now time.Time) (*material, error) {
 	return o.parse(read, now)
 }
 
-// read returns the files as they are together. Whoever replaces them one by one,
-// or swaps a folder's symlink in the middle, is given the time to finish: they
-// are read until two readings agree.
+// read returns a consistent snapshot of the files. It reads them until two consecutive reads agree, because they may be replaced
+// one by one, or through a symlink swap, during a read.
 func (o Options) read() (content, error) {
 	const readingsMax = 5
 	last, err := o.readOnce()
@@ -87,7 +87,7 @@ func readFile(what, path string, into *[]byte) error {
 	return nil
 }
 
-// parse checks what was read and reports every fault.
+// parse parses the files' content, and returns an error that lists all problems.
 func (o Options) parse(read content, now time.Time) (*material, error) {
 	m := &material{content: read}
 	if err := errors.Join(o.parsePair(m, now), o.parseAuthorities(m, now)); err != nil {
@@ -128,7 +128,7 @@ func (o Options) parsePair(m *material, now time.Time) error {
 	return nil
 }
 
-// explainPair says which of the two files is at fault.
+// explainPair returns an error that says whether the certificate file or the key file is invalid.
 func (o Options) explainPair(read content, err error) error {
 	certificate, _ := pem.Decode(read.cert)
 	key, _ := pem.Decode(read.key)
@@ -143,8 +143,8 @@ func (o Options) explainPair(read content, err error) error {
 	return fmt.Errorf("certificate %s and key %s are no pair: %w: name the key that the certificate was made for, leaf certificate first", o.CertFile, o.KeyFile, err)
 }
 
-// parseAuthorities takes every certificate of the file. One that has expired is
-// no fault as long as another has not: bundles carry old ones along.
+// parseAuthorities loads all certificates in the CA file. Expired ones are tolerated if at least one is valid, because bundles
+// often keep old certificates.
 func (o Options) parseAuthorities(m *material, now time.Time) error {
 	if o.CAFile == "" {
 		return nil

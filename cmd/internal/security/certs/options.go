@@ -7,45 +7,42 @@ import (
 	"time"
 )
 
-// DefaultReloadInterval is the time between two looks at the files.
+// DefaultReloadInterval is how often the files are re-read by default.
 const DefaultReloadInterval = 10 * time.Second
 
-// Options name the files. The zero value is that of a client without a
-// certificate that trusts what the system trusts.
+// Options name the certificate files. The zero value describes a client that has no certificate and trusts the system's CAs.
 type Options struct {
-	// CertFile and KeyFile are PEM: a certificate with its chain, leaf first, and
-	// its key. Both or none; servers need them.
+	// CertFile and KeyFile are PEM files: a certificate with its chain (leaf first), and its key. Set both or neither. Servers
+	// need them.
 	CertFile, KeyFile string
-	// CAFile is PEM: the authorities whose certificates are accepted, of clients
-	// and of servers. Without it clients trust the system's, and servers ask for
-	// no certificates.
+	// CAFile is a PEM file with the CAs that are trusted for both client and server certificates. Without it, clients trust the
+	// system's CAs, and servers do not ask for client certificates.
 	CAFile string
 	// RequireClientCert makes servers refuse connections without a certificate.
 	RequireClientCert bool
-	// ServerName is what a server's certificate must be for, whatever address was
-	// called. Empty: the host that was called.
+	// ServerName is the name that a server's certificate must match, regardless of the dialled address. If it is empty, the
+	// dialled host is used.
 	ServerName string
-	// Hosts are the names that this process advertises. A reload keeps the certificate
-	// valid for them, and for the names that callers have used.
+	// Hosts are the names that this process advertises. A reload rejects a new certificate that is no longer valid for one of
+	// them, or for a name that callers have used.
 	Hosts []string
-	// CheckRole, unless nil, returns why peers would refuse a verified certificate. A
-	// reload does not replace a certificate that passes with one that fails.
+	// CheckRole, if not nil, returns an error if peers would reject a verified certificate. A reload never replaces a certificate
+	// that passes this check with one that fails it.
 	CheckRole func(*x509.Certificate) error
-	// ReloadInterval is the time between two looks at the files; 0 is
-	// DefaultReloadInterval, less is never.
+	// ReloadInterval is how often the files are re-read. 0 means DefaultReloadInterval, and a negative value disables reloading.
 	ReloadInterval time.Duration
 }
 
-// Enabled tells whether any file is named.
+// Enabled reports whether any file is configured.
 func (o Options) Enabled() bool { return o.CertFile != "" || o.KeyFile != "" || o.CAFile != "" }
 
-// Validate reads the files and reports every fault, with what to do.
+// Validate reads the files, and returns an error that lists all problems and how to fix them.
 func (o Options) Validate() error {
 	_, err := o.load(time.Now())
 	return err
 }
 
-// shape reports what is wrong before any file is read.
+// shape checks the combination of options, without reading any file.
 func (o Options) shape() error {
 	var faults []error
 	switch {

@@ -1,13 +1,12 @@
-// Package certs keeps the certificates of a process current. Files that changed
-// are taken without a restart, by every port and every connection made from then
-// on; connections that exist stay as they are. Files that are wrong, or that
-// peers would refuse, change nothing: the last good files serve on.
+// Package certs loads a process's TLS certificates and reloads them without a restart. Changed files apply to all new
+// connections, on every port; existing connections are not affected. If the new files are invalid, or peers would reject them,
+// the last good files stay in use.
 //
 //	files ──poll──► Reloader ──► Server config: gRPC, HTTP, Raft
 //	                    │
 //	                    └──────► Client config, gRPC credentials, DialContext
 //
-// It never creates certificates, and never accepts a peer without checking it.
+// The package never creates certificates, and never accepts a peer without verifying it.
 package certs
 
 import (
@@ -23,7 +22,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Reloader follows the files. All methods may be called concurrently.
+// Reloader watches the certificate files. All methods are safe for concurrent use.
 type Reloader struct {
 	options    Options
 	log        *zap.Logger
@@ -37,19 +36,18 @@ type Reloader struct {
 	current atomic.Pointer[material]
 	clock   atomic.Pointer[func() time.Time]
 
-	// Of polls: only one runs at a time.
+	// polling serializes reloads.
 	polling sync.Mutex
-	// The last fault that was logged, so that it is logged once; empty after success.
+	// fault is the last logged error, kept so that it is logged only once. It is empty after a success.
 	fault string
-	// The certificates in use whose end was warned of.
+	// warned marks the certificates in use for which an expiry warning was logged.
 	warned map[certificateEnd]bool
 
 	stop    context.CancelFunc
 	stopped chan struct{}
 }
 
-// Open reads the files, which must be right, and follows them until Close. The
-// logger and the registerer may be nil.
+// Open reads the files, which must be valid, and reloads them periodically until Close. log and registerer may be nil.
 func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Reloader, error) {
 	if options.ReloadInterval == 0 {
 		options.ReloadInterval = DefaultReloadInterval
@@ -98,7 +96,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	return r, nil
 }
 
-// UseClock has certificates judged by another clock than this machine's, which may be wrong.
+// UseClock makes the Reloader check validity periods against the given clock, because this machine's clock may be wrong.
 func (r *Reloader) UseClock(now func() time.Time) { r.clock.Store(&now) }
 
 func (r *Reloader) now() time.Time {
@@ -127,8 +125,7 @@ func (r *Reloader) metrics() []prometheus.Collector {
 	return []prometheus.Collector{r.reloads, r.expiry, r.caExpiry, r.handshakes.failures}
 }
 
-// Close ends the following. Configs that were given out work on, with the last
-// files.
+// Close stops reloading. Existing TLS configs keep working with the last loaded files.
 func (r *Reloader) Close() {
 	r.stop()
 	<-r.stopped
@@ -156,8 +153,7 @@ func (r *Reloader) follow(ctx context.Context) {
 	}
 }
 
-// Reload looks at the files now, as is done again and again anyway. Its error
-// says why they were not taken.
+// Reload re-reads the files now, without waiting for the next periodic reload. It returns an error if they are rejected.
 func (r *Reloader) Reload() error {
 	r.polling.Lock()
 	defer r.polling.Unlock()
@@ -169,10 +165,9 @@ func (r *Reloader) Reload() error {
 	if read.equal(used.content) {
 		return r.checkExpiry(now)
 	}
-	// While new files are refused, those in use still come to their end.
+	// Warn about expiry even if the new files are rejected, because the old ones then stay in use.
 	defer r.warnOfEnds(now)
-	// The same content as of a failure before is parsed again: it may have become
-	// valid with time.
+	// Parse the content even if it was rejected before, because its validity period may have started since.
 	next, err := r.options.parse(read, now)
 	if err != nil {
 		return r.fail(err)
@@ -197,9 +192,8 @@ func (r *Reloader) Reload() error {
 	return nil
 }
 
-// checkExpiry finds out that the files in use, unchanged, have come to their end.
-// They stay in use: a peer with a wrong clock, or one that is told to, may still
-// take them, and there is nothing better.
+// checkExpiry returns an error if the unchanged files have expired. They stay in use, because there is no alternative, and a peer
+// with a wrong clock or relaxed checks may still accept them.
 func (r *Reloader) checkExpiry(now time.Time) error {
 	for _, report := range r.Report() {
 		if end := time.Unix(0, report.GetNotAfter()); now.After(end) {
@@ -211,7 +205,7 @@ func (r *Reloader) checkExpiry(now time.Time) error {
 	return nil
 }
 
-// fail counts each fault and logs it once, until it is another or gone.
+// fail counts a failed reload. It logs the error only if it differs from the previous one.
 func (r *Reloader) fail(err error) error {
 	r.reloads.WithLabelValues("failure").Inc()
 	if text := err.Error(); text != r.fault {

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// checkReplacement refuses new files if peers would reject them for something that the files in use pass.
-// A check that the files in use fail, too, is no reason to keep those.
+// checkReplacement rejects new files that fail a peer's check which the current files pass. If the current files fail a check
+// too, that check is no reason to keep them.
 func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 	if used.leaf == nil || now.After(used.leaf.NotAfter) {
 		return nil
@@ -46,7 +46,7 @@ func (r *Reloader) checkReplacement(used, next *material, now time.Time) error {
 	return nil
 }
 
-// calledNamesMax bounds the names that are remembered: a certificate with a wildcard is valid for any number.
+// calledNamesMax limits the remembered names, because a wildcard certificate is valid for any number of them.
 const calledNamesMax = 256
 
 // calledNames are the names and IP addresses by which callers have reached this process.
@@ -55,7 +55,7 @@ type calledNames struct {
 	names []string
 }
 
-// note remembers the name that a caller expects, if the certificate is valid for it.
+// note records the server name that a caller requested, if the certificate is valid for that name.
 func (c *calledNames) note(hello *tls.ClientHelloInfo, shown *x509.Certificate) {
 	name := strings.ToLower(hello.ServerName)
 	if name == "" {

@@ -10,36 +10,30 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// ClientCert says what a port wants of its clients.
+// ClientCert says whether a port requires client certificates.
 type ClientCert int
 
 const (
 	// AsConfigured follows Options.RequireClientCert.
 	AsConfigured ClientCert = iota
-	// IfGiven accepts clients without a certificate: ports that a kubelet or a
-	// scraper calls.
+	// IfGiven also accepts clients without a certificate. It is for ports that a kubelet or a metrics scraper calls.
 	IfGiven
-	// Required refuses clients without a certificate, whatever the options say:
-	// Raft between nodes.
+	// Required rejects clients without a certificate, regardless of the options. It is for Raft connections between nodes.
 	Required
 )
 
-// Port describes how one port differs from the others. The zero value fits the
-// gRPC API.
+// Port holds the TLS settings that differ between ports. The zero value suits the gRPC API.
 type Port struct {
 	ClientCert ClientCert
-	// Protocols are offered to clients (ALPN); "h2" and "http/1.1" for HTTP, none
-	// for Raft. GRPC adds its own.
+	// Protocols lists the ALPN protocols: "h2" and "http/1.1" for HTTP, and none for Raft. gRPC adds its own.
 	Protocols []string
-	// Peer, unless nil, is asked about each client's certificate after it was
-	// found to be good; an error refuses the connection. It is not asked about
-	// clients without one. Called concurrently.
+	// Peer, if not nil, is called with each verified client certificate, and rejects the connection by returning an error. It is
+	// not called for clients without a certificate. It may be called concurrently.
 	Peer func(*x509.Certificate) error
 }
 
-// Server returns a config for a listener. Certificate and authorities are those
-// of the moment of each handshake. It fails if there is no certificate, or none
-// for servers.
+// Server returns a TLS config for a listener. Each handshake uses the most recently loaded certificate and CAs. Server fails if
+// there is no certificate that is valid for server authentication.
 func (r *Reloader) Server(port Port) (*tls.Config, error) {
 	now := r.current.Load()
 	switch {
@@ -72,8 +66,8 @@ func (r *Reloader) serverNow(port Port) *tls.Config {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: port.Protocols, Time: r.now,
 		Certificates: []tls.Certificate{*now.certificate},
-		// A resumed session would carry an identity over a change of the
-		// authorities. Connections are few and long: full handshakes cost nothing.
+		// A resumed session would keep a client's identity after the CAs change. Full handshakes cost little, because connections
+		// are few and long-lived.
 		SessionTicketsDisabled: true,
 	}
 	if now.authorities != nil {
@@ -94,8 +88,7 @@ func (r *Reloader) serverNow(port Port) *tls.Config {
 	return config
 }
 
-// usableFor tells whether a certificate may be used so: without any usage it may
-// be used for all.
+// usableFor reports whether a certificate allows the given usage. A certificate without extended key usages allows all.
 func usableFor(leaf *x509.Certificate, usage x509.ExtKeyUsage) bool {
 	return len(leaf.ExtKeyUsage) == 0 && len(leaf.UnknownExtKeyUsage) == 0 ||
 		slices.Contains(leaf.ExtKeyUsage, usage) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)

@@ -13,7 +13,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Report says when the certificate in use ends, and each authority that it depends on.
+// Report returns the validity periods of the certificate in use, and of each CA that it depends on.
 func (r *Reloader) Report() []*nodev1.CertificateReport {
 	used := r.current.Load()
 	var reports []*nodev1.CertificateReport
@@ -36,7 +36,7 @@ func (r *Reloader) Report() []*nodev1.CertificateReport {
 	return reports
 }
 
-// unixNano clamps a time to the years 1970 to 2200. Certificates that never end name the year 9999, which would overflow.
+// unixNano clamps a time to the years 1970 to 2200. Certificates that never expire use the year 9999, which would overflow.
 func unixNano(t time.Time) int64 {
 	latest := time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
 	return min(max(t.Unix(), 0), latest.Unix()) * int64(time.Second)
@@ -55,7 +55,7 @@ type certificateEnd struct {
 	at   int64
 }
 
-// warnOfEnds logs which certificates should have been renewed by now, once for each content of the files.
+// warnOfEnds logs a warning for each certificate that is due for renewal, once per version of the files.
 func (r *Reloader) warnOfEnds(now time.Time) {
 	for _, report := range r.Report() {
 		end := certificateEnd{report.Name(), report.GetNotAfter()}
@@ -70,13 +70,12 @@ func (r *Reloader) warnOfEnds(now time.Time) {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// orRenew says what to do about a certificate that is past its end by this machine's clock.
+// orRenew returns advice for a certificate that has expired according to this machine's clock.
 func orRenew(now time.Time) string {
 	return fmt.Sprintf("and this machine's clock says %s: set the clock if that is wrong, else renew it", stamp(now))
 }
 
-// explain names both times if a certificate is refused for its own: the clock may be
-// what is wrong.
+// explain adds the validity period and the current time to an expiry error, because the clock may be the real problem.
 func explain(err error, now time.Time) error {
 	var invalid x509.CertificateInvalidError
 	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired || invalid.Cert == nil {

@@ -1,7 +1,7 @@
-// Package redact hides secrets in what users wrote, before it is repeated in a message.
+// Package redact hides secrets in user input before a message quotes that input.
 //
-// It goes by the look of a text, because a secret that is quoted in an error is usually in the wrong
-// place: after a flag that lost its value, in a key without a space after the colon, or in an address.
+// It recognizes secrets by text patterns, because a secret that is quoted in an error is usually in the wrong place: after a flag
+// that lost its value, in a YAML key without a space after the colon, or in an address.
 package redact
 
 import (
@@ -38,7 +38,7 @@ var secretFlag = regexp.MustCompile(`^(?:\p{Pd}|storage\.)\S*` + secretName + `[
 // Value hides the secrets in one value or argument.
 func Value(text string) string {
 	for _, pattern := range patterns {
-		// From the end, so that earlier positions stay valid.
+		// Replace from the end, so that earlier positions stay valid.
 		for _, at := range slices.Backward(pattern.FindAllStringSubmatchIndex(text, -1)) {
 			text = text[:at[2]] + Hidden + text[at[3]:]
 		}
@@ -62,7 +62,7 @@ func followsSecretFlag(args []string, i int) bool {
 	if i == 0 || !secretFlag.MatchString(args[i-1]) {
 		return false
 	}
-	// After NAME= the next flag is no value: the secret is empty.
+	// If a flag follows NAME=, the secret is empty and that flag is not its value.
 	return !strings.HasSuffix(args[i-1], "=") || !strings.HasPrefix(args[i], "-")
 }
 
@@ -92,7 +92,7 @@ func secretsIn(text string) []string {
 	for _, pattern := range patterns {
 		for _, match := range pattern.FindAllStringSubmatch(text, -1) {
 			secrets = append(secrets, match[1])
-			// Package flag cuts an unknown flag at its first equals sign, and base64 ends with some.
+			// Package flag cuts an unknown flag at its first equals sign, so also hide the secret without its base64 padding.
 			if unpadded := strings.TrimRight(match[1], "="); unpadded != match[1] {
 				secrets = append(secrets, unpadded)
 			}

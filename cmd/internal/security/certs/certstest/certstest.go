@@ -1,5 +1,4 @@
-// Package certstest makes authorities and certificates for tests. Nothing but
-// tests may use it: its keys are made in a hurry and never protected.
+// Package certstest creates CAs and certificates for tests. Only tests may use it, because its keys are not protected.
 package certstest
 
 import (
@@ -18,7 +17,7 @@ import (
 	"time"
 )
 
-// CA is an authority that lives in memory.
+// CA is an in-memory certificate authority.
 type CA struct {
 	certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
@@ -26,8 +25,8 @@ type CA struct {
 	PEM []byte
 }
 
-// Leaf says what a certificate is to hold. The zero value is valid for an hour,
-// for 127.0.0.1, ::1 and localhost, for servers and for clients.
+// Leaf describes a certificate to issue. The zero value is valid for an hour, for 127.0.0.1, ::1 and localhost, and for both
+// servers and clients.
 type Leaf struct {
 	CommonName string
 	// OrganizationalUnits may name roles: skerry:read.
@@ -37,26 +36,26 @@ type Leaf struct {
 	IPs      []net.IP
 	// NotBefore and NotAfter default to an hour ago and an hour from now.
 	NotBefore, NotAfter time.Time
-	// Usages default to both.
+	// Usages defaults to server and client authentication.
 	Usages []x509.ExtKeyUsage
 }
 
 // Pair is a certificate and its key, as PEM.
 type Pair struct{ Cert, Key []byte }
 
-// NewCA makes an authority, valid for a day.
+// NewCA creates a CA that is valid for a day.
 func NewCA(t testing.TB) *CA {
 	t.Helper()
 	return NewCAUntil(t, time.Now().Add(24*time.Hour))
 }
 
-// NewCAUntil makes an authority that ends at a time, which may have passed.
+// NewCAUntil creates a CA that expires at the given time, which may be in the past.
 func NewCAUntil(t testing.TB, notAfter time.Time) *CA {
 	t.Helper()
 	return newCA(t, nil, "test authority", notAfter)
 }
 
-// Intermediate makes an authority that this one has signed.
+// Intermediate creates an intermediate CA that is signed by ca.
 func (ca *CA) Intermediate(t testing.TB, notAfter time.Time) *CA {
 	t.Helper()
 	return newCA(t, ca, "test intermediate", notAfter)
@@ -124,18 +123,17 @@ func (p Pair) Leaf(t testing.TB) *x509.Certificate {
 	return leaf
 }
 
-// Pool returns a pool with the authority alone.
+// Pool returns a certificate pool that contains only this CA.
 func (ca *CA) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(ca.certificate)
 	return pool
 }
 
-// Files are the paths of a folder with a certificate, its key and an authority.
+// Files holds the paths of a certificate, its key and a CA certificate.
 type Files struct{ Cert, Key, CA string }
 
-// Write puts a pair and an authority into a folder, each file by a rename. What
-// is nil stays as it is.
+// Write writes a key pair and a CA certificate to dir, and replaces each file atomically. A nil value leaves its file unchanged.
 func Write(t testing.TB, dir string, pair Pair, ca []byte) Files {
 	t.Helper()
 	files := Files{filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")}
