@@ -123,7 +123,7 @@ func (m *Machine) newUpdate(tx *kv.Tx, known *groupState) *update {
 // entry applies one Raft entry and returns its encoded results.
 func (u *update) entry(raw sm.Entry) ([]byte, error) {
 	if raw.Index <= u.header.applied {
-		return nil, fmt.Errorf("applied already: the store is at %d", u.header.applied)
+		return nil, fmt.Errorf("the entry was already applied: the store's applied index is %d", u.header.applied)
 	}
 	entry, err := raftlogv1.DecodeEntry(raw.Cmd)
 	if err != nil {
@@ -147,7 +147,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 	known, ok := u.handlers[command.GetKind()]
 	if !ok {
 		// Skipping an unknown command would let replicas of different releases diverge.
-		return nil, fmt.Errorf("unknown kind of command: run a release that knows it")
+		return nil, fmt.Errorf("unknown kind of command: upgrade this node to a release that supports it")
 	}
 	if refusal, err := u.tooNew(known.format); refusal != nil || err != nil {
 		return refusal, err
@@ -155,7 +155,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 	if epoch := entry.GetLeaderEpoch(); epoch != 0 && epoch != u.header.leaderEpoch {
 		return &raftlogv1.Result{
 			Status:      raftlogv1.Result_STATUS_STALE_LEADER,
-			Message:     fmt.Sprintf("proposed by leader epoch %d, now %d", epoch, u.header.leaderEpoch),
+			Message:     fmt.Sprintf("stale leader: the command was proposed in leader epoch %d, but the current epoch is %d", epoch, u.header.leaderEpoch),
 			LeaderEpoch: u.header.leaderEpoch,
 		}, nil
 	}

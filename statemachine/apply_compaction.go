@@ -21,7 +21,7 @@ func (u *update) stale(epoch uint64) *raftlogv1.Result {
 	}
 	return &raftlogv1.Result{
 		Status:      raftlogv1.Result_STATUS_STALE_LEADER,
-		Message:     fmt.Sprintf("decided by leader epoch %d, now %d", epoch, u.header.leaderEpoch),
+		Message:     fmt.Sprintf("stale leader: the decision was made in leader epoch %d, but the current epoch is %d", epoch, u.header.leaderEpoch),
 		LeaderEpoch: u.header.leaderEpoch,
 	}
 }
@@ -41,7 +41,7 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 		return refused, nil
 	}
 	if decision.GetLastToken() != u.header.lastToken {
-		return results.Conflict("decided after token %d, now %d", decision.GetLastToken(), u.header.lastToken), nil
+		return results.Conflict("stale decision: it expects the last fencing token to be %d, but it is %d", decision.GetLastToken(), u.header.lastToken), nil
 	}
 	if u.header.paused && len(decision.GetAssign())+len(decision.GetCreate()) > 0 {
 		return results.Conflict("compaction is paused"), nil
@@ -93,14 +93,14 @@ type decided struct {
 func (d *decided) check(decision *raftlogv1.CompactionDecision) (*raftlogv1.Result, error) {
 	for _, ref := range refs(decision) {
 		if d.seen[ref.GetName()] != nil {
-			return results.Invalid(fmt.Errorf("job %q is named twice", ref.GetName())), nil
+			return results.Invalid(fmt.Errorf("job %q appears twice in the decision", ref.GetName())), nil
 		}
 		state, err := d.jobs.Get(ref.GetName())
 		if err != nil {
 			return nil, err
 		}
 		if state == nil || state.GetRevision() != ref.GetRevision() {
-			return results.Conflict("job %q has changed", ref.GetName()), nil
+			return results.Conflict("job %q has changed since the decision was made", ref.GetName()), nil
 		}
 		if err := d.decides(state.GetJob().GetTenant(), state.GetJob().GetShard()); err != nil {
 			return results.Conflict("job %q: %s", ref.GetName(), err), nil
@@ -145,13 +145,13 @@ func refs(decision *raftlogv1.CompactionDecision) []*raftlogv1.JobRef {
 func checkTokens(decision *raftlogv1.CompactionDecision, jobs map[string]*raftlogv1.JobState) error {
 	for _, lease := range decision.GetRenew() {
 		if state := jobs[lease.GetJob().GetName()]; !state.GetInProgress() || state.GetToken() != lease.GetToken() {
-			return fmt.Errorf("job %q is not held with token %d", lease.GetJob().GetName(), lease.GetToken())
+			return fmt.Errorf("job %q has no lease with fencing token %d", lease.GetJob().GetName(), lease.GetToken())
 		}
 	}
 	last := decision.GetLastToken()
 	for _, lease := range decision.GetAssign() {
 		if lease.GetToken() <= last {
-			return fmt.Errorf("token %d is handed out after %d", lease.GetToken(), last)
+			return fmt.Errorf("fencing token %d is not greater than the previous token %d", lease.GetToken(), last)
 		}
 		last = lease.GetToken()
 	}
@@ -162,7 +162,7 @@ func checkTokens(decision *raftlogv1.CompactionDecision, jobs map[string]*raftlo
 func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobCompletion) error {
 	job := state.GetJob()
 	if !state.GetInProgress() || state.GetToken() != completion.GetToken() {
-		return fmt.Errorf("job %q is not held with token %d", job.GetName(), completion.GetToken())
+		return fmt.Errorf("job %q has no lease with fencing token %d", job.GetName(), completion.GetToken())
 	}
 	left := sourcesOf(job)
 	if err := left.take(completion.GetSources()); err != nil {
@@ -172,7 +172,7 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 		return err
 	}
 	if (len(completion.GetBlocks()) > 0) != (len(completion.GetSources()) > 0) {
-		return fmt.Errorf("job %q replaces %d sources by %d blocks", job.GetName(), len(completion.GetSources()), len(completion.GetBlocks()))
+		return fmt.Errorf("job %q reports %d sources and %d result blocks: it must have both or neither", job.GetName(), len(completion.GetSources()), len(completion.GetBlocks()))
 	}
 	results := map[string]bool{}
 	for _, block := range completion.GetBlocks() {
@@ -181,13 +181,13 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 		}
 		foreign := job.GetTenant() != "" && block.TenantName() != job.GetTenant()
 		if foreign || block.GetShard() != job.GetShard() || block.GetCompactionLevel() != job.GetLevel()+1 {
-			return fmt.Errorf("job %q: block %s of tenant %q, shard %d, level %d", job.GetName(), block.GetId(),
+			return fmt.Errorf("job %q: result block %s (tenant %q, shard %d, level %d) does not match the job's tenant, shard or next level", job.GetName(), block.GetId(),
 				block.TenantName(), block.GetShard(), block.GetCompactionLevel())
 		}
 		// Object paths include the tenant, so a block id has to be unique only within its tenant.
 		name := block.TenantName() + "/" + block.GetId()
 		if results[name] || block.TenantName() == job.GetTenant() && slices.Contains(job.GetSources(), block.GetId()) {
-			return fmt.Errorf("job %q: block %s is a source, or comes twice", job.GetName(), block.GetId())
+			return fmt.Errorf("job %q: result block %s is listed twice, or is also a source", job.GetName(), block.GetId())
 		}
 		results[name] = true
 	}
@@ -211,7 +211,7 @@ func sourcesOf(job *raftlogv1.CompactionJob) unclaimed {
 func (u unclaimed) take(ids []string) error {
 	for _, id := range ids {
 		if !u.left[id] {
-			return fmt.Errorf("job %q has no source %.64q, or it is named twice", u.job, id)
+			return fmt.Errorf("job %q: block %.64q is not one of its sources, or is listed twice", u.job, id)
 		}
 		delete(u.left, id)
 	}
@@ -223,7 +223,7 @@ func (u unclaimed) take(ids []string) error {
 func (u unclaimed) giveBack(batches []*raftlogv1.BlockBatch) error {
 	for _, batch := range batches {
 		if batch.GetAttempts() == 0 || len(batch.GetBlocks()) == 0 {
-			return fmt.Errorf("job %q gives back %d blocks after %d attempts", u.job, len(batch.GetBlocks()), batch.GetAttempts())
+			return fmt.Errorf("job %q returns a batch with %d blocks and %d attempts: both must be at least 1", u.job, len(batch.GetBlocks()), batch.GetAttempts())
 		}
 		if err := u.take(batch.GetBlocks()); err != nil {
 			return err
@@ -243,14 +243,14 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 	for _, job := range created {
 		key := keyOf(job)
 		if job.GetName() == "" || len(job.GetName()) > maxNameBytes || job.GetLevel() >= queue.Levels || len(job.GetSources())+len(job.GetTombstones()) == 0 {
-			return results.Invalid(fmt.Errorf("job %.64q of level %d: no such level, nothing to do, or no fit name", job.GetName(), job.GetLevel())), nil
+			return results.Invalid(fmt.Errorf("job %.64q of level %d has an invalid name or level, or has neither sources nor tombstones", job.GetName(), job.GetLevel())), nil
 		}
 		existing, err := d.jobs.Get(job.GetName())
 		if err != nil {
 			return nil, err
 		}
 		if existing != nil || taken["job "+job.GetName()] {
-			return results.Conflict("job %q exists", job.GetName()), nil
+			return results.Conflict("job %q already exists", job.GetName()), nil
 		}
 		if err := d.decides(job.GetTenant(), job.GetShard()); err != nil {
 			return results.Conflict("new job %q: %s", job.GetName(), err), nil
@@ -265,7 +265,7 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 			return nil, err
 		}
 		if !waiting {
-			return results.Conflict("sources of job %q do not wait any more", job.GetName()), nil
+			return results.Conflict("the sources of job %q are no longer queued", job.GetName()), nil
 		}
 		for _, id := range ids {
 			if sources[source{key.Tenant, key.Shard, id}] {
@@ -279,7 +279,7 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 				return nil, err
 			}
 			if held == nil || held.GetJob() != "" || taken["tombstone "+name] {
-				return results.Conflict("tombstone %q does not wait any more", name), nil
+				return results.Conflict("tombstone %q is gone, or is already assigned to a job", name), nil
 			}
 			if err := d.decides(held.GetTenant(), held.GetShard()); err != nil {
 				return results.Conflict("tombstone %q: %s", name, err), nil

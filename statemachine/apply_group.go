@@ -18,7 +18,7 @@ func initGroup(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error)
 		return results.Invalid(err), nil
 	}
 	if init.GetGroupId() == 0 || init.GetClusterId() == "" {
-		return results.Invalid(errors.New("a group needs an id and a cluster")), nil
+		return results.Invalid(errors.New("a group needs a group id and a cluster id")), nil
 	}
 	if u.header.groupID != 0 {
 		clusterID := clusterOf(u.tx)
@@ -83,7 +83,7 @@ func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Resul
 	case existing.GetClusterId() == clusterID:
 		return results.Already(), nil
 	default:
-		return results.Conflict("the directory describes cluster %s already", existing.GetClusterId()), nil
+		return results.Conflict("the directory already belongs to cluster %s", existing.GetClusterId()), nil
 	}
 	if err := u.enter(bootstrap.GetMap().GetCluster().FormatOrFirst()); err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func replaceRanges(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 		return results.Already(), nil
 	}
 	if !own || !r.Fits(u.ranges) {
-		result := results.Conflict("group %d does not own the ranges that operation %d replaces as it knows them", u.header.groupID, replace.GetOperationId())
+		result := results.Conflict("the ranges of group %d do not match those that operation %d expects to replace", u.header.groupID, replace.GetOperationId())
 		result.Route = &clusterv1.RouteError{
 			Reason: clusterv1.RouteError_REASON_NOT_OWNER, GroupId: u.header.groupID, Current: u.ranges.Overlapping(r.Span()),
 		}

@@ -36,7 +36,7 @@ func (u *update) importTombstones(command *raftlogv1.Command, yield bool) (*raft
 			return results.Invalid(err), nil
 		}
 		if names[tombstone.GetName()] {
-			return results.Invalid(fmt.Errorf("%w: two of the name %.128q", errTombstone, tombstone.GetName())), nil
+			return results.Invalid(fmt.Errorf("%w: duplicate name %.128q", errTombstone, tombstone.GetName())), nil
 		}
 		names[tombstone.GetName()] = true
 	}
@@ -63,10 +63,10 @@ func (u *update) importTombstones(command *raftlogv1.Command, yield bool) (*raft
 // checkTombstone checks that a tombstone is in the command's span, and names either blocks or a partition.
 func checkTombstone(t *raftlogv1.Tombstone, span *clusterv1.RangeRef) error {
 	if n := len(t.GetName()); n == 0 || n > maxNameBytes {
-		return fmt.Errorf("%w: its name has %d bytes", errTombstone, n)
+		return fmt.Errorf("%w: invalid name length of %d bytes", errTombstone, n)
 	}
 	if n := len(t.GetTenant()); n > metastorev1.MaxTenantBytes {
-		return fmt.Errorf("%w %.128q: the tenant's name has %d bytes", errTombstone, t.GetName(), n)
+		return fmt.Errorf("%w %.128q: the tenant name is too long (%d bytes)", errTombstone, t.GetName(), n)
 	}
 	keyspace, point := clusterv1.BlockPoint(t.GetTenant(), t.GetShard())
 	if span.GetKeyspace() != keyspace || !span.Contains(point) {
@@ -76,7 +76,7 @@ func checkTombstone(t *raftlogv1.Tombstone, span *clusterv1.RangeRef) error {
 		return fmt.Errorf("%w %.128q: want either blocks or a partition", errTombstone, t.GetName())
 	}
 	if len(t.GetBlocks()) > tombstoneBlocks || t.GetPartition()%index.PartitionSeconds != 0 {
-		return fmt.Errorf("%w %.128q: %d blocks, partition %d", errTombstone, t.GetName(), len(t.GetBlocks()), t.GetPartition())
+		return fmt.Errorf("%w %.128q: too many blocks (%d), or an invalid partition (%d)", errTombstone, t.GetName(), len(t.GetBlocks()), t.GetPartition())
 	}
 	_, err := parseIDs(t.GetBlocks())
 	return err

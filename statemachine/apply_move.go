@@ -318,7 +318,7 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 	return nil
 }
 
-var errMoving = errors.New("its range is moving to another group, or has left this one")
+var errMoving = errors.New("its range is moving or has moved to another group")
 
 // decides returns an error if the data shard's range is being copied in, is fenced, or is being purged. Commands that name no
 // range must call it for each data shard that they change.

@@ -59,13 +59,13 @@ func restore(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	result := results.OK()
 	switch from := u.restored.GetBackupId(); {
 	case from == "" && (len(u.ranges.Rows()) > 0 || u.header.blocks > 0 || u.received > 0):
-		return results.Conflict("group %d has data of its own", u.header.groupID), nil
+		return results.Conflict("cannot restore into group %d: it already has data", u.header.groupID), nil
 	case from != "" && from != step.GetBackupId():
-		return results.Conflict("group %d is restored from backup %s", u.header.groupID, from), nil
+		return results.Conflict("group %d was already loaded from another backup, %s", u.header.groupID, from), nil
 	case u.restored.GetEnded() || step.GetPosition() != u.restored.GetPosition():
 		result = results.Already()
 	case step.GetEnd() != nil && step.GetEnd().GetBlocks() != u.header.blocks:
-		return results.Conflict("group %d has %d blocks, the backup has %d for it", u.header.groupID, u.header.blocks, step.GetEnd().GetBlocks()), nil
+		return results.Conflict("group %d has %d blocks after the restore, but the backup lists %d for it", u.header.groupID, u.header.blocks, step.GetEnd().GetBlocks()), nil
 	default:
 		if err := u.restoreStep(step); err != nil {
 			return nil, err
@@ -78,11 +78,11 @@ func restore(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 
 func checkRestore(step *raftlogv1.RestoreStep, group uint64) error {
 	if step.GetBackupId() == "" || len(step.GetBackupId()) > maxNameBytes || step.GetEnd() != nil && len(step.GetItems()) > 0 {
-		return errors.New("a step of a restore names its backup, and has items or an end")
+		return errors.New("a restore step needs a valid backup id, and cannot have both items and an end marker")
 	}
 	for _, r := range step.GetEnd().GetRanges() {
 		if span := (&clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi()}); !span.Valid() || r.GetGroupId() != group {
-			return fmt.Errorf("range %d is not valid, or not of group %d", r.GetRangeId(), group)
+			return fmt.Errorf("range %d is invalid, or does not belong to group %d", r.GetRangeId(), group)
 		}
 	}
 	for i, item := range step.GetItems() {
@@ -93,7 +93,7 @@ func checkRestore(step *raftlogv1.RestoreStep, group uint64) error {
 	return nil
 }
 
-var errSaved = errors.New("malformed, or of a newer release")
+var errSaved = errors.New("the backup item is malformed, or was written by a newer release")
 
 // checkSaved rejects a backup item that could not be stored, because failing to store it would stop all replicas.
 func checkSaved(item *raftlogv1.Saved) (err error) {

@@ -18,7 +18,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-var errNoTombstone = errors.New("an index shard would go without a tombstone of its own")
+var errNoTombstone = errors.New("each expired index shard needs a valid and unique tombstone name")
 
 // maxNameBytes limits the names of jobs and tombstones, because they are used as keys.
 const maxNameBytes = 16 << 10
@@ -44,7 +44,7 @@ func refuseRetention(u *update, decision *raftlogv1.RetentionDecision) *raftlogv
 	for _, expired := range decision.GetShards() {
 		name := expired.GetTombstone()
 		if name == "" || len(name) > maxNameBytes || names[name] {
-			return results.Invalid(fmt.Errorf("%w: its name is %.64q", errNoTombstone, name))
+			return results.Invalid(fmt.Errorf("%w: got %.64q", errNoTombstone, name))
 		}
 		names[name] = true
 	}
@@ -127,8 +127,8 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 const ApprovalsMax = 100
 
 var (
-	errSweep    = errors.New("malformed sweep")
-	errApproval = errors.New("malformed approval")
+	errSweep    = errors.New("malformed retention sweep")
+	errApproval = errors.New("malformed retention approval")
 )
 
 // The retention record is stored in the header's bucket. Like the header, it tracks time and not data.
@@ -153,7 +153,7 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 		return nil, err
 	}
 	if record.GetRevision() != sweep.GetRecord() {
-		return results.Conflict("the record of retention has changed since the sweep was decided: it was of entry %d, now %d", sweep.GetRecord(), record.GetRevision()), nil
+		return results.Conflict("the retention record has changed since the sweep was planned: its revision was %d, and is now %d", sweep.GetRecord(), record.GetRevision()), nil
 	}
 	spared, err := newSparing(u)
 	if err != nil {
@@ -178,7 +178,7 @@ func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		return results.Invalid(err), nil
 	}
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || len(approval.GetTenant()) > maxNameBytes {
-		return results.Invalid(fmt.Errorf("%w: it needs a period and a moment", errApproval)), nil
+		return results.Invalid(fmt.Errorf("%w: it needs a retention period and an end time", errApproval)), nil
 	}
 	record, err := loadRetention(u.tx)
 	if err != nil {
@@ -188,7 +188,7 @@ func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		return results.Already(), nil
 	}
 	if len(record.GetApprovals()) >= ApprovalsMax {
-		return results.Conflict("%d approvals are in force: they end when retention has done what they allow", ApprovalsMax), nil
+		return results.Conflict("the limit of %d active approvals is reached: wait until retention has removed the approved data", ApprovalsMax), nil
 	}
 	record.Approvals = append(record.Approvals, approval)
 	return results.OK(), storeRetention(u, record)
@@ -202,7 +202,7 @@ func loadRetention(tx *kv.Tx) (*raftlogv1.RetentionRecord, error) {
 		return record, nil
 	}
 	if err := record.UnmarshalVT(bucket.Get(retentionKey)); err != nil {
-		return nil, fmt.Errorf("statemachine: malformed record of retention: %w", err)
+		return nil, fmt.Errorf("statemachine: malformed retention record: %w", err)
 	}
 	return record, nil
 }
@@ -235,7 +235,7 @@ func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 		return results.Invalid(err), nil
 	}
 	if len(u.moves) > 0 {
-		return results.Conflict("operation %d moves data of this group: undo once it has ended, or cancel it", u.moves[0].GetOperationId()), nil
+		return results.Conflict("operation %d is moving data of this group: wait for it to end or cancel it, then repeat the undo", u.moves[0].GetOperationId()), nil
 	}
 	tables, err := u.openCompaction()
 	if err != nil {

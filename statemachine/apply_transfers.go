@@ -60,10 +60,10 @@ func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRef) error {
 	stream, tenant := transfer.GetStream(), transfer.GetTenant()
 	if tenant == "" || len(tenant) > metastorev1.MaxTenantBytes {
-		return fmt.Errorf("%w: the tenant's name has %d bytes", errTransfer, len(tenant))
+		return fmt.Errorf("%w: invalid tenant name length of %d bytes", errTransfer, len(tenant))
 	}
 	if transfer.GetIncarnation() == 0 || transfer.GetPrevious() >= transfer.GetNumber() {
-		return fmt.Errorf("%w: number %d after %d of incarnation %d", errTransfer, transfer.GetNumber(), transfer.GetPrevious(), transfer.GetIncarnation())
+		return fmt.Errorf("%w: invalid numbering (number %d, previous %d, incarnation %d)", errTransfer, transfer.GetNumber(), transfer.GetPrevious(), transfer.GetIncarnation())
 	}
 	keyspace, point := clusterv1.BlockPoint(tenant, stream)
 	if span.GetKeyspace() != keyspace || !span.Contains(point) {
@@ -74,7 +74,7 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 			return err
 		}
 		if block.TenantName() != tenant || block.GetShard() != stream {
-			return fmt.Errorf("%w: block %s of tenant %q, shard %d in one of tenant %q, stream %d", errTransfer,
+			return fmt.Errorf("%w: block %s belongs to tenant %q, shard %d, but the transfer is for tenant %q, stream %d", errTransfer,
 				block.GetId(), block.TenantName(), block.GetShard(), tenant, stream)
 		}
 	}
@@ -208,7 +208,7 @@ func ackTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	span := command.GetRange()
 	for _, ack := range request.GetAcks() {
 		if ack.GetTenant() == "" || len(ack.GetTenant()) > metastorev1.MaxTenantBytes || ack.GetNumber() == 0 {
-			return results.Invalid(fmt.Errorf("%w: number %d, the tenant's name has %d bytes", errTransfer, ack.GetNumber(), len(ack.GetTenant()))), nil
+			return results.Invalid(fmt.Errorf("%w: the acknowledgement has an invalid number (%d) or tenant name (%d bytes)", errTransfer, ack.GetNumber(), len(ack.GetTenant()))), nil
 		}
 		if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM || !span.Contains(clusterv1.StreamPoint(ack.GetStream())) {
 			return results.Invalid(ErrWrongSpan), nil

@@ -26,7 +26,7 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	}
 	for _, m := range under {
 		if s := m.GetState(); s == raftlogv1.Move_STATE_RECEIVING || s == raftlogv1.Move_STATE_LEAVING {
-			report(fmt.Errorf("operation %d moves a range to or from this group, of which only a part is here: check again once it has ended", m.GetOperationId()))
+			report(fmt.Errorf("operation %d is moving a range to or from this group, so its data is incomplete: check again after the move", m.GetOperationId()))
 			return nil
 		}
 	}
@@ -60,7 +60,7 @@ func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
 		return err
 	}
 	if newest.Compare(head.Floor) > 0 {
-		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is above the floor %s", head.Tenant, head.Shard, newest, head.Floor)
+		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is newer than the head row's upper bound (floor) %s", head.Tenant, head.Shard, newest, head.Floor)
 	}
 	err = reader.Entries(context.Background(), head.Tenant, head.Shard, head.IDs(), nil, func([]byte) error {
 		return fmt.Errorf("heads: tenant %q, shard %d: an unindexed block is in the index too", head.Tenant, head.Shard)
@@ -70,7 +70,7 @@ func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
 	}
 	inTable, err := queued.Indexed(queue.Key{Tenant: head.Tenant, Shard: head.Shard, Level: heads.Level})
 	if err == nil && (inTable > 0 && !head.Indexing || head.Indexing && head.Queue().Blocks > 0) {
-		err = fmt.Errorf("heads: tenant %q, shard %d: the queue is not where the head expects it", head.Tenant, head.Shard)
+		err = fmt.Errorf("heads: tenant %q, shard %d: the head row and the queue table disagree on where blocks are queued", head.Tenant, head.Shard)
 	}
 	return err
 }

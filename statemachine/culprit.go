@@ -33,7 +33,7 @@ func (m *Machine) Culprit(next sm.Entry) *raftlogv1.Command {
 	return commands[length-1]
 }
 
-var errRollBack = errors.New("the transaction was only a trial")
+var errRollBack = errors.New("trial transaction rolled back")
 
 // wouldApply reports whether an entry applies without an error. It rolls the transaction back.
 func (m *Machine) wouldApply(index uint64, entry *raftlogv1.Entry) (applies bool) {

@@ -28,8 +28,8 @@ func TestGroupsLeave(t *testing.T) {
 	}
 	d.run([]changeStep{
 		{1, leave(99), "CONFLICT", "there is no group 99"},
-		{2, leave(clusterv1.DirectoryGroup), "CONFLICT", "which stays"},
-		{3, removeGroup(from), "CONFLICT", "have its ranges go to other groups first"},
+		{2, leave(clusterv1.DirectoryGroup), "CONFLICT", "which cannot be removed"},
+		{3, removeGroup(from), "CONFLICT", "mark it as leaving first, so that its ranges move"},
 		{4, leave(from), "OK", "v"},
 		{5, leave(from), "ALREADY", "v"},
 		{6, removeGroup(from), "CONFLICT", "still has ranges"},
@@ -70,5 +70,5 @@ func TestGroupsLeave(t *testing.T) {
 			request++
 		}
 	}
-	d.run([]changeStep{{request + 3, leave(to), "CONFLICT", "make another one first"}})
+	d.run([]changeStep{{request + 3, leave(to), "CONFLICT", "first add another with skerry groups create"}})
 }

@@ -47,19 +47,19 @@ func TestBoundsOfTheDirectory(t *testing.T) {
 	t.Run("groups", func(t *testing.T) {
 		d := newDirectoryOf(t, grown(t, 4094, 0)) // the directory group counts too
 		want(d, &raftlogv1.CreateGroup{NodeIds: []string{"a"}}, "OK v2 g4096", "")
-		want(d, &raftlogv1.CreateGroup{NodeIds: []string{"a"}}, "CONFLICT", "4096 groups and can have no more")
+		want(d, &raftlogv1.CreateGroup{NodeIds: []string{"a"}}, "CONFLICT", "limit of 4096 groups")
 	})
 	t.Run("ranges", func(t *testing.T) {
 		d := newDirectoryOf(t, grown(t, 2, 9998))
 		want(d, split(1, 1, 5), "OK", "")
 		want(d, split(2, 1, half+5), "OK", "")
 		// Ranges that running splits will create count towards the limit.
-		want(d, split(9, 1, half+65), "CONFLICT", "10000 ranges and can have no more")
+		want(d, split(9, 1, half+65), "CONFLICT", "limit of 10000 ranges")
 		want(d, finish(1, ""), "OK", "")
-		want(d, split(9, 1, half+65), "CONFLICT", "can have no more")
+		want(d, split(9, 1, half+65), "CONFLICT", "has reached its limit")
 		want(d, finish(2, "no"), "OK", "")
 		want(d, split(9, 1, half+65), "OK", "")
-		want(d, split(8, 1, half+55), "CONFLICT", "can have no more")
+		want(d, split(8, 1, half+55), "CONFLICT", "has reached its limit")
 	})
 	t.Run("nodes", func(t *testing.T) {
 		m := grown(t, 1, 0)
@@ -71,7 +71,7 @@ func TestBoundsOfTheDirectory(t *testing.T) {
 		m.Nodes = append(m.Nodes, gone)
 		d := newDirectoryOf(t, m)
 		want(d, register(testNode("x", 1)), "OK", "")
-		want(d, register(testNode("y", 1)), "CONFLICT", "1000 nodes, 1001 with those removed")
+		want(d, register(testNode("y", 1)), "CONFLICT", "1000 nodes (1001 including removed ones)")
 		want(d, register(testNode("x", 2)), "OK", "")
 		want(d, setState("x", decommissioning), "OK", "")
 		want(d, setState("x", removed), "OK", "")

@@ -84,7 +84,7 @@ func TestMoveIsGivenUp(t *testing.T) {
 		{1, move(3, 1, 3), "OK v2 g2 op1", ""},
 		{0, decide(1, "cancelled"), "OK v3 g2 op1", ""},
 		{0, decide(1, "in other words"), "ALREADY v3 g2 op1", ""},
-		{0, decide(1, ""), "CONFLICT v3", "the range stays in group 2; begin another move instead"},
+		{0, decide(1, ""), "CONFLICT v3", "the range stays in group 2; start another move instead"},
 		{0, pause(1, true), "CONFLICT v3", "the range stays in group 2"},
 	})
 	d.wantRanges("1:0-8 g2 e1 o0, 2:8-0 g3 e1 o0, 5:0-0 g2 e2 o1")
@@ -93,9 +93,9 @@ func TestMoveIsGivenUp(t *testing.T) {
 		{0, decide(1, "again"), "ALREADY v4 g2 op1", ""},
 		{0, decide(1, ""), "CONFLICT v4", "the range stays in group 2"},
 		{2, split(5, 2, 7), "OK v5 g2 op2", ""},
-		{0, decide(2, ""), "CONFLICT v5", "operation 2 is no move"},
-		{0, endMove(2), "CONFLICT v5", "operation 2 is no move"},
-		{0, pause(2, true), "CONFLICT v5", "operation 2 is no move"},
+		{0, decide(2, ""), "CONFLICT v5", "operation 2 is not a move"},
+		{0, endMove(2), "CONFLICT v5", "operation 2 is not a move"},
+		{0, pause(2, true), "CONFLICT v5", "operation 2 is not a move"},
 	})
 	if op := d.directory().Operations[1]; op.State != clusterv1.Operation_STATE_FAILED || op.Error != "cancelled" {
 		t.Errorf("operation 1 is %v", op)

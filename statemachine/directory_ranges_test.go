@@ -139,7 +139,7 @@ func TestSettingsAndFormats(t *testing.T) {
 		{0, format(2), "OK v9", ""},
 		{0, format(2), "ALREADY v9", ""},
 		{0, format(1), "CONFLICT v9", "cannot go back to 1"},
-		{0, register(testNode("e", 1)), "CONFLICT v9", "the cluster uses data format 2, the node's build works with 1 to 1"},
+		{0, register(testNode("e", 1)), "CONFLICT v9", "the cluster uses data format 2, but the node's build works with 1 to 1"},
 	})
 	if c := d.directory().Map.Cluster; c.ActiveVersion != 2 || !proto.Equal(c.Settings, &clusterv1.Settings{}) {
 		t.Errorf("cluster %v", c)
@@ -159,10 +159,10 @@ func TestExpectedVersion(t *testing.T) {
 	}{
 		{1, setState("a", draining), "OK v2"},
 		{1, setState("a", draining), "ALREADY v2"},
-		{1, setState("b", draining), "CONFLICT v2 decided on map version 1, now it is 2: read the map and decide again"},
-		{3, setState("b", draining), "CONFLICT v2 decided on map version 3, now it is 2: read the map and decide again"},
-		{1, setState("a", removed), "CONFLICT v2 decided on map version 1, now it is 2: read the map and decide again"},
-		{1, setState("a", 0), "INVALID v2 no such state of a node"},
+		{1, setState("b", draining), "CONFLICT v2 the change expects map version 1, but the current version is 2: reload the map and retry"},
+		{3, setState("b", draining), "CONFLICT v2 the change expects map version 3, but the current version is 2: reload the map and retry"},
+		{1, setState("a", removed), "CONFLICT v2 the change expects map version 1, but the current version is 2: reload the map and retry"},
+		{1, setState("a", 0), "INVALID v2 unknown node state"},
 		{2, setState("b", draining), "OK v3"},
 	} {
 		if got := word(t, d.apply(expect(s.version, s.part))); got != s.want {
@@ -173,7 +173,7 @@ func TestExpectedVersion(t *testing.T) {
 
 func TestChangesBeforeThereIsACluster(t *testing.T) {
 	d := &directoryReplica{newReplicaOf(t, statemachine.NewDirectory)}
-	if got := word(t, d.change(0, setState("a", up))); got != "CONFLICT there is no cluster yet: found one first" {
+	if got := word(t, d.change(0, setState("a", up))); got != "CONFLICT there is no cluster yet: create one first" {
 		t.Error(got)
 	}
 	if answer := d.directory(); answer.Map != nil || answer.Operations != nil {

@@ -177,20 +177,20 @@ func TestRegisterNode(t *testing.T) {
 	d.run([]changeStep{
 		{0, register(testNode("d", 1)), "OK v2", ""},
 		{0, register(testNode("d", 1)), "ALREADY v2", ""},
-		{0, register(testNode("d", 0)), "CONFLICT v2", "has started 1 times, this is its start 0"},
+		{0, register(testNode("d", 0)), "CONFLICT v2", "has started 1 times, but this process has start count 0"},
 		{0, register(with(testNode("d", 1), func(n *clusterv1.Node) { n.RaftAddress = "x:1" })), "CONFLICT v2", "the data directory was copied"},
 		{0, register(with(testNode("d", 1), func(n *clusterv1.Node) { n.ApiAddress = "x:1" })), "CONFLICT v2", "the data directory was copied"},
 		{0, register(with(testNode("d", 1), func(n *clusterv1.Node) { n.Zone = "z" })), "OK v3", ""},
 		{0, register(with(testNode("d", 2), func(n *clusterv1.Node) { n.RaftAddress = "x:1"; n.State = lost })), "OK v4", ""},
 		{0, register(with(testNode("a", 0), func(n *clusterv1.Node) { n.Version = "2" })), "OK v5", ""}, // a node from the first map, with start count 0
 		{0, register(with(testNode("a", 0), func(n *clusterv1.Node) { n.RaftAddress = "a:9" })), "OK v6", ""},
-		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress = "b:1" })), "CONFLICT v6", "address b:1 is that of node b"},
-		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.ApiAddress = "b:2" })), "CONFLICT v6", "address b:2 is that of node b"},
+		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress = "b:1" })), "CONFLICT v6", "address b:1 is registered to node b"},
+		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.ApiAddress = "b:2" })), "CONFLICT v6", "address b:2 is registered to node b"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.MinFormat, n.MaxFormat = 2, 3 })), "CONFLICT v6", "the node's build works with 2 to 3"},
 		{0, register(with(testNode("d", 3), func(n *clusterv1.Node) { n.MinFormat = 2 })), "CONFLICT v6", "the cluster uses data format 1"},
 		// The addresses of LOST and REMOVED nodes can be reused.
 		{0, setState("c", lost), "OK v7", ""},
-		{0, register(testNode("c", 7)), "CONFLICT v7", "node c is LOST and is not let in again"},
+		{0, register(testNode("c", 7)), "CONFLICT v7", "node c is LOST and cannot rejoin"},
 		{0, register(with(testNode("e", 1), func(n *clusterv1.Node) { n.RaftAddress, n.ApiAddress = "c:1", "c:2" })), "OK v8", ""},
 		{0, setState("d", decommissioning), "OK v9", ""},
 		{0, setState("d", removed), "OK v10", ""},
@@ -227,8 +227,8 @@ func TestAdmitNode(t *testing.T) {
 		return &raftlogv1.NodeStart{NodeId: id, Boots: boots}
 	}
 	d.run([]changeStep{
-		{0, admit("new", "c", 1), "CONFLICT v1", "address c:1 is that of node c"},
-		{0, admit("new", "c", 1, start("b", 0), start("c", 1)), "CONFLICT v1", "address c:1 is that of node c"},
+		{0, admit("new", "c", 1), "CONFLICT v1", "address c:1 is registered to node c"},
+		{0, admit("new", "c", 1, start("b", 0), start("c", 1)), "CONFLICT v1", "address c:1 is registered to node c"},
 		{0, admit("new", "c", 1, start("c", 0)), "OK v2", ""},
 		{0, admit("new", "c", 1, start("c", 0)), "ALREADY v2", ""},
 		// All nodes swap addresses. The first one to start does not have to wait for the others.
@@ -236,11 +236,11 @@ func TestAdmitNode(t *testing.T) {
 		{0, admit("b", "c", 1, start("new", 1)), "OK v4", ""},
 		{0, admit("c", "a", 1), "OK v5", ""},
 		// A start that is already registered cannot take its old address back, but it can register a free address.
-		{0, admit("new", "c", 1, start("b", 1)), "CONFLICT v5", "address c:1 is that of node b"},
+		{0, admit("new", "c", 1, start("b", 1)), "CONFLICT v5", "address c:1 is registered to node b"},
 		{0, admit("new", "d", 1), "OK v6", ""},
 		{0, admit("new", "e", 1), "CONFLICT v6", "the data directory was copied"},
-		{0, admit("b", "e", 0), "CONFLICT v6", "this is its start 0"},
-		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress, n.MaxFormat = "d:1", 2 })), "CONFLICT v6", "address d:1 is that of node new"},
+		{0, admit("b", "e", 0), "CONFLICT v6", "this process has start count 0"},
+		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress, n.MaxFormat = "d:1", 2 })), "CONFLICT v6", "address d:1 is registered to node new"},
 		{0, admit("", "f", 1), "INVALID", "needs an id"},
 	})
 	places := ""
@@ -258,21 +258,21 @@ func TestNodeStates(t *testing.T) {
 	d.run([]changeStep{
 		{0, setState("x", up), "CONFLICT v1", "there is no node"},
 		{0, setState("", up), "CONFLICT v1", "there is no node"},
-		{0, setState("a", 0), "INVALID", "no such state"},
-		{0, setState("a", 6), "INVALID", "no such state"},
+		{0, setState("a", 0), "INVALID", "unknown node state"},
+		{0, setState("a", 6), "INVALID", "unknown node state"},
 		{0, setState("a", up), "ALREADY v1", ""}, // an unset state means UP
-		{0, setState("a", removed), "CONFLICT v1", "after skerry decommission a"},
+		{0, setState("a", removed), "CONFLICT v1", "run skerry decommission a"},
 		{0, setState("a", draining), "OK v2", ""},
 		{0, setState("a", draining), "ALREADY v2", ""},
-		{0, setState("a", removed), "CONFLICT v2", "after skerry decommission a"},
+		{0, setState("a", removed), "CONFLICT v2", "run skerry decommission a"},
 		{0, setState("a", decommissioning), "OK v3", ""},
 		{0, setState("a", up), "OK v4", ""},
 		{0, setState("a", decommissioning), "OK v5", ""},
 		{0, setState("a", removed), "CONFLICT v5", "still has a replica of group 1"},
 		{0, setState("b", lost), "OK v6", ""},
-		{0, setState("b", up), "CONFLICT v6", "which is for ever"},
-		{0, setState("b", draining), "CONFLICT v6", "which is for ever"},
-		{0, setState("b", decommissioning), "CONFLICT v6", "which is for ever"},
+		{0, setState("b", up), "CONFLICT v6", "permanently LOST"},
+		{0, setState("b", draining), "CONFLICT v6", "permanently LOST"},
+		{0, setState("b", decommissioning), "CONFLICT v6", "permanently LOST"},
 		{0, setState("b", removed), "CONFLICT v6", "still has a replica of group 1"},
 		{0, register(testNode("d", 1)), "OK v7", ""},
 		{0, register(testNode("e", 1)), "OK v8", ""},
@@ -280,8 +280,8 @@ func TestNodeStates(t *testing.T) {
 		{0, setState("d", lost), "OK v10", ""},
 		{0, setState("d", removed), "OK v11", ""},
 		{0, setState("d", removed), "ALREADY v11", ""},
-		{0, setState("d", up), "CONFLICT v11", "REMOVED for ever"},
-		{0, setState("d", lost), "CONFLICT v11", "REMOVED for ever"},
+		{0, setState("d", up), "CONFLICT v11", "permanently REMOVED"},
+		{0, setState("d", lost), "CONFLICT v11", "permanently REMOVED"},
 		{0, setState("e", decommissioning), "OK v12", ""},
 		{0, setState("e", removed), "OK v13", ""},
 	})
@@ -321,13 +321,13 @@ func TestGroupsAndReplicas(t *testing.T) {
 		{0, add(4, "a"), "ALREADY v7 g4 r11", ""},
 		{0, role(9, 13, voter), "CONFLICT v7", "there is no group 9"},
 		{0, role(4, 99, voter), "CONFLICT v7", "group 4 has no replica 99"},
-		{0, role(4, 13, 0), "INVALID", "no such role"},
-		{0, role(4, 13, 4), "INVALID", "no such role"},
+		{0, role(4, 13, 0), "INVALID", "unknown replica role"},
+		{0, role(4, 13, 4), "INVALID", "unknown replica role"},
 		{0, role(4, 13, learner), "ALREADY v7", ""},
 		{0, role(4, 13, voter), "OK v8", ""},
 		{0, role(4, 13, voter), "ALREADY v8", ""},
 		{0, role(4, 13, learner), "CONFLICT v8", "cannot become a learner"},
-		{0, remove(4, 13), "CONFLICT v8", "let it leave first"},
+		{0, remove(4, 13), "CONFLICT v8", "mark it as leaving first"},
 		{0, role(4, 10, leaving), "OK v9", ""},
 		{0, role(4, 10, leaving), "ALREADY v9", ""},
 		{0, role(4, 10, voter), "CONFLICT v9", "cannot be undone"},
@@ -338,7 +338,7 @@ func TestGroupsAndReplicas(t *testing.T) {
 		{0, remove(9, 10), "CONFLICT v10", "there is no group 9"},
 		{0, remove(4, 10), "OK v11", ""},
 		{0, remove(4, 10), "ALREADY v11", ""},
-		{0, remove(4, 12), "CONFLICT v11", "replica 12 is one of group 5, not of group 4"},
+		{0, remove(4, 12), "CONFLICT v11", "replica 12 belongs to group 5, not to group 4"},
 		{0, remove(4, 14), "CONFLICT v11", "never was a replica 14"},
 		{0, remove(4, 0), "CONFLICT v11", "never was a replica 0"},
 		{0, add(4, "c"), "OK v12 g4 r14", ""}, // replica id 10 is not reused
@@ -351,7 +351,7 @@ func TestGroupsAndReplicas(t *testing.T) {
 			changeStep{0, register(testNode(id, 1)), fmt.Sprintf("OK v%d", 15+2*i), ""},
 			changeStep{0, add(5, id), fmt.Sprintf("OK v%d g5 r%d", 16+2*i, 15+i), ""})
 	}
-	d.run(append(steps, changeStep{0, add(5, "b"), "CONFLICT v30", "can have no more"}))
+	d.run(append(steps, changeStep{0, add(5, "b"), "CONFLICT v30", "has reached its limit"}))
 
 	m, err := clusterv1.NewMap(d.directory().Map)
 	if err != nil {

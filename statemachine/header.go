@@ -48,7 +48,7 @@ const (
 	headerFixed      = 1 + 10*8
 )
 
-var errHeader = errors.New("statemachine: malformed header, or one of a newer release")
+var errHeader = errors.New("statemachine: the header is malformed, or was written by a newer release")
 
 func loadHeader(tx *kv.Tx) (header, error) {
 	bucket := tx.Bucket(headerBucket)

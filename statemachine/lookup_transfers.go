@@ -111,7 +111,7 @@ func (q PendingTransfers) one(v *view, table outbox.View, at TransferPosition) (
 		return block.UnmarshalVT(encoded)
 	})
 	if err == nil && len(one.Transfer.Blocks) != len(ids) {
-		err = fmt.Errorf("transfer %d of stream %d to %q has %d blocks, the index %d of them: inspect the store",
+		err = fmt.Errorf("transfer %d of stream %d to %q lists %d blocks, but the index has only %d of them: inspect the store",
 			at.Number, at.Stream, at.Tenant, len(ids), len(one.Transfer.Blocks))
 	}
 	return one, err
@@ -272,7 +272,7 @@ func (n *transferNumbers) of(stream uint32, tenant, id string) (uint64, error) {
 	}
 	number := numbers[id]
 	if number == 0 {
-		return 0, fmt.Errorf("block %s of tenant %q waits in stream %d without a transfer: inspect the store", id, tenant, stream)
+		return 0, fmt.Errorf("block %s of tenant %q is in the outbox of stream %d, but in no transfer: inspect the store", id, tenant, stream)
 	}
 	return number, nil
 }

@@ -153,7 +153,7 @@ func TestCheckTransfers(t *testing.T) {
 		if err := rows.Put(append([]byte{k[0] + 1}, k[1:]...), v); err != nil {
 			return err
 		}
-		if got := faults(tx); !strings.Contains(got, "another point") {
+		if got := faults(tx); !strings.Contains(got, "wrong point") {
 			t.Errorf("an accepted row elsewhere: %q", got)
 		}
 		return nil
@@ -185,7 +185,7 @@ func TestDescribeTransfers(t *testing.T) {
 	})
 	second, _ := waitingBlock(2)
 	for row, want := range map[string]string{
-		"stream 1":                              "incarnation 1, last transfer 3, 2 wait with 2 blocks of 18 bytes",
+		"stream 1":                              "incarnation 1, last transfer 3, 2 transfers waiting with 2 blocks of 18 bytes",
 		`stream 1 to tenant "acme"`:             "issued up to 3, finished up to 1",
 		`of tenant "acme" in stream 1`:          "issued up to 3, finished up to 1",
 		"stream 1, transfer 2":                  `to tenant "acme"`,

@@ -19,7 +19,7 @@ import (
 const watchedMax = 1 << 20
 
 // ErrWatchLost means that too many rows have changed for a watch to track. The copy must start over.
-var ErrWatchLost = errors.New("more has changed than can be kept in memory")
+var ErrWatchLost = errors.New("too many rows changed during the copy to track them in memory")
 
 // Watch tracks the rows that change in a range, so that a copy of the range can be brought up to date. It is kept only in memory,
 // so a copy starts over after a restart. It is not safe for concurrent use.
@@ -211,7 +211,7 @@ type DigestMove struct {
 }
 
 // ErrNoMove means that the group is not, or no longer, the source or target of the move.
-var ErrNoMove = errors.New("the group takes no part in the move")
+var ErrNoMove = errors.New("the group is neither the source nor the target of the move")
 
 func (q DigestMove) read(v *view) (any, error) {
 	for _, m := range v.moves {

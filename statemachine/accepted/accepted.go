@@ -77,11 +77,11 @@ func decode(k, stored []byte) (Stream, error) {
 	}
 	s := Stream{Stream: binary.BigEndian.Uint32(k[8:]), Tenant: string(k[12:])}
 	if string(key(s.Stream, s.Tenant)) != string(k) {
-		return s, fmt.Errorf("%w: stream %d, tenant %q lie at another point", errRow, s.Stream, s.Tenant)
+		return s, fmt.Errorf("%w: the row of stream %d, tenant %q is stored at the wrong point", errRow, s.Stream, s.Tenant)
 	}
 	var err error
 	if s.Mark, err = decodeMark(stored); err == nil && s.Mark == (Mark{}) {
-		err = fmt.Errorf("%w: nothing accepted", errRow)
+		err = fmt.Errorf("%w: it has no accepted transfer number", errRow)
 	}
 	return s, err
 }
@@ -165,7 +165,7 @@ func Describe(k, stored []byte) (keyText, valueText string, err error) {
 	s, err := decode(k, stored)
 	valueText = fmt.Sprintf("accepted up to %d of incarnation %d", s.Number, s.Incarnation)
 	if s.DeletedUntil > 0 {
-		valueText += fmt.Sprintf(", all of it younger than %d", s.DeletedUntil)
+		valueText += fmt.Sprintf(", deletions applied up to %d", s.DeletedUntil)
 	}
 	return fmt.Sprintf("stream %d to tenant %q", s.Stream, s.Tenant), valueText, err
 }

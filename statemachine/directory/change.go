@@ -61,7 +61,7 @@ func badChange(text string) (step, error) {
 // the command could not be decoded or there is no cluster yet.
 func Change(tx *kv.Tx, command *raftlogv1.Command, logTime int64) (*raftlogv1.Result, uint32, error) {
 	if len(command.GetPayload()) > maxChange {
-		return results.Invalid(errors.New("the change of the directory is too large")), 0, nil
+		return results.Invalid(errors.New("the directory change is too large")), 0, nil
 	}
 	c := &change{DirectoryChange: &raftlogv1.DirectoryChange{}, requestID: command.GetRequestId(), now: logTime, outcome: &raftlogv1.DirectoryOutcome{}}
 	if err := c.UnmarshalVT(command.GetPayload()); err != nil {
@@ -72,7 +72,7 @@ func Change(tx *kv.Tx, command *raftlogv1.Command, logTime int64) (*raftlogv1.Re
 		return nil, 0, err
 	}
 	if c.w == nil {
-		return results.Conflict("there is no cluster yet: found one first"), 0, nil
+		return results.Conflict("there is no cluster yet: create one first"), 0, nil
 	}
 	if c.cluster, err = c.w.Cluster(); err != nil {
 		return nil, 0, err
@@ -100,7 +100,7 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 		return results.Already(), nil
 	}
 	if expected := c.GetExpectedMapVersion(); expected != 0 && expected != c.cluster.GetMapVersion() {
-		return results.Conflict("decided on map version %d, now it is %d: read the map and decide again", expected, c.cluster.GetMapVersion()), nil
+		return results.Conflict("the change expects map version %d, but the current version is %d: reload the map and retry", expected, c.cluster.GetMapVersion()), nil
 	}
 	if s.refusal != nil {
 		return s.refusal, nil
@@ -114,7 +114,7 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 
 func (c *change) decide() (step, error) {
 	if r := c.cluster.GetRestoration(); r.Open() && c.changesRanges() {
-		return refuse("groups are being restored from backup %s: ranges stay as they are until that has ended, with skerry rebuild; see skerry doctor", r.GetBackupId())
+		return refuse("groups are being restored from backup %s: ranges cannot change until skerry rebuild has finished the restore; see skerry doctor", r.GetBackupId())
 	}
 	switch change := c.GetChange().(type) {
 	case *raftlogv1.DirectoryChange_RegisterNode:
@@ -172,7 +172,7 @@ func (c *change) decide() (step, error) {
 	case *raftlogv1.DirectoryChange_RecordComparison:
 		return c.of(clusterv1.FeatureComparisons, func() (step, error) { return c.recordComparison(change.RecordComparison) })
 	}
-	return badChange("no change of the directory that this release knows")
+	return badChange("the directory change is empty, or unknown to this release")
 }
 
 // of calls decide if the feature's data format is active, and refuses the change otherwise.
@@ -187,7 +187,7 @@ func (c *change) of(feature clusterv1.Feature, decide func() (step, error)) (ste
 // repeatable reports whether the command has a request id, which is needed to recognise a repeat.
 func (c *change) repeatable() bool { return len(c.requestID) == 16 }
 
-const noRequestID = "the change needs a request id of 16 bytes, by which a repeat is known"
+const noRequestID = "the change needs a request id of 16 bytes, so that retries can be detected"
 
 // why returns the actor and the reason of the change as one text.
 func (c *change) why() string {
@@ -235,7 +235,7 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 	odd := func(n uint32) bool { return n == 0 || n%2 == 1 && n <= clusterv1.MaxReplicas }
 	switch {
 	case settings == nil:
-		return badChange("no settings")
+		return badChange("the change has no settings")
 	case !odd(settings.GetReplicationFactor()) || !odd(settings.GetDirectoryReplicas()):
 		return badChange("the number of replicas must be odd, from 1 to 9, or 0 for the default")
 	case settings.GetRepairAfter() > 0 && settings.GetRepairAfter() < minRepairAfter:
@@ -243,7 +243,7 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 	case proto.Equal(settings, c.cluster.GetSettings()), c.cluster.GetSettings() == nil && proto.Equal(settings, &clusterv1.Settings{}):
 		return step{}, nil
 	case before != nil && !proto.Equal(before, c.cluster.GetSettings()) && (c.cluster.GetSettings() != nil || !proto.Equal(before, &clusterv1.Settings{})):
-		return refuse("somebody else has changed the settings meanwhile: look at them, and change them again")
+		return refuse("somebody else has changed the settings in the meantime: review them and retry")
 	}
 	return step{apply: func() error {
 		c.cluster.Settings = settings
@@ -257,7 +257,7 @@ func (c *change) changeSettings(settings, before *clusterv1.Settings) (step, err
 // takenOver records the takeover of the bucket for clusters that took it over in data format 1, which had no such record.
 func (c *change) activateFormat(format uint32, takenOver bool) (step, error) {
 	if format == 0 {
-		return badChange("no data format")
+		return badChange("the change names no data format")
 	}
 	switch active := c.cluster.FormatOrFirst(); {
 	case format == active:

@@ -25,7 +25,7 @@ func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 	}
 	ids := p.GetNodeIds()
 	if !distinct(ids, clusterv1.MaxReplicas) {
-		return badChange(fmt.Sprintf("a group has 1 to %d replicas, on as many nodes", clusterv1.MaxReplicas))
+		return badChange(fmt.Sprintf("a group needs 1 to %d replicas, each on a different node", clusterv1.MaxReplicas))
 	}
 	groups, err := c.w.Groups()
 	if err != nil {
@@ -38,7 +38,7 @@ func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 		}
 	}
 	if len(groups) >= maxGroups {
-		return refuse("the cluster has %d groups and can have no more: split ranges within the groups that there are", len(groups))
+		return refuse("the cluster has reached its limit of %d groups: split ranges within the existing groups instead", len(groups))
 	}
 	for _, id := range ids {
 		if refusal, err := c.takesReplicas(id); refusal != nil || err != nil {
@@ -68,7 +68,7 @@ func (c *change) takesReplicas(id string) (*raftlogv1.Result, error) {
 		return results.Conflict("there is no node %q", id), nil
 	}
 	if node.StateOrUp() != clusterv1.NodeState_NODE_STATE_UP {
-		return results.Conflict("node %s is %s and gets no new replica: choose a node that is UP", id, stateName(node)), nil
+		return results.Conflict("node %s is %s and cannot take new replicas: choose a node that is UP", id, stateName(node)), nil
 	}
 	return nil, nil
 }
@@ -96,7 +96,7 @@ func (c *change) activateGroup(p *raftlogv1.ActivateGroup) (step, error) {
 	case group.GetState() == active:
 		return step{}, nil
 	case group.GetState() == leavingGroup:
-		return refuse("group %d is to be removed", p.GetGroupId())
+		return refuse("group %d is being removed", p.GetGroupId())
 	}
 	return step{apply: func() error {
 		group.State = clusterv1.GroupState_GROUP_STATE_ACTIVE
@@ -124,7 +124,7 @@ func (c *change) addReplica(p *raftlogv1.AddReplica) (step, error) {
 		return step{refusal: refusal}, err
 	}
 	if n := len(group.GetReplicas()); n >= clusterv1.MaxReplicas {
-		return refuse("group %d has %d replicas and can have no more: remove one first", group.GetGroupId(), n)
+		return refuse("group %d has reached its limit of %d replicas: remove one first", group.GetGroupId(), n)
 	}
 	return step{apply: func() error {
 		replica := &clusterv1.Replica{ReplicaId: allocate(&c.cluster.NextReplicaId), NodeId: p.GetNodeId(), Role: learner}
@@ -137,7 +137,7 @@ func (c *change) addReplica(p *raftlogv1.AddReplica) (step, error) {
 // setReplicaRole promotes a learner to a voter, or marks a learner or a voter as leaving.
 func (c *change) setReplicaRole(p *raftlogv1.SetReplicaRole) (step, error) {
 	if role := p.GetRole(); role != voter && role != learner && role != leaving {
-		return badChange("no such role of a replica")
+		return badChange("unknown replica role")
 	}
 	group, err := c.group(p.GetGroupId())
 	if err != nil {
@@ -155,9 +155,9 @@ func (c *change) setReplicaRole(p *raftlogv1.SetReplicaRole) (step, error) {
 	case replica.GetRole() == leaving:
 		return refuse("replica %d is leaving group %d, which cannot be undone: add a new one once it has left", p.GetReplicaId(), p.GetGroupId())
 	case p.GetRole() == learner:
-		return refuse("replica %d of group %d is a voter and cannot become a learner: let it leave, and add a new one", p.GetReplicaId(), p.GetGroupId())
+		return refuse("replica %d of group %d is a voter and cannot become a learner: remove it, and add a new replica", p.GetReplicaId(), p.GetGroupId())
 	case p.GetRole() == leaving && replica.GetRole() == voter && len(group.Voters()) == 1:
-		return refuse("replica %d is the last voter of group %d: make another one a voter first", p.GetReplicaId(), p.GetGroupId())
+		return refuse("replica %d is the last voter of group %d: make another replica a voter first", p.GetReplicaId(), p.GetGroupId())
 	}
 	return step{apply: func() error {
 		replica.Role = p.GetRole()
@@ -180,13 +180,13 @@ func (c *change) removeReplica(p *raftlogv1.RemoveReplica) (step, error) {
 	}
 	switch replica := group.Replica(p.GetReplicaId()); {
 	case replica == nil && elsewhere != 0:
-		return refuse("replica %d is one of group %d, not of group %d", p.GetReplicaId(), elsewhere, p.GetGroupId())
+		return refuse("replica %d belongs to group %d, not to group %d", p.GetReplicaId(), elsewhere, p.GetGroupId())
 	case replica == nil && p.GetReplicaId() > 0 && p.GetReplicaId() < c.cluster.GetNextReplicaId():
 		return step{}, nil
 	case replica == nil:
 		return refuse("there never was a replica %d", p.GetReplicaId())
 	case replica.GetRole() != leaving:
-		return refuse("replica %d is a member of group %d: let it leave first", p.GetReplicaId(), p.GetGroupId())
+		return refuse("replica %d is still a member of group %d: mark it as leaving first", p.GetReplicaId(), p.GetGroupId())
 	}
 	return step{apply: func() error {
 		group.Replicas = slices.DeleteFunc(group.Replicas, func(r *clusterv1.Replica) bool { return r.GetReplicaId() == p.GetReplicaId() })

@@ -25,7 +25,7 @@ func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 	}
 	i := slices.IndexFunc(groups, func(g *clusterv1.Group) bool { return g.GetGroupId() == p.GetGroupId() })
 	if i < 0 {
-		return refuse("there is no group %d: skerry groups lists those that there are", p.GetGroupId())
+		return refuse("there is no group %d: run skerry groups to list the groups", p.GetGroupId())
 	}
 	group, want := groups[i], leavingGroup
 	if p.GetStays() {
@@ -37,11 +37,11 @@ func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 	case group.GetState() == want:
 		return step{}, nil
 	case group.GetGroupId() == clusterv1.DirectoryGroup:
-		return refuse("group %d is the directory, which stays", group.GetGroupId())
+		return refuse("group %d is the directory, which cannot be removed", group.GetGroupId())
 	case group.GetState() != active && group.GetState() != leavingGroup:
 		return refuse("group %d is %s: wait until it is active", group.GetGroupId(), groupStateName(group))
 	case !p.GetStays() && !others:
-		return refuse("group %d is the only active one: make another one first, skerry groups create", group.GetGroupId())
+		return refuse("group %d is the only active data group: first add another with skerry groups create", group.GetGroupId())
 	}
 	return step{apply: func() error {
 		group, err := c.group(p.GetGroupId())
@@ -64,7 +64,7 @@ func (c *change) removeGroup(id uint64) (step, error) {
 	case group == nil:
 		return refuse("there never was a group %d", id)
 	case group.GetState() != leavingGroup:
-		return refuse("group %d is %s: have its ranges go to other groups first", id, groupStateName(group))
+		return refuse("group %d is %s: mark it as leaving first, so that its ranges move to other groups", id, groupStateName(group))
 	}
 	has, err := c.w.HasRanges(id)
 	if err != nil {

@@ -32,7 +32,7 @@ func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	case err != nil:
 		return step{}, err
 	case target == nil:
-		return refuse("there is no group %d: skerry groups lists those that there are", p.GetGroupId())
+		return refuse("there is no group %d: run skerry groups to list the groups", p.GetGroupId())
 	case target.GetGroupId() == clusterv1.DirectoryGroup:
 		return refuse("group %d is the directory and takes no ranges: choose another group", target.GetGroupId())
 	case target.GetGroupId() == row.GetGroupId():
@@ -70,7 +70,7 @@ func (c *change) decideMove(p *raftlogv1.DecideMove) (step, error) {
 	case decision, end:
 		return step{}, nil
 	default:
-		return refuse("operation %d was decided otherwise: %s", op.GetOperationId(), decided(op))
+		return refuse("operation %d already has a different outcome: %s", op.GetOperationId(), decided(op))
 	}
 	return step{apply: func() error {
 		before, err := c.marked(op, op.GetBefore())
@@ -151,7 +151,7 @@ func (c *change) move(id uint64) (*clusterv1.Operation, step, error) {
 		return nil, s, err
 	}
 	if op.GetKind() != clusterv1.Operation_KIND_MOVE {
-		s, err := refuse("operation %d is no move: it ends by itself", id)
+		s, err := refuse("operation %d is not a move: splits and merges finish automatically", id)
 		return nil, s, err
 	}
 	c.outcome.OperationId, c.outcome.GroupId = op.GetOperationId(), op.GetGroupId()
@@ -163,7 +163,7 @@ func decided(op *clusterv1.Operation) string {
 	if op.GetState() == moved || op.GetState() == done {
 		return fmt.Sprintf("group %d owns the range; move it back instead", op.GetAfter()[0].GetGroupId())
 	}
-	return fmt.Sprintf("the range stays in group %d; begin another move instead", op.GetGroupId())
+	return fmt.Sprintf("the range stays in group %d; start another move instead", op.GetGroupId())
 }
 
 // inPlace returns the range that has replaced the original range of a decided move.

@@ -41,7 +41,7 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 	case id == "" || len(id) > maxNodeID || came.GetRaftAddress() == "":
 		return badChange("a node needs an id of at most 64 bytes and a Raft address")
 	case !fits(id, came.GetRaftAddress(), came.GetApiAddress(), came.GetZone(), came.GetVersion()):
-		return badChange("a node's texts must be UTF-8 of at most 1,024 bytes")
+		return badChange("a node's id, addresses, zone and version must each be valid UTF-8 of at most 1,024 bytes")
 	}
 	nodes, err := c.w.Nodes()
 	if err != nil {
@@ -75,16 +75,17 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 		if !slices.ContainsFunc(over, func(s *raftlogv1.NodeStart) bool {
 			return s.GetNodeId() == other.GetNodeId() && s.GetBoots() == other.GetBoots()
 		}) {
-			return refuse("address %s is that of node %s: give node %s another one, or if it is there now, start it again", address, other.GetNodeId(), id)
+			return refuse("address %s is registered to node %s: give node %s another address, or restart it if the address is now its own", address, other.GetNodeId(), id)
 		}
 		displaced = append(displaced, other)
 	}
 	switch format := c.cluster.FormatOrFirst(); {
 	case !came.WorksWith(format):
-		return refuse("the cluster uses data format %d, the node's build works with %d to %d: run a release that works with it",
+		return refuse("the cluster uses data format %d, but the node's build works with %d to %d: run a release that supports the cluster's format",
 			format, max(came.GetMinFormat(), clusterv1.FirstFormat), max(came.GetMaxFormat(), clusterv1.FirstFormat))
 	case !known && (present >= maxNodes || len(nodes) >= maxNodeRecords):
-		return refuse("the cluster has %d nodes, %d with those removed; it can have %d and %d: remove nodes first, or found another cluster", present, len(nodes), maxNodes, maxNodeRecords)
+		return refuse("the cluster has %d nodes (%d including removed ones), and the limits are %d and %d: "+
+			"remove nodes first, or create another cluster", present, len(nodes), maxNodes, maxNodeRecords)
 	}
 	return step{apply: func() error {
 		for _, other := range displaced {
@@ -103,12 +104,15 @@ func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	id := known.GetNodeId()
 	switch {
 	case known.Gone():
-		return results.Conflict("node %s is %s and is not let in again: start with an empty data directory, as a new node", id, stateName(known))
+		return results.Conflict("node %s is %s and cannot rejoin: start with an empty data directory, as a new node", id, stateName(known))
 	case came.GetBoots() < known.GetBoots():
-		return results.Conflict("node %s has started %d times, this is its start %d: it runs elsewhere since, or this data directory is an old copy; stop this process, and if no other runs, start with an empty data directory", id, known.GetBoots(), came.GetBoots())
+		return results.Conflict("node %s has started %d times, but this process has start count %d: "+
+			"the node was restarted elsewhere, or this data directory is an old copy; "+
+			"stop this process, and if the node runs nowhere else, start with an empty data directory", id, known.GetBoots(), came.GetBoots())
 	case came.GetBoots() == known.GetBoots() && came.GetBoots() > 0 && known.GetRaftAddress() != "" &&
 		(came.GetRaftAddress() != known.GetRaftAddress() || came.GetApiAddress() != known.GetApiAddress()):
-		return results.Conflict("node %s runs at %s by its start %d, and from the same start at %s: the data directory was copied; stop one of them and start it with an empty data directory", id, known.GetRaftAddress(), known.GetBoots(), came.GetRaftAddress())
+		return results.Conflict("node %s is registered at %s with start count %d, and a process at %s has the same count: "+
+			"the data directory was copied; stop one of them and start it with an empty data directory", id, known.GetRaftAddress(), known.GetBoots(), came.GetRaftAddress())
 	}
 	return nil
 }
@@ -131,7 +135,7 @@ func (c *change) setNodeState(p *raftlogv1.SetNodeState) (step, error) {
 		return step{}, err
 	}
 	if _, known := clusterv1.NodeState_name[int32(p.GetState())]; !known || p.GetState() == clusterv1.NodeState_NODE_STATE_UNSPECIFIED {
-		return badChange("no such state of a node")
+		return badChange("unknown node state")
 	}
 	if node == nil {
 		return refuse("there is no node %q", p.GetNodeId())
@@ -145,11 +149,13 @@ func (c *change) setNodeState(p *raftlogv1.SetNodeState) (step, error) {
 	case was == p.GetState():
 		return step{}, nil
 	case was == removed:
-		return refuse("node %s is REMOVED for ever: start it with an empty data directory, as a new node", node.GetNodeId())
+		return refuse("node %s is permanently REMOVED: start it with an empty data directory, as a new node", node.GetNodeId())
 	case was == lost && p.GetState() != removed:
-		return refuse("node %s is LOST, which is for ever: its replicas are made anew elsewhere; start it with an empty data directory, as a new node", node.GetNodeId())
+		return refuse("node %s is permanently LOST, and its replicas are rebuilt on other nodes: "+
+			"start it with an empty data directory, as a new node", node.GetNodeId())
 	case p.GetState() == removed && was != decommissioning && was != lost:
-		return refuse("node %[1]s is %[2]s: it is removed once no replica is left, after skerry decommission %[1]s, or if it will never come back, skerry replace %[1]s", node.GetNodeId(), stateName(node))
+		return refuse("node %[1]s is %[2]s and cannot be removed yet: run skerry decommission %[1]s, "+
+			"or skerry replace %[1]s if it will never come back; it is removed once it has no replicas", node.GetNodeId(), stateName(node))
 	}
 	if p.GetState() == removed {
 		groups, err := c.w.Groups()

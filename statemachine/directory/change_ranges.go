@@ -24,7 +24,7 @@ func (c *change) startSplit(p *raftlogv1.StartSplit) (step, error) {
 	}
 	// The split point becomes the first point of the second part, so both parts must have at least one point.
 	if at := p.GetAt(); at == row.GetLo() || !row.Contains(at) {
-		return refuse("range %d cannot be split at %016x: that must lie within it, %016x to %016x", row.GetRangeId(), at, row.GetLo(), row.GetHi())
+		return refuse("range %d cannot be split at %016x: the split point must be between %016x and %016x, exclusive", row.GetRangeId(), at, row.GetLo(), row.GetHi())
 	}
 	rows, err := c.w.CountRanges()
 	if err != nil {
@@ -40,7 +40,7 @@ func (c *change) startSplit(p *raftlogv1.StartSplit) (step, error) {
 		}
 	}
 	if rows >= maxRanges {
-		return refuse("the cluster has %d ranges and can have no more: merge ranges first", rows)
+		return refuse("the cluster has reached its limit of %d ranges: merge ranges first", rows)
 	}
 	return c.start(clusterv1.Operation_KIND_SPLIT, []*clusterv1.Range{row}, p.GetAt())
 }
@@ -93,9 +93,9 @@ func (c *change) freeRange(id, epoch uint64) (*clusterv1.Range, *raftlogv1.Resul
 	case err != nil:
 		return nil, nil, err
 	case row == nil:
-		return nil, results.Conflict("there is no range %d: it was split, merged or moved since; read the map and decide again", id), nil
+		return nil, results.Conflict("there is no range %d: it may have been split, merged or moved; reload the map and retry", id), nil
 	case row.GetEpoch() != epoch:
-		return nil, results.Conflict("range %d is at epoch %d, not %d: read the map and decide again", id, row.GetEpoch(), epoch), nil
+		return nil, results.Conflict("range %d is at epoch %d, not %d: reload the map and retry", id, row.GetEpoch(), epoch), nil
 	case row.GetOperationId() != 0:
 		return nil, results.Conflict("range %d is in operation %d: wait until that has ended", id, row.GetOperationId()), nil
 	}
@@ -144,7 +144,7 @@ func (c *change) successor(rows []*clusterv1.Range, lo, hi, group uint64) *clust
 	return &clusterv1.Range{RangeId: allocate(&c.cluster.NextRangeId), Keyspace: rows[0].GetKeyspace(), Lo: lo, Hi: hi, GroupId: group, Epoch: epoch}
 }
 
-const unknownOperation = "operation %d is not known: it never began, or ended long ago"
+const unknownOperation = "operation %d is not known: it never started, or ended long ago"
 
 // finishOperation ends a split or a merge. If it succeeded, the new ranges replace the old ones.
 func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
@@ -156,7 +156,7 @@ func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 		return refuse(unknownOperation, p.GetOperationId())
 	}
 	if op.GetKind() == clusterv1.Operation_KIND_MOVE {
-		return refuse("operation %d is a move: it is decided first, and ends once both groups have followed", op.GetOperationId())
+		return refuse("operation %d is a move: it must be decided first, and ends once both groups have applied the decision", op.GetOperationId())
 	}
 	c.outcome.OperationId, c.outcome.GroupId = op.GetOperationId(), op.GetGroupId()
 	end := clusterv1.Operation_STATE_DONE
@@ -168,7 +168,7 @@ func (c *change) finishOperation(p *raftlogv1.FinishOperation) (step, error) {
 	case end:
 		return step{}, nil
 	default:
-		return refuse("operation %d has ended already, and otherwise: it is %s", op.GetOperationId(), op.GetState())
+		return refuse("operation %d has ended already with a different outcome: %s", op.GetOperationId(), op.GetState())
 	}
 	return step{apply: func() error {
 		op.State, op.Error, op.EndedAt = end, text(p.GetError()), c.now

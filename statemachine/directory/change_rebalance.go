@@ -36,7 +36,7 @@ func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
 	case last.Open():
 		return refuse("rebalance %d has not ended: wait for it, or run skerry rebalance stop", last.GetId())
 	case want.GetId() != last.GetId()+1:
-		return refuse("the next rebalance is %d, not %d: look at the cluster and decide again", last.GetId()+1, want.GetId())
+		return refuse("the next rebalance is %d, not %d: check the cluster's state and retry", last.GetId()+1, want.GetId())
 	}
 	return step{apply: func() error {
 		return put(c.w.root, rebalanceKey, &clusterv1.Rebalance{
@@ -56,7 +56,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	case err != nil:
 		return step{}, err
 	case p.GetState() < clusterv1.Rebalance_STATE_RUNNING || p.GetState() > clusterv1.Rebalance_STATE_STOPPED:
-		return badChange("a rebalance is running, paused, done or stopped")
+		return badChange("the state of a rebalance must be running, paused, done or stopped")
 	case !wellPlanned(p.GetMoves()):
 		return badChange(badPlan)
 	case r == nil || r.GetId() != p.GetId():
@@ -64,7 +64,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 	case r.GetState() == p.GetState() && !plans && rate == r.GetBytesPerSecond() && atOnce == r.GetMovesAtOnce():
 		return step{}, nil
 	case !r.Open():
-		return refuse("rebalance %d has ended: skerry rebalance start begins another one", r.GetId())
+		return refuse("rebalance %d has ended: run skerry rebalance start for a new one", r.GetId())
 	}
 	return step{apply: func() error {
 		if r.BytesPerSecond, r.MovesAtOnce = rate, atOnce; plans {
@@ -80,7 +80,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 // maxPlanned limits the moves in a plan. It is a fixed rule of data format 5, independent of the planner's own limit.
 const maxPlanned = 256
 
-const badPlan = "a plan has up to 256 moves, each of some points from one group to another"
+const badPlan = "a plan may have up to 256 moves, and each must move a valid span from one group to another"
 
 func wellPlanned(moves []*clusterv1.PlannedMove) bool {
 	return len(moves) <= maxPlanned && !slices.ContainsFunc(moves, func(m *clusterv1.PlannedMove) bool {

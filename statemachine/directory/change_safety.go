@@ -14,7 +14,7 @@ import (
 // recordBackup records a successful backup, or the error of a backup that failed after the last successful one.
 func (c *change) recordBackup(p *clusterv1.BackupRecord) (step, error) {
 	if (p.GetId() == "") == (p.GetError() == "") {
-		return badChange("the record of a backup has an id or an error")
+		return badChange("a backup record must have either an id or an error")
 	}
 	last, success := c.cluster.GetBackup(), p
 	if p.GetId() == "" {
@@ -66,7 +66,7 @@ func (c *change) advanceRestoration(p *clusterv1.Restoration) (step, error) {
 	case p.GetState() <= r.GetState():
 		return step{}, nil
 	case p.GetState() != r.GetState()+1 || !r.Open():
-		return refuse("a restore is loaded first, and then done: repeat the command that began it")
+		return refuse("a restore must be loaded first, before it can finish: repeat the command that started it")
 	}
 	return step{apply: func() error {
 		if r.Loading() {
@@ -89,7 +89,7 @@ func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
 	old := r.GetGroupIds()
 	switch {
 	case r.GetBackupId() == "" || !fits(r.GetBackupId(), r.GetPlace(), r.GetClusterId()) || len(old) != len(p.GetSuccessors()) || !distinct(old, maxGroups):
-		return badChange("a recovery names its backup, and groups, each once and with a successor")
+		return badChange("a recovery needs a backup id, and a list of distinct groups with a successor for each")
 	case r.GetBackupId() == c.cluster.GetRestoration().GetBackupId():
 		return step{}, nil
 	}
@@ -99,9 +99,9 @@ func (c *change) recoverGroups(p *raftlogv1.RecoverGroups) (step, error) {
 		case err != nil:
 			return step{}, err
 		case group == nil || id == clusterv1.DirectoryGroup:
-			return refuse("there is no data group %d: skerry groups lists those that there are", id)
+			return refuse("there is no data group %d: run skerry groups to list the groups", id)
 		case !distinct(nodes, clusterv1.MaxReplicas) || slices.ContainsFunc(nodes, func(n string) bool { return slices.Contains(p.GetLostNodes(), n) }):
-			return badChange(fmt.Sprintf("a group has 1 to %d replicas, on as many nodes that are not lost", clusterv1.MaxReplicas))
+			return badChange(fmt.Sprintf("a group needs 1 to %d replicas, on different nodes that are not lost", clusterv1.MaxReplicas))
 		}
 		for _, node := range nodes {
 			if refusal, err := c.takesReplicas(node); refusal != nil || err != nil {

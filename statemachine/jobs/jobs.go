@@ -178,7 +178,7 @@ func (v View) List(level uint32, inProgress bool, failuresMin uint32) iter.Seq2[
 			name := string(k[orderFixed:])
 			state, err := v.Get(name)
 			if err == nil && state == nil {
-				err = fmt.Errorf("%w: %q is in the order only", errRow, name)
+				err = fmt.Errorf("%w: %q is listed in the order table, but does not exist", errRow, name)
 			}
 			if !yield(state, err) || err != nil {
 				return
@@ -232,7 +232,7 @@ func (w *Writer) count(state *raftlogv1.JobState, by int) error {
 	k := kind{state.GetJob().GetLevel(), state.GetInProgress(), state.GetFailures()}
 	jobs := w.sums[k] + uint64(by)
 	if int64(jobs) < 0 {
-		return fmt.Errorf("%w: fewer than no jobs like %q", errRow, state.GetJob().GetName())
+		return fmt.Errorf("%w: the job count would become negative at job %q", errRow, state.GetJob().GetName())
 	}
 	w.sums[k] = jobs
 	return nil

@@ -93,7 +93,7 @@ func (c *checker) entry(k, stored []byte) error {
 	}
 	x := binary.BigEndian.Uint64(number)
 	if !c.has(orderKey(shard, x, tenant)) {
-		c.fault("order", "no row for transfer %d of stream %d to %q", x, shard, tenant)
+		c.fault("order", "transfer %d of stream %d to %q has no order row", x, shard, tenant)
 	}
 	if c.lists[shard] != nil {
 		c.fault("bundles", "transfer %d of stream %d to %q is not in a bundle, but the stream has a job list", x, shard, tenant)
@@ -136,7 +136,7 @@ func (c *checker) bundle(k, stored []byte) error {
 	}
 	for i, t := range b.transfers {
 		if partOf(t.tenant) != id.part || i > 0 && b.transfers[i-1].tenant >= t.tenant {
-			c.fault("bundles", "transfer %d of stream %d to %q is in the wrong place", id.number, id.shard, t.tenant)
+			c.fault("bundles", "transfer %d of stream %d to %q is in the wrong bundle, or out of order", id.number, id.shard, t.tenant)
 		}
 		transfer, err := decodeTransfer(t.encoded)
 		if err == nil {
@@ -154,7 +154,7 @@ func (c *checker) transfer(shard uint32, tenant string, x uint64, transfer *raft
 	id := chainID{shard, tenant}
 	end, begun := c.ends[id]
 	if begun && end.to != transfer.GetPrevious() {
-		c.fault("chain", "transfer %d of stream %d to %q follows %d, and says %d", x, shard, tenant, end.to, transfer.GetPrevious())
+		c.fault("chain", "transfer %d of stream %d to %q follows transfer %d, but names %d as its predecessor", x, shard, tenant, end.to, transfer.GetPrevious())
 	}
 	if !begun {
 		end.from = transfer.GetPrevious()
@@ -189,14 +189,14 @@ func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlo
 	again := &raftlogv1.Transfer{}
 	for _, block := range blocks {
 		if block.TenantName() != tenant || block.GetShard() != shard {
-			c.fault("blocks", "block %s of tenant %q, shard %d is in transfer %d of stream %d to %q", block.GetId(), block.TenantName(), block.GetShard(), x, shard, tenant)
+			c.fault("blocks", "block %s of tenant %q, shard %d does not belong in transfer %d of stream %d to %q", block.GetId(), block.TenantName(), block.GetShard(), x, shard, tenant)
 		}
 		if err := Pack(again, block); err != nil {
 			return err
 		}
 	}
 	if !slices.Equal(again.Blocks, transfer.GetBlocks()) || again.Bytes != transfer.GetBytes() || again.MinTime != transfer.GetMinTime() || again.MaxTime != transfer.GetMaxTime() {
-		c.fault("blocks", "transfer %d of stream %d to %q names other blocks than it has, or another size or time of them", x, shard, tenant)
+		c.fault("blocks", "the block ids, size or time range of transfer %d of stream %d to %q do not match its packed blocks", x, shard, tenant)
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (c *checker) has(key []byte) bool {
 func (c *checker) order(k, _ []byte) error {
 	at, err := decodeOrder(k)
 	if err == nil && !c.has(entryKey(at.Stream, at.Tenant, at.Number)) {
-		c.fault("order", "transfer %d of stream %d to %q is in the order only", at.Number, at.Stream, at.Tenant)
+		c.fault("order", "transfer %d of stream %d to %q has an order row, but does not exist", at.Number, at.Stream, at.Tenant)
 	}
 	return err
 }
@@ -227,7 +227,7 @@ func (c *checker) stream(k, stored []byte) error {
 	seen := c.sums[shard]
 	delete(c.sums, shard)
 	if s.Transfers != seen.Transfers || s.Blocks != seen.Blocks || s.Bytes != seen.Bytes || s.Last < seen.Last || s.Incarnation == 0 {
-		c.fault("sums", "stream %d says %+v, there is %+v", shard, s, seen)
+		c.fault("sums", "stream %d has the totals %+v, but its transfers add up to %+v", shard, s, seen)
 	}
 	return nil
 }
@@ -248,10 +248,10 @@ func (c *checker) tenant(k, stored []byte) error {
 		end = link{p.Finished, p.Finished}
 	}
 	if end != (link{p.Finished, p.Issued}) {
-		c.fault("chain", "stream %d to %q has finished %d and issued %d, what waits leads from %d to %d", shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
+		c.fault("chain", "stream %d to %q has finished %d and issued %d, but its waiting transfers run from %d to %d", shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
 	}
 	if got := c.rows.Get(append(ownerKey(id.tenant), k[1:streamSize]...)); string(got) != string(stored) {
-		c.fault("tenants", "stream %d to %q: %x in one place, %x in the other", shard, id.tenant, stored, got)
+		c.fault("tenants", "the two progress rows of stream %d to %q differ: %x and %x", shard, id.tenant, stored, got)
 	}
 	return nil
 }
@@ -275,7 +275,7 @@ func (c *checker) owner(k, stored []byte) error {
 		stored = nil // the bundled layout has no second row for a stream and tenant
 	}
 	if got := c.rows.Get(key); string(got) != string(stored) {
-		c.fault("tenants", "tenant %q: %x in one place, %x in the other", tenant, stored, got)
+		c.fault("tenants", "the two progress rows of tenant %q differ: %x and %x", tenant, stored, got)
 	}
 	return nil
 }
@@ -283,17 +283,17 @@ func (c *checker) owner(k, stored []byte) error {
 // left reports the streams, chains, bundles and blocks for which no matching row was found.
 func (c *checker) left() {
 	for _, stream := range slices.Sorted(maps.Keys(c.sums)) {
-		c.fault("sums", "stream %d has no row, and %d transfers", stream, c.sums[stream].Transfers)
+		c.fault("sums", "stream %d has no totals row, but has %d transfers", stream, c.sums[stream].Transfers)
 	}
 	var faults []string
 	for id, end := range c.ends {
-		faults = append(faults, fmt.Sprintf("chain: stream %d to %q has no row, what waits leads from %d to %d", id.stream, id.tenant, end.from, end.to))
+		faults = append(faults, fmt.Sprintf("chain: stream %d to %q has no progress row, but has waiting transfers from %d to %d", id.stream, id.tenant, end.from, end.to))
 	}
 	for id := range c.listed {
 		faults = append(faults, fmt.Sprintf("bundles: bundle %d of job %d of stream %d is listed, but missing", id.part, id.number, id.shard))
 	}
 	for block := range c.waiting {
-		faults = append(faults, fmt.Sprintf("blocks: block %s of tenant %q waits in stream %d, and is in no transfer", block.ID, block.Tenant, block.Stream))
+		faults = append(faults, fmt.Sprintf("blocks: block %s of tenant %q is in the outbox of stream %d, but in no transfer", block.ID, block.Tenant, block.Stream))
 	}
 	slices.Sort(faults)
 	for _, fault := range faults {

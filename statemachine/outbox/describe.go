@@ -38,7 +38,7 @@ func Describe(key, stored []byte) (keyText, valueText string, err error) {
 	case tagStream:
 		s, err := decodeStream(stored)
 		return fmt.Sprintf("stream %d", shard),
-			fmt.Sprintf("incarnation %d, last transfer %d, %d wait with %d blocks of %d bytes", s.Incarnation, s.Last, s.Transfers, s.Blocks, s.Bytes), err
+			fmt.Sprintf("incarnation %d, last transfer %d, %d transfers waiting with %d blocks of %d bytes", s.Incarnation, s.Last, s.Transfers, s.Blocks, s.Bytes), err
 	case tagTenant:
 		p, err := decodeProgress(stored)
 		return fmt.Sprintf("stream %d to tenant %q", shard, rest), describeProgress(p), err

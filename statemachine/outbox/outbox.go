@@ -39,9 +39,9 @@ var (
 	errRow = errors.New("outbox: malformed row")
 
 	// ErrIncarnation means that an acknowledgement is for another incarnation of the stream.
-	ErrIncarnation = errors.New("the stream has another incarnation")
+	ErrIncarnation = errors.New("the acknowledgement is for a different incarnation of the stream")
 	// ErrNotIssued means that an acknowledgement names a transfer that was never issued.
-	ErrNotIssued = errors.New("no such transfer was made")
+	ErrNotIssued = errors.New("the acknowledged transfer was never issued")
 )
 
 const (
@@ -92,7 +92,7 @@ func shardOf(key []byte) (shard uint32, rest []byte, err error) {
 	}
 	shard = binary.BigEndian.Uint32(key[1+8:])
 	if binary.BigEndian.Uint64(key[1:]) != clusterv1.StreamPoint(shard) {
-		return 0, nil, fmt.Errorf("%w: stream %d lies at another point", errRow, shard)
+		return 0, nil, fmt.Errorf("%w: stream %d is stored at the wrong point", errRow, shard)
 	}
 	return shard, key[streamSize:], nil
 }
@@ -323,7 +323,7 @@ func (w *Writer) Check(shard uint32, incarnation uint64, tenant string, x uint64
 		return false, err
 	}
 	if stream.Incarnation != incarnation {
-		return false, fmt.Errorf("%w: stream %d, %d instead of %d", ErrIncarnation, shard, stream.Incarnation, incarnation)
+		return false, fmt.Errorf("%w: stream %d has incarnation %d, not %d", ErrIncarnation, shard, stream.Incarnation, incarnation)
 	}
 	list, err := w.bundles.list(shard)
 	if err != nil {

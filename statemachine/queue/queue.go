@@ -229,7 +229,7 @@ func (w *Writer) count(level uint32, blocks, returned int) error {
 	t := &k.sums[level]
 	after := Totals{t.Blocks + uint64(blocks), t.Returned + uint64(returned)}
 	if int64(after.Blocks) < 0 || int64(after.Returned) < 0 {
-		return fmt.Errorf("%w: fewer than no blocks wait at level %d", errRow, level)
+		return fmt.Errorf("%w: the count of waiting blocks at level %d would become negative", errRow, level)
 	}
 	*t, w.recounted[level] = after, true
 	return nil

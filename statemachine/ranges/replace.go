@@ -14,7 +14,7 @@ type Replacement struct{ before, after []*clusterv1.Range }
 // NewReplacement validates a replacement, as far as that is possible without the group's state.
 func NewReplacement(before, after []*clusterv1.Range) (*Replacement, error) {
 	if len(before) == 0 || len(after) == 0 {
-		return nil, errors.New("ranges are replaced by ranges: both are needed")
+		return nil, errors.New("a split or merge needs both old and new ranges")
 	}
 	before, after = sorted(before), sorted(after)
 	ids, epoch := map[uint64]bool{}, uint64(0)
@@ -23,19 +23,19 @@ func NewReplacement(before, after []*clusterv1.Range) (*Replacement, error) {
 		case row.GetRangeId() == 0 || ids[row.GetRangeId()]:
 			return nil, fmt.Errorf("range id %d is 0 or not unique", row.GetRangeId())
 		case row.GetKeyspace() != before[0].GetKeyspace() || row.GetGroupId() != before[0].GetGroupId():
-			return nil, fmt.Errorf("range %d is of another keyspace or group", row.GetRangeId())
+			return nil, fmt.Errorf("range %d belongs to another keyspace or group", row.GetRangeId())
 		case i < len(before):
 			epoch = max(epoch, row.GetEpoch())
 		case epoch == math.MaxUint64 || row.GetEpoch() != epoch+1:
-			return nil, fmt.Errorf("range %d has epoch %d, which must be the one after %d", row.GetRangeId(), row.GetEpoch(), epoch)
+			return nil, fmt.Errorf("range %d has epoch %d, but must have the epoch after %d", row.GetRangeId(), row.GetEpoch(), epoch)
 		case row.GetOperationId() != 0:
-			return nil, fmt.Errorf("range %d has an operation, which is the directory's", row.GetRangeId())
+			return nil, fmt.Errorf("range %d has an operation id, which only the directory's ranges may have", row.GetRangeId())
 		}
 		ids[row.GetRangeId()] = true
 	}
 	was, is := span(before), span(after)
 	if was == nil || is == nil || was.GetLo() != is.GetLo() || was.GetHi() != is.GetHi() {
-		return nil, errors.New("the new ranges are not of the same points as the old ones, without hole and overlap")
+		return nil, errors.New("the new ranges must cover exactly the points of the old ranges, without gaps or overlaps")
 	}
 	return &Replacement{before, after}, nil
 }

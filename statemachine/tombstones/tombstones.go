@@ -251,7 +251,7 @@ func (w *Writer) count(held, waiting int) error {
 		}
 		after := stored(w.totals(), total.key) + uint64(total.by)
 		if int64(after) < 0 {
-			return fmt.Errorf("%w: fewer than no tombstones %s", errRow, total.key)
+			return fmt.Errorf("%w: the count of %s tombstones would become negative", errRow, total.key)
 		}
 		if err := w.totals().Put(total.key, binary.BigEndian.AppendUint64(nil, after)); err != nil {
 			return err

@@ -47,7 +47,7 @@ func (v View) WaitingSince(since int64) iter.Seq2[*raftlogv1.Tombstone, error] {
 			}
 			t, err := v.Get(string(k[8:]))
 			if err == nil && t == nil {
-				err = fmt.Errorf("%w: %q is in the order only", errRow, k[8:])
+				err = fmt.Errorf("%w: %q is listed in the order table, but does not exist", errRow, k[8:])
 			}
 			if !yield(t, err) || err != nil {
 				return
@@ -66,7 +66,7 @@ func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*r
 		for k, name := cursor.Seek(buriedKey(tenant, shard, partition)); len(k) == len(of)+8 && string(k[:len(of)]) == string(of); k, name = cursor.Next() {
 			t, err := v.Get(string(name))
 			if err == nil && t == nil {
-				err = fmt.Errorf("%w: %q buries only", errRow, name)
+				err = fmt.Errorf("%w: a partition refers to tombstone %q, which does not exist", errRow, name)
 			}
 			if !yield(t, err) || err != nil {
 				return

@@ -51,7 +51,7 @@ func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(e
 		report(fmt.Errorf("heads: %d unindexed blocks have rows, but the heads list %d", rows, blocks))
 	}
 	if v.Queued() != uint64(queued) {
-		report(fmt.Errorf("heads: the total of queued blocks is %d, but the heads queue %d", v.Queued(), queued))
+		report(fmt.Errorf("heads: the stored total of queued blocks is %d, but the head rows list %d", v.Queued(), queued))
 	}
 	each(tx, orderName, func(key, _ []byte) bool {
 		if !ordered[string(key)] && !slices.Equal(key, queuedKey) {

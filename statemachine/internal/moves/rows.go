@@ -20,7 +20,7 @@ type Row struct {
 	Value []byte
 }
 
-var errName = errors.New("moves: malformed name of a row")
+var errName = errors.New("moves: malformed row name")
 
 // Rows reads the rows of a range in one transaction.
 type Rows struct {

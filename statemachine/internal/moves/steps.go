@@ -118,7 +118,7 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 	}
 	for _, r := range follow {
 		if r.GetKeyspace() != before.GetKeyspace() || r.GetLo() != before.GetLo() || r.GetHi() != before.GetHi() || r.GetEpoch() <= before.GetEpoch() || r.GetRangeId() == before.GetRangeId() {
-			return fmt.Errorf("the step of operation %d names ranges that cannot follow each other", step.GetOperationId())
+			return fmt.Errorf("operation %d: the new range must cover the same points as the old range, with a new id and a higher epoch", step.GetOperationId())
 		}
 	}
 	source := false
@@ -129,7 +129,7 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 	case raftlogv1.MoveStep_STEP_LEAVE, raftlogv1.MoveStep_STEP_PURGE:
 		source = before.GetGroupId() == g.ID
 	default:
-		return fmt.Errorf("there is no step %d", step.GetStep())
+		return fmt.Errorf("unknown move step %d", step.GetStep())
 	}
 	group := after.GetGroupId()
 	if source {
@@ -137,7 +137,7 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 	}
 	ref := &clusterv1.RangeRef{Keyspace: before.GetKeyspace(), Lo: before.GetLo(), Hi: before.GetHi()}
 	if step.GetOperationId() == 0 || group != g.ID || before.GetGroupId() == after.GetGroupId() || len(follow) > 1 && follow[1].GetGroupId() != g.ID || !ref.Valid() {
-		return fmt.Errorf("operation %d has no such step for group %d", step.GetOperationId(), g.ID)
+		return fmt.Errorf("operation %d: the move step is invalid for group %d", step.GetOperationId(), g.ID)
 	}
 	return nil
 }
@@ -180,11 +180,11 @@ func (d decision) open() Verdict {
 	case state == raftlogv1.Move_STATE_LEAVING:
 		return d.refuse("range %d has left group %d", d.GetBefore().GetRangeId(), d.ID)
 	case state == raftlogv1.Move_STATE_SEALED && d.breaks(SealedStays, false):
-		return d.refuse("range %d is sealed: the directory decides", d.GetBefore().GetRangeId())
+		return d.refuse("range %d is sealed, and is waiting for the directory to decide the move", d.GetBefore().GetRangeId())
 	case d.move != nil && d.GetCopy() == d.move.GetCopy():
 		return d.already()
 	case d.move != nil && d.breaks(OnlyNewerCopies, d.GetCopy() > d.move.GetCopy()):
-		return d.refuse("copy %d has taken the place of copy %d", d.move.GetCopy(), d.GetCopy())
+		return d.refuse("copy %d has replaced copy %d", d.move.GetCopy(), d.GetCopy())
 	}
 	m := d.becomes(raftlogv1.Move_STATE_OPEN)
 	m.Copy = d.GetCopy()
@@ -194,9 +194,9 @@ func (d decision) open() Verdict {
 func (d decision) fence() Verdict {
 	switch state := d.move.GetState(); {
 	case d.move == nil || state == raftlogv1.Move_STATE_LEAVING:
-		return d.refuse("no copy of range %d is under way", d.GetBefore().GetRangeId())
+		return d.refuse("no copy of range %d is in progress", d.GetBefore().GetRangeId())
 	case d.breaks(OnlyPresentCopy, d.GetCopy() == d.move.GetCopy()):
-		return d.refuse("copy %d is not the present one, %d", d.GetCopy(), d.move.GetCopy())
+		return d.refuse("copy %d is not current: the current copy is %d", d.GetCopy(), d.move.GetCopy())
 	case state != raftlogv1.Move_STATE_OPEN:
 		return d.already()
 	}
@@ -206,9 +206,9 @@ func (d decision) fence() Verdict {
 func (d decision) seal() Verdict {
 	switch state := d.move.GetState(); {
 	case d.move == nil || state == raftlogv1.Move_STATE_LEAVING:
-		return d.refuse("no copy of range %d is under way", d.GetBefore().GetRangeId())
+		return d.refuse("no copy of range %d is in progress", d.GetBefore().GetRangeId())
 	case d.breaks(OnlyPresentCopy, d.GetCopy() == d.move.GetCopy()):
-		return d.refuse("copy %d is not the present one, %d", d.GetCopy(), d.move.GetCopy())
+		return d.refuse("copy %d is not current: the current copy is %d", d.GetCopy(), d.move.GetCopy())
 	case state == raftlogv1.Move_STATE_SEALED:
 		return d.already()
 	case d.breaks(FencedFirst, state == raftlogv1.Move_STATE_FENCED):
@@ -227,22 +227,22 @@ func (d decision) keep() Verdict {
 func (d decision) receive() Verdict {
 	span := &clusterv1.RangeRef{Keyspace: d.GetAfter().GetKeyspace(), Lo: d.GetAfter().GetLo(), Hi: d.GetAfter().GetHi()}
 	if own := d.Ranges.Overlapping(span); len(own) > 0 {
-		return d.refuse("group %d has range %d at these points", d.ID, own[0].GetRangeId())
+		return d.refuse("group %d already owns the overlapping range %d", d.ID, own[0].GetRangeId())
 	}
 	for _, other := range d.Moves {
 		if other != d.move && other.GetBefore().Overlaps(span) {
-			v := d.refuse("group %d still has data of these points, from operation %d", d.ID, other.GetOperationId())
+			v := d.refuse("group %d still has overlapping data from operation %d", d.ID, other.GetOperationId())
 			v.Obstacle, v.Move = other.GetOperationId(), other
 			return v
 		}
 	}
 	switch {
 	case d.move.GetState() == raftlogv1.Move_STATE_LEAVING:
-		return d.refuse("it was given up")
+		return d.refuse("the move was given up")
 	case d.move != nil && d.GetCopy() == d.move.GetCopy():
 		return d.already()
 	case d.breaks(OnlyNewerReceived, d.GetCopy() > d.Received):
-		return d.refuse("copy %d comes late: group %d has received copy %d", d.GetCopy(), d.ID, d.Received)
+		return d.refuse("copy %d is outdated: group %d has already received copy %d", d.GetCopy(), d.ID, d.Received)
 	}
 	m := d.becomes(raftlogv1.Move_STATE_RECEIVING)
 	m.Copy, m.Number, m.Marks, m.Again = d.GetCopy(), 0, nil, d.move != nil
@@ -252,11 +252,11 @@ func (d decision) receive() Verdict {
 func (d decision) rows() Verdict {
 	switch {
 	case d.move.GetState() != raftlogv1.Move_STATE_RECEIVING || d.GetCopy() != d.move.GetCopy():
-		return d.refuse("group %d does not take rows of copy %d", d.ID, d.GetCopy())
+		return d.refuse("group %d is not receiving rows of copy %d", d.ID, d.GetCopy())
 	case d.GetNumber() <= d.move.GetNumber() && d.breaks(InTurn, false):
 		return d.already()
 	case d.breaks(InTurn, d.GetNumber() == d.move.GetNumber()+1):
-		return d.refuse("rows %d come after rows %d", d.GetNumber(), d.move.GetNumber())
+		return d.refuse("row batch %d is out of order: the last batch was %d", d.GetNumber(), d.move.GetNumber())
 	}
 	m := d.becomes(raftlogv1.Move_STATE_RECEIVING)
 	m.Number = d.GetNumber()
@@ -266,11 +266,11 @@ func (d decision) rows() Verdict {
 func (d decision) complete() Verdict {
 	switch state := d.move.GetState(); {
 	case d.move == nil || state == raftlogv1.Move_STATE_LEAVING || d.GetCopy() != d.move.GetCopy():
-		return d.refuse("group %d does not take copy %d", d.ID, d.GetCopy())
+		return d.refuse("group %d is not receiving copy %d", d.ID, d.GetCopy())
 	case state == raftlogv1.Move_STATE_COMPLETE:
 		return d.already()
 	case d.breaks(AllReceived, d.GetNumber() == d.move.GetNumber()):
-		return d.refuse("rows %d to %d are missing", d.move.GetNumber()+1, d.GetNumber())
+		return d.refuse("row batches %d to %d are missing", d.move.GetNumber()+1, d.GetNumber())
 	}
 	m := d.becomes(raftlogv1.Move_STATE_COMPLETE)
 	m.Marks = d.GetMarks()

@@ -263,7 +263,7 @@ func (w Writer) oldestRows(before int64, limit int) ([][]byte, error) {
 	var keys [][]byte
 	for k, _ := cursor.Seek(from); k != nil; k, _ = cursor.Next() {
 		if len(k) <= timeBytes {
-			return nil, fmt.Errorf("%w %x in the order", errRow, k)
+			return nil, fmt.Errorf("%w %x in replaced-order", errRow, k)
 		}
 		at := int64(binary.BigEndian.Uint64(k))
 		if at >= before || len(keys) == limit {
