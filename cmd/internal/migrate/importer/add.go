@@ -11,7 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// passed returns errors that are no damage.
+// passed returns nil for an error about a damaged row, and any other error unchanged.
 func passed(err error) error {
 	var damage *pyroscopedb.DamageError
 	if errors.As(err, &damage) {
@@ -20,8 +20,8 @@ func passed(err error) error {
 	return err
 }
 
-// add sends the blocks. If some are there already, the rest is found out first:
-// reading costs less than a log entry that changes nothing.
+// add sends the source's blocks to the cluster. If there is set, the cluster already has some of them, so add first looks up
+// which are missing. A lookup costs less than a log entry that changes nothing.
 func (i *Import) add(ctx context.Context, there bool) error {
 	progress, mu := i.step("add", i.report.Source.Blocks), sync.Mutex{}
 	report := &i.report.Blocks
@@ -74,8 +74,7 @@ func (i *Import) missing(ctx context.Context, b *batch, there bool) ([][]byte, e
 	return missing, nil
 }
 
-// get reads the blocks of a list from the cluster, in the list's order; nil for those
-// that are not there.
+// get reads the blocks of a list from the cluster, in the list's order. Missing blocks are nil.
 func (i *Import) get(ctx context.Context, l *list) ([]*metastorev1.BlockMeta, error) {
 	answer, err := call(ctx, i, i.cluster.Index.GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{
 		Blocks: &metastorev1.BlockList{Tenant: l.tenant, Shard: l.place.Shard, Blocks: l.ids},

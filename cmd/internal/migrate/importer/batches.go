@@ -11,26 +11,26 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// batchBytes bounds the metadata of a batch. A single larger block goes alone.
+// batchBytes limits the metadata in one batch. A single larger block gets a batch of its own.
 const batchBytes = 4 << 20
 
-// list is blocks of one tenant and shard, in one partition.
+// list holds blocks of one tenant, shard and partition.
 type list struct {
 	place  pyroscopedb.Place
 	tenant string
 	ids    []string
-	// Encoded, and their checksums.
+	// blocks holds the encoded metadata, and sums holds its checksums.
 	blocks [][]byte
 	sums   []uint64
 }
 
-// batch is what is sent, or asked for, at once.
+// batch is the set of blocks that one worker sends or looks up in one step.
 type batch struct {
 	lists         []*list
 	blocks, bytes int
 }
 
-// add appends a block; lists end where the tenant or the place changes.
+// add appends a block. It starts a new list when the tenant or the place changes.
 func (b *batch) add(place pyroscopedb.Place, block *metastorev1.BlockMeta, encoded []byte) {
 	var last *list
 	if n := len(b.lists); n > 0 {
@@ -47,8 +47,8 @@ func (b *batch) add(place pyroscopedb.Place, block *metastorev1.BlockMeta, encod
 	b.bytes += len(encoded)
 }
 
-// each reads the source's blocks in batches and calls work for them, a bounded number
-// at a time. The first error ends it.
+// each reads the source's blocks in batches, and calls work for each batch with the given concurrency. It stops at the first
+// error.
 func (i *Import) each(ctx context.Context, concurrency int, work func(context.Context, *batch) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -72,7 +72,7 @@ func (i *Import) each(ctx context.Context, concurrency int, work func(context.Co
 	return err
 }
 
-// read cuts the source into batches. Damage was told by the survey.
+// read splits the source into batches. It skips damaged rows, which the survey has already reported.
 func (i *Import) read(ctx context.Context, batches chan<- *batch) error {
 	next := &batch{}
 	send := func() bool {

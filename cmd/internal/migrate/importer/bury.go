@@ -14,10 +14,10 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// tombstonesMax bounds the tombstones of one call.
+// tombstonesMax limits the tombstones sent in one call.
 const tombstonesMax = 200
 
-// bury hands the tombstones over.
+// bury imports the source's tombstones.
 func (i *Import) bury(ctx context.Context) error {
 	total := i.report.Source.BlockTombstones + i.report.Source.ShardTombstones
 	if total == 0 {
@@ -55,9 +55,9 @@ func (i *Import) bury(ctx context.Context) error {
 	return nil
 }
 
-// settled demands that no blocks are on their way to their tenants' groups. These do not know
-// them yet, and could take a tombstone for their objects. It yields when they come; but
-// if that takes longer than its delay, their objects are gone.
+// settled returns an error while blocks are in transfer to their tenants' groups. Those groups do not know the blocks yet, and
+// could accept a tombstone for their objects. An arriving block cancels such a tombstone, but if it arrives after the tombstone
+// delay, its object has already been deleted.
 func (i *Import) settled(ctx context.Context, request *adminv1.TransferStatusRequest, options ...grpc.CallOption) (*adminv1.TransferStatusResponse, error) {
 	answer, err := i.cluster.Admin.TransferStatus(ctx, request, options...)
 	if err != nil {
@@ -71,9 +71,9 @@ func (i *Import) settled(ctx context.Context, request *adminv1.TransferStatusReq
 	return answer, silent(answer.GetGroups())
 }
 
-// unsafe says why a tombstone of a shard must not be carried out: all objects up to the
-// end of its partition would go. The cluster looks at the blocks that it has; damaged
-// rows stand for blocks, too.
+// unsafe returns the reason why a shard tombstone must not be imported, or "". Such a tombstone deletes all objects up to the end
+// of its partition. The cluster checks the blocks that it has, but only the importer knows about damaged rows, which also
+// represent blocks.
 func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 	if shard == nil {
 		return ""
@@ -88,7 +88,7 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 	return ""
 }
 
-// spare notes a tombstone that is left out.
+// spare counts and reports a tombstone that is skipped.
 func (i *Import) spare(tombstone *metastorev1.Tombstones, reason string) {
 	if i.report.Tombstones.Live++; i.report.Tombstones.Live <= listedMax {
 		i.options.Note(fmt.Sprintf("tombstone %.128q is left out, its objects stay: %s", tombstoneName(tombstone), reason))
@@ -99,7 +99,7 @@ func tombstoneName(tombstone *metastorev1.Tombstones) string {
 	return tombstone.GetBlocks().GetName() + tombstone.GetShard().GetName()
 }
 
-// handOver sends tombstones; if some are refused, each by itself.
+// handOver sends tombstones to the cluster. If the call is rejected, it sends them one by one to find the invalid ones.
 func (i *Import) handOver(ctx context.Context, tombstones []*metastorev1.Tombstones) error {
 	if len(tombstones) == 0 {
 		return nil

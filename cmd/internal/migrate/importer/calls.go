@@ -12,13 +12,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Waits between attempts of a call.
+// These are the bounds of the back-off between retries.
 const (
 	pauseMin = 100 * time.Millisecond
 	pauseMax = 5 * time.Second
 )
 
-// call makes a call, and repeats it while it may pass. All calls may be repeated.
+// call makes an RPC, and retries transient errors. All of the importer's calls are idempotent.
 func call[Q, A any](ctx context.Context, i *Import, method func(context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q) (*A, error) {
 	until := time.Now().Add(i.options.RetryFor)
 	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
@@ -48,7 +48,7 @@ func call[Q, A any](ctx context.Context, i *Import, method func(context.Context,
 	}
 }
 
-// step counts what a step has done, and tells now and then. Safe for concurrent use.
+// step counts the progress of one import step, and reports it periodically. It is safe for concurrent use.
 type step struct {
 	tell  func(Progress)
 	mu    sync.Mutex
@@ -57,7 +57,7 @@ type step struct {
 	told  time.Time
 }
 
-// tellInterval is how often progress is told at most.
+// tellInterval is the minimum time between two progress reports.
 const tellInterval = 200 * time.Millisecond
 
 func (i *Import) step(name string, total uint64) *step {
@@ -77,7 +77,7 @@ func (s *step) add(n int) {
 	s.tell(s.state)
 }
 
-// end tells the last state and returns how long the step took.
+// end reports the final progress, and returns the step's duration.
 func (s *step) end() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

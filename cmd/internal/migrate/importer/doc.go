@@ -1,17 +1,15 @@
-// Package importer brings what a stock Pyroscope metastore knows into a cluster, and
-// verifies that it is there.
+// Package importer copies the index of a stock Pyroscope metastore into a cluster, and verifies the result. Its steps are:
 //
-//	survey   reads the whole source: counts, damage, tombstones
-//	pause    no compaction while blocks come, or sources would go before their results
-//	check    is the cluster empty, or does it hold nothing but what the source has?
-//	announce how much of the source is past its retention period, and will wait for an approval
-//	add      blocks, many in a call; what is there already is left out
-//	verify   each block is read back and compared; the cluster holds no other
-//	bury     tombstones, after the blocks: none that stands for a live block
-//	report   what retention holds back, and what it is about to remove
-//	resume   compaction
+//	survey    read the whole source to count rows, and to find damage and tombstones
+//	pause     pause compaction, so that no block is compacted while others are still being added
+//	check     require that the cluster holds no blocks other than the source's
+//	announce  report how much of the source is past its retention period, and will need an approval
+//	add       add the missing blocks, in batches
+//	verify    read each block back and compare it; check that the cluster holds no others
+//	bury      import the tombstones, except those that would delete a live block
+//	report    report what retention is about to remove, and what needs an approval
+//	resume    resume compaction
 //
-// Each step may be repeated, so an import that was interrupted is begun again. The
-// source is read as a stream: memory grows with its tenants and tombstones, not with
-// its blocks.
+// Every step is idempotent, so an interrupted import is simply run again. The source is streamed: memory use grows with its
+// tenants and tombstones, but not with its blocks.
 package importer

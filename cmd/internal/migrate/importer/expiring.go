@@ -11,7 +11,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// expiringMax bounds what is asked of each group.
+// expiringMax limits the entries requested from each group's retention plan.
 const expiringMax = 10_000
 
 // keepAdvice explains why a source may hold data that is past its period, and how to keep that data.
@@ -77,7 +77,7 @@ func (i *Import) retentionPeriods(ctx context.Context) (*nodev1.RetentionPeriods
 	return one.GetGroups()[0].GetPlan().GetPeriods(), silent(one.GetGroups())
 }
 
-// expiry judges shards of the source as retention will.
+// expiry applies the cluster's retention periods to the source's shards.
 type expiry struct {
 	now      time.Time
 	grace    time.Duration
@@ -139,8 +139,8 @@ func (i *Import) expiredIn(shard *pyroscopedb.Shard, e expiry) (blocks uint64) {
 	return blocks
 }
 
-// expiring reports what retention does with the imported data: what waits for an approval, and what goes with the next
-// sweep. This is advice, too.
+// expiring reports what retention will do with the imported data: what needs an approval, and what the next sweep removes. A
+// failure here does not fail the import.
 func (i *Import) expiring(ctx context.Context) {
 	answer, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: expiringMax})
 	if err != nil {

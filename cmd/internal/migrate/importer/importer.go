@@ -13,54 +13,53 @@ import (
 )
 
 var (
-	// ErrDamaged means that the source has damaged rows, and that Options.Strict
-	// wants none. Nothing was changed.
+	// ErrDamaged means that the source has damaged rows and Options.Strict is set. Nothing was changed.
 	ErrDamaged = errors.New("the source is damaged")
-	// ErrOthers means that the cluster holds blocks that the source has not.
+	// ErrOthers means that the cluster holds blocks that the source does not have.
 	ErrOthers = errors.New("the cluster holds blocks that the source does not have")
-	// ErrDifferent means that the cluster does not hold what the source has.
+	// ErrDifferent means that blocks of the source are missing from the cluster, or differ there.
 	ErrDifferent = errors.New("the cluster does not hold what the source has")
-	// ErrLeftOut means that all is done, but for what is damaged or refused.
+	// ErrLeftOut means that the import finished, but skipped damaged or rejected rows.
 	ErrLeftOut = errors.New("not everything could be imported")
 )
 
-// Options says how to import. Numbers are required.
+// Options configure an import. The numbers and durations have no defaults.
 type Options struct {
-	// Read the source and count; the cluster is not asked.
+	// DryRun only reads and counts the source, and does not contact the cluster.
 	DryRun bool
-	// Compare only.
+	// VerifyOnly only compares the source with the cluster.
 	VerifyOnly bool
-	// Refuse a source with damaged rows.
+	// Strict rejects a source with damaged rows.
 	Strict bool
-	// Accept blocks in the cluster that the source does not have.
+	// Merge allows the cluster to hold blocks that the source does not have.
 	Merge bool
-	// Calls with blocks at a time, and blocks of each.
+	// Concurrency is the number of add calls in flight, and BatchBlocks is the number of blocks in each.
 	Concurrency, BatchBlocks int
-	// How long one call may take, and how long one that fails is repeated.
+	// CallTimeout limits one attempt of a call. RetryFor is how long a failing call is retried.
 	CallTimeout, RetryFor time.Duration
-	// Called with lines for people, and with progress; by one goroutine at a time.
-	// Either may be nil.
+	// Note receives messages for the operator, and Progress receives progress updates. They are never called concurrently. Either
+	// may be nil.
 	Note     func(line string)
 	Progress func(Progress)
 }
 
-// Progress is how far a step is.
+// Progress describes how far an import step has come.
 type Progress struct {
-	// What is counted.
+	// Step is the name of the step.
 	Step string
 	Done uint64
-	// 0 if unknown.
+	// Total is 0 if it is unknown.
 	Total   uint64
 	Elapsed time.Duration
 }
 
-// Cluster is how to reach the cluster.
+// Cluster holds the clients for the target cluster.
 type Cluster struct {
 	Index metastorev1.IndexServiceClient
 	Admin adminv1.AdminServiceClient
 }
 
-// Import is one import. It is used once.
+// Import is a single run of an import. It cannot be reused.
 type Import struct {
 	db      *pyroscopedb.DB
 	cluster Cluster
@@ -69,9 +68,9 @@ type Import struct {
 	report  *Report
 }
 
-// New makes an import of an open database.
+// New prepares an import from an open database.
 func New(db *pyroscopedb.DB, cluster Cluster, options Options) *Import {
-	var mu sync.Mutex // workers tell at the same time
+	var mu sync.Mutex // serializes the callbacks, which several workers call
 	note, progress := options.Note, options.Progress
 	options.Note = func(line string) {
 		mu.Lock()
@@ -90,7 +89,7 @@ func New(db *pyroscopedb.DB, cluster Cluster, options Options) *Import {
 	return &Import{db: db, cluster: cluster, options: options, report: newReport(db.String())}
 }
 
-// Run imports, and returns what was done: also with an error, as far as it came.
+// Run performs the import. After an error, the report still describes what was done until then.
 func (i *Import) Run(ctx context.Context) (*Report, error) {
 	began := time.Now()
 	err := i.run(ctx)
@@ -123,7 +122,7 @@ func (i *Import) run(ctx context.Context) error {
 	return i.leftOut()
 }
 
-// paused is all that happens while compaction is paused.
+// paused pauses compaction, runs the steps that change the cluster, and resumes compaction.
 func (i *Import) paused(ctx context.Context) error {
 	if err := i.pause(ctx); err != nil {
 		return err
@@ -150,7 +149,7 @@ func (i *Import) paused(ctx context.Context) error {
 		return err
 	}
 	if n := len(i.report.PausedBefore); n > 0 {
-		// Who paused it is not known: an operator, or an import that was killed.
+		// The importer cannot tell whether an operator or a killed import paused these groups.
 		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, where it was before the import: if an import that was interrupted left it so, end that with: skerry compaction resume", n))
 	}
 	return nil

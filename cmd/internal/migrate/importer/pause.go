@@ -12,8 +12,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// pause keeps all groups from compacting. Were blocks compacted while others still
-// come, an import that is begun again would add the sources beside their results.
+// pause pauses compaction in all groups. If blocks were compacted during the import, a repeated import would add them again next
+// to their results.
 func (i *Import) pause(ctx context.Context) error {
 	answer, err := call(ctx, i, i.compactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
@@ -27,12 +27,12 @@ func (i *Import) pause(ctx context.Context) error {
 			running = append(running, group.GetGroupId())
 		}
 	}
-	i.report.PausedHere = running // also if it is not known to be done
+	i.report.PausedHere = running // set first, because a failed call may still have paused them
 	return i.control(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, "pause compaction")
 }
 
-// resume ends the pause of the groups that were not paused before. It is asked for
-// after the import is complete, or before it began.
+// resume resumes compaction in the groups that this import paused. It is called after the import is complete, or if it was
+// rejected before any change.
 func (i *Import) resume(ctx context.Context) error {
 	if err := i.control(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME, "resume compaction"); err != nil {
 		return fmt.Errorf("%w; repeat it with: skerry compaction resume", err)
@@ -52,8 +52,8 @@ func (i *Import) control(ctx context.Context, act nodev1.ControlCompactionReques
 	return nil
 }
 
-// A group that does not answer is told in the answer. Here it fails the call, so that
-// it is repeated: a leader may be elected meanwhile.
+// The router reports an unreachable group inside a successful response. The next two methods turn that into an error, so that the
+// call is retried while the group elects a leader.
 
 func (i *Import) compactionStatus(ctx context.Context, request *adminv1.CompactionStatusRequest, options ...grpc.CallOption) (*adminv1.CompactionStatusResponse, error) {
 	answer, err := i.cluster.Admin.CompactionStatus(ctx, request, options...)
@@ -71,7 +71,7 @@ func (i *Import) controlCompaction(ctx context.Context, request *adminv1.Control
 	return answer, silent(answer.GetGroups())
 }
 
-// silent tells of the first group that did not answer.
+// silent returns an Unavailable error for the first group that did not respond, or nil.
 func silent[G interface {
 	GetGroupId() uint64
 	GetError() string

@@ -1,6 +1,6 @@
 package importer
 
-// listedMax bounds what is named one by one.
+// listedMax limits how many problems of each kind are listed individually.
 const listedMax = 20
 
 // Report is what an import found and did.
@@ -9,12 +9,13 @@ type Report struct {
 	Blocks     BlocksReport     `json:"blocks"`
 	Verified   *VerifyReport    `json:"verified,omitempty"`
 	Tombstones TombstonesReport `json:"tombstones"`
-	// What the next sweeps of retention would remove, of all that the cluster holds.
+	// Expiring counts the data that the next retention sweeps will remove, across the whole cluster.
 	Expiring ExpiringReport `json:"retention_removes_next"`
-	// What retention removes only after an approval. Segments of tenants with different periods count once for each period.
+	// AwaitingApproval counts the data that retention removes only after an approval. Segments whose tenants have different
+	// periods count once for each period.
 	AwaitingApproval ExpiringReport `json:"retention_awaits_approval"`
-	// Groups whose compaction the import paused and did not resume; and those that
-	// were paused before, and stay so.
+	// PausedHere lists the groups whose compaction the import paused and did not resume. PausedBefore lists the groups that were
+	// already paused, and stay paused.
 	PausedHere   []uint64 `json:"paused_by_import,omitempty"`
 	PausedBefore []uint64 `json:"paused_before,omitempty"`
 	Seconds      float64  `json:"seconds"`
@@ -23,42 +24,42 @@ type Report struct {
 // SourceReport is what the source holds.
 type SourceReport struct {
 	Name string `json:"name"`
-	// Of the last Raft entry; 0 if unknown.
+	// Term and Index identify the source's last applied Raft entry. They are 0 if unknown.
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
-	// Blocks to import, and the bytes of their objects.
+	// Blocks counts the blocks to import, and ObjectBytes is the size of their objects.
 	Blocks      uint64 `json:"blocks"`
 	ObjectBytes uint64 `json:"object_bytes"`
-	// Blocks that a tombstone names: their data is in others.
+	// BuriedBlocks counts the blocks that have a tombstone. They are skipped, because their data was compacted into other blocks.
 	BuriedBlocks uint64 `json:"blocks_under_tombstones"`
 	Partitions   uint64 `json:"partitions"`
 	Tenants      uint64 `json:"tenants"`
 	Shards       uint64 `json:"shards"`
 	EmptyShards  uint64 `json:"empty_shards"`
-	// Rows that cannot be used, and the first of them.
+	// DamagedRows counts the unusable rows, and Damage describes the first few.
 	DamagedRows uint64   `json:"damaged_rows"`
 	Damage      []string `json:"damage,omitempty"`
-	// The queue arises anew as blocks are added.
+	// The source's compaction queue is only counted. The cluster builds its own queue as the blocks are added.
 	Queued          uint64 `json:"queue_entries"`
 	QueuedStale     uint64 `json:"queue_entries_without_block"`
 	BlockTombstones uint64 `json:"tombstones_of_blocks"`
 	ShardTombstones uint64 `json:"tombstones_of_shards"`
 }
 
-// BlocksReport is what became of the source's blocks.
+// BlocksReport counts the outcomes of importing the source's blocks.
 type BlocksReport struct {
 	Added uint64 `json:"added"`
-	// Were in the cluster before.
+	// Known counts the blocks that the cluster already had.
 	Known   uint64  `json:"known"`
 	Refused uint64  `json:"refused"`
 	Seconds float64 `json:"seconds"`
 }
 
-// TombstonesReport is what became of the source's tombstones.
+// TombstonesReport counts the outcomes of importing the source's tombstones.
 type TombstonesReport struct {
 	Added uint64 `json:"added"`
 	Held  uint64 `json:"held"`
-	// Left out: they stand for objects of blocks that are in the source or the cluster.
+	// Live counts the tombstones that were skipped, because they would delete objects of blocks in the source or the cluster.
 	Live    uint64 `json:"left_out"`
 	Refused uint64 `json:"refused"`
 }
@@ -75,12 +76,13 @@ type VerifyReport struct {
 	Equal     uint64 `json:"equal"`
 	Missing   uint64 `json:"missing"`
 	Different uint64 `json:"different"`
-	// Blocks of the cluster that the source does not have.
+	// Others counts the cluster's blocks that the source does not have.
 	Others uint64 `json:"others"`
-	// Sums of all blocks' checksums, hexadecimal.
+	// SourceSum and ClusterSum are the sums of all blocks' checksums, in hexadecimal.
 	SourceSum  string `json:"source_checksum"`
 	ClusterSum string `json:"cluster_checksum"`
-	// Partitions, tenants and shards compared, those that differ, and the first of them.
+	// A place is a (partition, tenant, shard). Places counts those compared, PlacesDiffer counts those that differ, and
+	// Differences lists the first few.
 	Places       uint64        `json:"places"`
 	PlacesDiffer uint64        `json:"places_that_differ"`
 	Differences  []PlaceReport `json:"differences,omitempty"`

@@ -12,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// owner is a tenant and shard; the tenant as the source files it.
+// owner identifies a tenant and shard. directory is the tenant's name in the source ("-" for none).
 type owner struct {
 	directory string
 	shard     uint32
@@ -23,17 +23,17 @@ type buried struct {
 	id ulid.ULID
 }
 
-// survey is what later steps must know of the whole source.
+// survey holds the facts about the whole source that later steps need.
 type survey struct {
-	// Blocks that a tombstone names.
+	// buried holds the blocks that have a tombstone.
 	buried map[buried]struct{}
-	// Start of the oldest partition in which an owner has rows, damaged ones too.
+	// oldest is the start of the oldest partition in which each tenant and shard has rows, including damaged rows.
 	oldest map[owner]time.Time
-	// Some bucket's name is damaged: what is in it is not known.
+	// unknown is set if a BoltDB bucket has a damaged name, so that its content could not be read.
 	unknown bool
 }
 
-// directoryOf is where the source files a tenant.
+// directoryOf returns the name under which the source stores a tenant.
 func directoryOf(tenant string) string {
 	if tenant == "" {
 		return "-"
@@ -41,7 +41,7 @@ func directoryOf(tenant string) string {
 	return tenant
 }
 
-// surveySource reads all of the source.
+// surveySource reads the whole source, to count its rows and find damage and tombstones.
 func (i *Import) surveySource(ctx context.Context) error {
 	i.survey = &survey{buried: map[buried]struct{}{}, oldest: map[owner]time.Time{}}
 	var err error
@@ -71,7 +71,7 @@ func (i *Import) surveySource(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// damaged notes a damaged row; another error is returned.
+// damaged records a damaged row and returns nil. It returns any other error, with context.
 func (i *Import) damaged(err error) error {
 	var damage *pyroscopedb.DamageError
 	if !errors.As(err, &damage) {

@@ -16,11 +16,10 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// readConcurrency is how many lists are read at a time: the cluster waits for the
-// network and not for a disk.
+// readConcurrency is the number of concurrent lookups. It can be high, because lookups wait for the network and not for a disk.
 const readConcurrency = 16
 
-// tally compares a place, or all.
+// tally holds the comparison counts for one place, or for the whole source.
 type tally struct {
 	blocks, missing, different uint64
 	source, cluster            uint64 // sums of checksums
@@ -34,16 +33,16 @@ func (t *tally) add(other tally) {
 	t.cluster += other.cluster
 }
 
-// comparison is all places that differ, by place, and the sum of all.
+// comparison holds the total counts, and those of each place that differs.
 type comparison struct {
 	total  tally
 	places uint64
 	differ map[pyroscopedb.Place]*tally
 	order  []pyroscopedb.Place
-	more   uint64 // that differ and are not listed
+	more   uint64 // places that differ but are not listed
 }
 
-// compare reads each block of the source from the cluster.
+// compare reads each of the source's blocks from the cluster, and compares the two.
 func (i *Import) compare(ctx context.Context, name string) (*comparison, error) {
 	progress, mu := i.step(name, i.report.Source.Blocks), sync.Mutex{}
 	c := &comparison{differ: map[pyroscopedb.Place]*tally{}}
@@ -107,9 +106,8 @@ func (i *Import) compareList(ctx context.Context, l *list) (tally, error) {
 	return t, nil
 }
 
-// checkBefore tells whether the cluster has some of the source's blocks already, and
-// refuses one that has others: those may be what became of the source's since another
-// import, and to add the old ones again would double their data.
+// checkBefore reports whether the cluster already has some of the source's blocks. It fails if the cluster has other blocks: they
+// may be compaction results of an earlier import, and adding their sources again would duplicate the data.
 func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	held, err := i.blocksHeld(ctx)
 	if err != nil || held == 0 {
@@ -127,7 +125,7 @@ func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	return present > 0, nil
 }
 
-// verify compares, and fails if the cluster does not hold what the source has.
+// verify compares the source with the cluster, and fails if blocks are missing or differ.
 func (i *Import) verify(ctx context.Context) error {
 	c, err := i.compare(ctx, "verify")
 	if err != nil {
@@ -163,7 +161,7 @@ func (i *Import) verify(ctx context.Context) error {
 
 func sumText(sum uint64) string { return fmt.Sprintf("%016x", sum) }
 
-// blocksHeld counts the blocks of all groups, each by the replica that is farthest.
+// blocksHeld counts the blocks of all groups. For each group it uses the replica with the highest applied index.
 func (i *Import) blocksHeld(ctx context.Context) (total uint64, err error) {
 	count := func(ctx context.Context, request *adminv1.StatusRequest, options ...grpc.CallOption) (*adminv1.StatusResponse, error) {
 		answer, err := i.cluster.Admin.Status(ctx, request, options...)
@@ -178,7 +176,7 @@ func (i *Import) blocksHeld(ctx context.Context) (total uint64, err error) {
 	return total, nil
 }
 
-// blocksOf fails if no replica of a group answers, which may pass.
+// blocksOf sums the groups' block counts. It returns a retryable error if no replica of a group responded.
 func blocksOf(answer *adminv1.StatusResponse) (total uint64, err error) {
 	farthest := map[uint64]*nodev1.GroupReplica{}
 	for _, node := range answer.GetNodes() {

@@ -18,7 +18,7 @@ import (
 // Outcome is the result of sending one query to both sides.
 type Outcome string
 
-// The outcomes, from the best to the worst. A query gets the worst outcome of its blocks.
+// These are the outcomes, from best to worst. A query gets the worst outcome of its blocks.
 const (
 	// Equal responses have the same blocks, datasets and label values.
 	Equal Outcome = "equal"
@@ -30,13 +30,13 @@ const (
 	Different Outcome = "different"
 )
 
-// Outcomes lists all of them, from the best to the worst.
+// Outcomes lists all outcomes, from best to worst.
 var Outcomes = []Outcome{Equal, Lagging, Late, Different}
 
 const (
 	// lateAfter is how far from a query's range Pyroscope looks for blocks, by the time in their ids.
 	lateAfter = 24 * time.Hour
-	// latenciesKept bounds the latest queries from which percentiles are taken.
+	// latenciesKept is the number of recent queries from which percentiles are computed.
 	latenciesKept = 10_000
 	// examplesKept bounds the examples of each outcome.
 	examplesKept = 10
@@ -45,7 +45,7 @@ const (
 // comparison sends random queries to both sides.
 type comparison struct {
 	mirror *Mirror
-	// tenants are those that are left of one round through all tenants, in random order.
+	// tenants holds the tenants that remain in the current round through all tenants, in random order.
 	tenants []string
 
 	mu        sync.Mutex
@@ -58,7 +58,7 @@ type comparison struct {
 type Comparison struct {
 	Outcomes map[Outcome]uint64
 	Examples []string
-	// The median and the 99th percentile of the latest queries.
+	// Source and Target hold the median and the 99th percentile latency of recent queries.
 	Source, Target [2]time.Duration
 }
 
@@ -104,7 +104,7 @@ func (c *comparison) run(ctx context.Context) error {
 // comparedLabels are the labels that Pyroscope's own queries select and ask for.
 var comparedLabels = []string{"service_name", "__profile_type__"}
 
-// draw makes a query from the real data: a tenant, a time range, and matchers for label values of that range.
+// draw builds a random query from real data: a tenant, a time range, and matchers for label values in that range.
 func (c *comparison) draw(ctx context.Context) (*metastorev1.QueryMetadataRequest, error) {
 	if len(c.tenants) == 0 {
 		tenants, err := c.mirror.allTenants(ctx)
@@ -228,7 +228,7 @@ func labelValues(ctx context.Context, side *Side, request *metastorev1.QueryMeta
 	return slices.Compact(sets), err
 }
 
-// explain copies the blocks that only one side has listed, and repeats the query. Only a difference that stays is no lag.
+// explain reconciles the blocks that only one side has listed, and repeats the query. A difference that disappears was only lag.
 func (c *comparison) explain(ctx context.Context, request *metastorev1.QueryMetadataRequest, only blocks) (Outcome, string, error) {
 	m, differing := c.mirror, suspects{}
 	for id, block := range only {

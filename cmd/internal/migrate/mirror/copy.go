@@ -16,23 +16,23 @@ import (
 )
 
 const (
-	// lookupBlocks is how many blocks one call looks up, adds or forgets at most.
+	// lookupBlocks is the maximum number of blocks that one call looks up, adds or removes.
 	lookupBlocks = 200
-	// importBytes bounds the metadata of one call that adds blocks. A larger block goes alone.
+	// importBytes limits the metadata in one call that adds blocks. A larger block is sent alone.
 	importBytes = 4 << 20
-	// parallelLookups is how many lists of blocks are copied at a time. A router takes four imports at a time.
+	// parallelLookups is how many lists of blocks are copied concurrently. A router accepts four concurrent imports.
 	parallelLookups = 4
 	// parallelAdds is how many blocks of one list are added to Pyroscope's metastore at a time.
 	parallelAdds = 8
-	// rejectionsNoted bounds the lines about blocks that the target does not keep.
+	// rejectionsNoted limits the messages about blocks that the target rejects.
 	rejectionsNoted = 20
 )
 
 // suspects are the ids of blocks about which the two sides may disagree.
 type suspects map[place][]string
 
-// reconcile looks the suspects up on both sides, and makes the target agree with the source. segments are ids that the source
-// is known to have; storing them first saves a write of the state for each shard.
+// reconcile looks the suspects up on both sides, and makes the target agree with the source. segments lists ids that the source
+// is known to have. Storing them up front avoids one write of the state object per shard.
 func (m *Mirror) reconcile(ctx context.Context, all suspects, segments []string) error {
 	if len(all) == 0 {
 		return nil
@@ -164,7 +164,7 @@ func whyRejected(block *metastorev1.BlockMeta) string {
 	return "it has compacted, expired or deleted that block"
 }
 
-// sameBlock reports whether two entries say the same. Their string tables may be in different orders.
+// sameBlock reports whether two blocks have the same metadata. Their string tables may be in different orders.
 func sameBlock(a, b *metastorev1.BlockMeta) bool {
 	return proto.Equal(a, b) || proto.Equal(canonical(a), canonical(b))
 }
@@ -228,7 +228,7 @@ func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) e
 		group.Go(func() error {
 			_, err := m.target.index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
 			if status.Code(err) == codes.InvalidArgument {
-				return nil // the block does not read back, and is reported then
+				return nil // the rejection is reported later, when the block is not found in the target
 			}
 			return err
 		})

@@ -16,7 +16,7 @@ import (
 )
 
 // Finish takes over from a running mirror, and follows the source until its clients have left. Then it verifies the target and
-// hands the bucket to it. It returns what the operator does next. After an error it can be repeated.
+// makes it the bucket's owner. It returns the operator's next step. It can be run again after an error.
 func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.start(ctx, true); err != nil {
 		return "", err
@@ -45,7 +45,7 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 		"later, delete the objects that the old metastore left with: skerry check objects -delete-leftovers", nil
 }
 
-// activity returns when the source last got a segment, and a result of compaction.
+// activity returns when the source last got a segment, and when it last got a compaction result.
 func (m *Mirror) activity() (segment, result time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +80,7 @@ func (m *Mirror) awaitQuiet(ctx context.Context, since time.Time) error {
 	}
 }
 
-// verify returns after a full pass during which the source stood still. It returns the start of that pass.
+// verify returns after a full pass during which the source did not change. It returns the start time of that pass.
 func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 	for since := time.Now(); ; {
 		if err := m.awaitQuiet(ctx, since); err != nil {
@@ -88,7 +88,8 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		}
 		started, before := time.Now(), m.Totals()
 		if m.toSkerry() {
-			// The old metastore could take these letters after the pass, and their segments may be of any age.
+			// Add the dead letters now. The old metastore could recover them after the pass, and their segments may be of any
+			// age.
 			if err := m.addObjects(ctx, blockobject.DeadLetterPrefix, blockobject.ParseDeadLetter, time.Time{}); err != nil {
 				return time.Time{}, err
 			}
@@ -99,7 +100,7 @@ func (m *Mirror) verify(ctx context.Context) (time.Time, error) {
 		if rejected := m.Totals().Rejected - before.Rejected; rejected > 0 {
 			return time.Time{}, fmt.Errorf("%s does not keep all blocks of the source, as listed above: remove the cause, and run the command again", m.target)
 		}
-		// Pyroscope's metastore may get segments from dead letters until it stops. Skerry takes none during a mirror.
+		// Pyroscope's metastore may recover segments from dead letters until it stops. Skerry recovers none during a mirror.
 		segment, result := m.activity()
 		if result.Before(started) && (m.toSkerry() || segment.Before(started)) {
 			return started, nil
@@ -118,7 +119,8 @@ func (m *Mirror) awaitStop(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			// Half of the quiet time allows for a writer that is slow to leave its letter, and half for clocks that differ.
+			// Half of the quiet time allows for a writer that is slow to write its dead letter, and the other half for clock
+			// skew.
 			if err := m.setVerified(ctx, started.Add(-m.options.Quiet/2)); err != nil {
 				return err
 			}
@@ -163,8 +165,8 @@ func (m *Mirror) watchStop(ctx context.Context) (bool, error) {
 	return true, ctx.Err()
 }
 
-// addObjects adds segments to Skerry from the footers of their objects. The names below a prefix say which, if their ids are
-// not older than a time.
+// addObjects adds segments to Skerry from the footers of their objects. It adds the segments named by the objects below prefix,
+// except those whose id is older than since.
 func (m *Mirror) addObjects(ctx context.Context, prefix string, parse func(string) (blockobject.Location, bool), since time.Time) error {
 	wanted := suspects{}
 	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
@@ -223,7 +225,7 @@ func (m *Mirror) addSegments(ctx context.Context, at place, ids []string) error 
 	return nil
 }
 
-// takeOver ends the mirror. The nodes hold compaction back until the owner record changes, so that is the one step that counts.
+// takeOver ends the mirror. The nodes suspend compaction until the owner record changes, so that change is the commit point.
 func (m *Mirror) takeOver(ctx context.Context) error {
 	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RESUME}); err != nil {
 		return fmt.Errorf("resume compaction: %w", err)

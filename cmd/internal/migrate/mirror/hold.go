@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// holdPoll is the time between two looks at the nodes or their jobs.
+	// holdPoll is the interval at which the nodes and their jobs are polled.
 	holdPoll = 250 * time.Millisecond
 	// jobsPerGroup bounds the jobs that one response lists for a group.
 	jobsPerGroup = 1000

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Options say how to mirror. All of them are required, except Compare and Rate.
+// Options configure a mirror. All are required, except Compare and Rate.
 type Options struct {
 	Bucket objects.Bucket
 	// Interval is the time between the starts of two passes over the newest blocks.
@@ -24,11 +24,11 @@ type Options struct {
 	FullInterval time.Duration
 	// Rate bounds the blocks that a full pass reads from the source in a second. 0 is no bound.
 	Rate float64
-	// Quiet is how long a metastore must show no activity before the mirror believes that its clients have left.
+	// Quiet is how long a metastore must be inactive before the mirror assumes that its clients have left.
 	Quiet time.Duration
 	// Compare is the pause between two queries that are sent to both sides. 0 sends none.
 	Compare time.Duration
-	// Note gets lines for the operator, from several goroutines.
+	// Note receives messages for the operator. It is called from several goroutines.
 	Note       func(line string)
 	Registerer prometheus.Registerer
 }
@@ -36,7 +36,7 @@ type Options struct {
 // Mirror is one run of a mirror. It is used once.
 type Mirror struct {
 	source, target *Side
-	// skerry and stock are source and target again, by their kind.
+	// skerry and stock are the same two sides as source and target, named by their kind.
 	skerry, stock *Side
 	options       Options
 	state         *state
@@ -49,9 +49,9 @@ type Mirror struct {
 
 	mu     sync.Mutex
 	totals Totals
-	// When the mirror last copied a segment, and a block that compaction had made.
+	// lastSegment and lastResult are when the mirror last copied a segment and a compaction result.
 	lastSegment, lastResult time.Time
-	// current is the start of the last pass over the newest blocks that succeeded.
+	// current is the start time of the last successful pass over the newest blocks.
 	current time.Time
 	// awaitingStop is set while the source is expected to go away, so that failures to reach it are not reported.
 	awaitingStop bool
@@ -64,7 +64,7 @@ type Totals struct {
 	Rejected uint64
 }
 
-// New returns a mirror. Nothing is called yet.
+// New returns a mirror. It makes no calls yet.
 func New(source, target *Side, options Options) *Mirror {
 	m := &Mirror{source: source, target: target, options: options, current: time.Now()}
 	m.metrics = newMetrics(options.Registerer, m)
@@ -96,7 +96,8 @@ func (m *Mirror) Totals() Totals {
 	return m.totals
 }
 
-// Lag is the age of the source's state that the target is known to have, as far as the newest blocks go.
+// Lag returns how far the target may be behind the source: the time since the last successful pass over the newest blocks
+// started.
 func (m *Mirror) Lag() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,7 +125,8 @@ func (m *Mirror) Follow(ctx context.Context) error {
 	return err
 }
 
-// following runs work while the newest blocks are copied and the lease is renewed. It gives the lease up afterwards.
+// following runs work, while it copies the newest blocks and renews the lease in the background. It releases the lease
+// afterwards.
 func (m *Mirror) following(ctx context.Context, work func(context.Context) error) error {
 	defer m.state.release(ctx)
 	ctx, stop := context.WithCancel(ctx)
@@ -149,7 +151,7 @@ func (m *Mirror) following(ctx context.Context, work func(context.Context) error
 // failureNoteInterval is the time between two reports of a step that keeps failing.
 const failureNoteInterval = 30 * time.Second
 
-// repeat runs a step once in each interval, until the context ends or the step fails for good.
+// repeat runs a step once per interval, until the context ends or the step returns a fatal error.
 func (m *Mirror) repeat(ctx context.Context, name string, interval time.Duration, step func(context.Context) error) error {
 	var noted time.Time
 	for {
@@ -162,14 +164,14 @@ func (m *Mirror) repeat(ctx context.Context, name string, interval time.Duration
 			noted = time.Now()
 			m.notef("will try again: %v", err)
 		}
-		// A slow step is followed by a pause too, so that a struggling source gets a rest.
+		// Pause even after a slow step, to reduce the load on an overloaded source.
 		if sleep(ctx, max(interval-time.Since(started), interval/4)) != nil {
 			return nil
 		}
 	}
 }
 
-// failed counts a failure, and reports whether the operator should hear of it.
+// failed counts a failure, and reports whether it should be shown to the operator.
 func (m *Mirror) failed(step string) bool {
 	m.metrics.failures.WithLabelValues(step).Inc()
 	m.mu.Lock()

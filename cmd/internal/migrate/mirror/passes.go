@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// recentOverlap is how far a recent pass reaches back before the start of the last one. Profiles carry the time at which
-	// their collection began, usually 15 s before they arrive.
+	// recentOverlap is how far a pass over the newest blocks reaches back before the start of the previous one. Profiles carry
+	// the time at which their collection started, typically 15 s before they arrive.
 	recentOverlap = 45 * time.Second
-	// recentMax bounds how far it reaches back after failures. A full pass copies the rest.
+	// recentMax limits how far such a pass reaches back after failures. A full pass copies the rest.
 	recentMax = 10 * time.Minute
 	// recentAhead allows for writers whose clocks are ahead.
 	recentAhead = 10 * time.Minute
@@ -40,8 +40,8 @@ type window struct {
 	from, to int64
 }
 
-// sync makes the target agree with the source within a window, which it divides if a response is too large. It calls
-// listed for each block that the source lists.
+// sync makes the target agree with the source within a window. It splits the window if a response is too large. It calls listed
+// for each block that the source lists.
 func (m *Mirror) sync(ctx context.Context, w window, listed func(*metastorev1.BlockMeta)) error {
 	request := &metastorev1.QueryMetadataRequest{TenantId: w.tenants, StartTime: w.from, EndTime: w.to, Query: "{}"}
 	inSource, err := m.source.query(ctx, request)
@@ -211,7 +211,7 @@ func (p *fullPass) pace(ctx context.Context, since time.Time, blocks int) error 
 	return sleep(ctx, time.Duration(float64(blocks)/p.mirror.options.Rate*float64(time.Second))-time.Since(since))
 }
 
-// dataRange returns the window in which either side has data of a tenant. It is reversed if neither has any.
+// dataRange returns the time window in which either side has data of a tenant. If neither has any, from is greater than to.
 func (m *Mirror) dataRange(ctx context.Context, tenant string) (window, error) {
 	w := window{tenants: []string{tenant}, from: math.MaxInt64, to: math.MinInt64}
 	for _, side := range []*Side{m.source, m.target} {
@@ -260,7 +260,7 @@ func (p *fullPass) tenant(ctx context.Context, tenant string, progress func()) e
 	return nil
 }
 
-// placeOfObject returns where the block of an object is filed.
+// placeOfObject returns the tenant and shard under which an object's block is indexed.
 func placeOfObject(l blockobject.Location) place {
 	if l.Kind == blockobject.Block {
 		return place{tenant: l.Directory, shard: l.Shard}

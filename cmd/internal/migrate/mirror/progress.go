@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// progressBytes is enough of the state object for everything before its list of segments.
+// progressBytes is how much of the state object is read for the progress. It covers everything before the list of segments.
 const progressBytes = 4 << 10
 
 // Progress is what a mirror stores about itself for the status page.

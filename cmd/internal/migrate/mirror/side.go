@@ -33,8 +33,8 @@ type Side struct {
 	admin   adminv1.AdminServiceClient
 }
 
-// NewSide returns a metastore with at least one connection. The timeout bounds one attempt of a call, and also how long
-// new attempts are started.
+// NewSide returns a client for a metastore. It needs at least one connection. The timeout limits each attempt of a call, and also
+// the time during which a call is retried.
 func NewSide(name string, conns []grpc.ClientConnInterface, timeout time.Duration) *Side {
 	s := &Side{name: name, conns: conns, timeout: timeout}
 	c := failover{s}
@@ -45,7 +45,7 @@ func NewSide(name string, conns []grpc.ClientConnInterface, timeout time.Duratio
 
 func (s *Side) String() string { return s.name }
 
-// failover sends each call to the replica that answered last, and tries the others when that one fails.
+// failover sends each call to the replica that responded last, and tries the others if that one fails.
 type failover struct{ *Side }
 
 const retryPause = 100 * time.Millisecond
@@ -97,7 +97,7 @@ func tooLarge(err error) bool {
 	return code == codes.ResourceExhausted || code == codes.DeadlineExceeded || code == codes.Internal
 }
 
-// stopped reports whether no replica accepts a connection. A replica without a leader is not stopped: it may get one again.
+// stopped reports whether no replica accepts a connection. A metastore without a leader is not stopped, because it may elect one.
 func (s *Side) stopped(ctx context.Context) bool {
 	for _, conn := range s.conns {
 		limited, cancel := context.WithTimeout(ctx, s.timeout)
@@ -112,7 +112,7 @@ func (s *Side) stopped(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// place is where a block is filed. The tenant of a segment is empty.
+// place is the tenant and shard under which a block is indexed. The tenant of a segment is empty.
 type place struct {
 	tenant string
 	shard  uint32
@@ -123,7 +123,7 @@ func placeOf(block *metastorev1.BlockMeta) place { return place{block.TenantName
 // blocks maps ids to metadata.
 type blocks map[string]*metastorev1.BlockMeta
 
-// lookUp returns the whole entries of those blocks that the metastore has.
+// lookUp returns the full metadata of the given blocks. Blocks that the metastore does not have are left out.
 func (s *Side) lookUp(ctx context.Context, at place, ids []string) (blocks, error) {
 	found := blocks{}
 	for size := len(ids); len(ids) > 0; {

@@ -97,7 +97,8 @@ func (m *Mirror) identify(ctx context.Context) (string, error) {
 	return cluster.GetClusterId(), nil
 }
 
-// begin starts a new mirror. If the nodes do not confirm that they hold back, it puts the earlier owner record back.
+// begin starts a new mirror. If the nodes do not confirm that they have suspended their work on the bucket, it restores the
+// earlier owner record.
 func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte) error {
 	record := stateRecord{ID: uuid.NewString(), Cluster: cluster, ToSkerry: m.toSkerry()}
 	m.state = m.newState(record, false)
@@ -113,7 +114,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 		err = m.awaitHold(ctx, record.ID)
 	}
 	if err == nil || isFatal(err) {
-		return err // after a fatal error the records are another mirror's
+		return err // after a fatal error, the records belong to another mirror
 	}
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
@@ -123,7 +124,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, earlierOwner []byte)
 	return fmt.Errorf("%w; nothing was changed", err)
 }
 
-// putBack restores an object. No content stands for an object that did not exist.
+// putBack restores an object to its earlier content. If content is nil, it deletes the object.
 func (m *Mirror) putBack(ctx context.Context, name string, content []byte) error {
 	if content != nil {
 		return m.options.Bucket.Put(ctx, name, content)
@@ -162,8 +163,8 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 	return fmt.Errorf("%s has no blocks: check the -storage settings", m.options.Bucket)
 }
 
-// checkStock fails for good if the Raft log of Pyroscope's metastore is shorter than it was. Such a metastore has lost its
-// volumes or is another one, and would report every block as gone.
+// checkStock returns a fatal error if the Raft index of Pyroscope's metastore has decreased. Such a metastore has lost its
+// volumes or is a different one, and would report every block as gone.
 func (m *Mirror) checkStock(ctx context.Context) error {
 	before := m.state.commitIndex(0)
 	response, err := m.stock.raft.ReadIndex(ctx, &raftnode.ReadIndexRequest{})
@@ -178,7 +179,7 @@ func (m *Mirror) checkStock(ctx context.Context) error {
 	return nil
 }
 
-// resume continues the mirror that is in force.
+// resume continues the mirror that owns the bucket.
 func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool) error {
 	running := record.Holder != ""
 	if running && (!finishing || record.Finishing) {
@@ -188,7 +189,7 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool)
 		}
 		running = false
 	}
-	// A finish that was interrupted goes on without the old metastore, which the operator was told to stop.
+	// An interrupted finish continues without the old metastore, because the operator was told to stop it.
 	sourceMayBeGone := finishing && m.toSkerry() && !record.Verified.IsZero()
 	if !sourceMayBeGone {
 		record.Verified = time.Time{}
@@ -203,7 +204,8 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool)
 		return err
 	}
 	if running && !m.toSkerry() {
-		// The running mirror must notice first, because two mirrors could add one block twice to Pyroscope's metastore.
+		// Wait until the running mirror notices the takeover, because two mirrors could add a block twice to Pyroscope's
+		// metastore.
 		if err := sleep(ctx, 2*renewal); err != nil {
 			return err
 		}
@@ -211,7 +213,7 @@ func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool)
 	return m.awaitHold(ctx, record.ID)
 }
 
-// awaitSilence fails if the holder of the record still writes it. It updates the record if the holder stops meanwhile.
+// awaitSilence fails if another mirror is still renewing its lease. If that mirror stops meanwhile, it updates record.
 func (m *Mirror) awaitSilence(ctx context.Context, record *stateRecord) error {
 	for started := time.Now(); time.Since(started) < leaseWatch; {
 		if err := sleep(ctx, renewal/4); err != nil {

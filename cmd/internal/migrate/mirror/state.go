@@ -19,7 +19,7 @@ const (
 	stateName = "skerry-mirror.json"
 	// ownerName is the owner record that Skerry's nodes obey.
 	ownerName = "skerry-owner.json"
-	// maxStateBytes holds the ids of about two million segments.
+	// maxStateBytes is large enough for the ids of about two million segments.
 	maxStateBytes = 64 << 20
 
 	// renewal is the time between two writes of the state by a running mirror.
@@ -38,24 +38,25 @@ type ownerRecord struct {
 
 // stateRecord is the content of the state object.
 type stateRecord struct {
-	// ID stands in the owner record for as long as this mirror is in force.
+	// ID identifies the mirror. The owner record holds this id while the mirror is active.
 	ID string `json:"id"`
 	// Cluster is the id of the Skerry cluster.
 	Cluster  string `json:"cluster"`
 	ToSkerry bool   `json:"to_skerry"`
-	// Holder is the process that runs the mirror. It is empty after an orderly stop. Writes counts up while it runs.
+	// Holder identifies the process that runs the mirror, and is empty after a clean stop. Writes increases while that process
+	// runs.
 	Holder    string `json:"holder,omitempty"`
 	Finishing bool   `json:"finishing,omitempty"`
 	Writes    uint64 `json:"writes"`
 	// CommitIndex is the highest Raft index that Pyroscope's metastore has reported.
 	CommitIndex uint64 `json:"commit_index"`
-	// Verified is set by finish. The target has all that the source had, and no segment since this time was compacted.
+	// Verified is set by finish, once the target has all blocks of the source. No segment created after this time was compacted.
 	Verified time.Time `json:"verified,omitzero"`
-	// Finished is set when the way back is complete.
+	// Finished is set when a switch back to Pyroscope's metastore is complete.
 	Finished bool     `json:"finished,omitempty"`
 	Progress Progress `json:"progress"`
-	// Segments are those that the source had and that the target may have. No other segment is ever removed from the target.
-	// They come last, so that ReadProgress need not read them.
+	// Segments lists the segments that the source had and that the target may have. No other segment is ever removed from the
+	// target. The field comes last, so that ReadProgress need not read it.
 	Segments []string `json:"segments,omitempty"`
 }
 
@@ -112,7 +113,7 @@ func (m *Mirror) newState(record stateRecord, finishing bool) *state {
 	return s
 }
 
-// write stores the state, whoever held it before. The caller holds the lock, or is the only user.
+// write stores the state without checking who holds the lease. The caller holds the lock, or is the only user.
 func (s *state) write(ctx context.Context) error {
 	s.record.Writes++
 	record := s.record
@@ -141,7 +142,7 @@ func (s *state) checkHeld(ctx context.Context) error {
 	case found.Finishing && !s.record.Finishing:
 		return fatalError{ErrHandedOver}
 	case s.record.Finishing && !found.Finishing:
-		// The mirror that finish replaces has written once more, before it noticed.
+		// The mirror that finish replaces wrote the state once more before it noticed the takeover. Keep its segments.
 		for _, id := range found.Segments {
 			s.segments[id] = true
 		}
@@ -162,7 +163,7 @@ func (s *state) update(ctx context.Context, change func(*stateRecord)) error {
 	return s.write(ctx)
 }
 
-// renew shows other mirrors that this one runs.
+// renew renews the lease, which shows other mirrors that this one is running.
 func (s *state) renew(ctx context.Context) error {
 	s.mu.Lock()
 	recent := time.Since(s.saved) < renewal/2
@@ -173,7 +174,8 @@ func (s *state) renew(ctx context.Context) error {
 	return s.update(ctx, func(*stateRecord) {})
 }
 
-// release lets the next mirror start without waiting. If it fails, the next one only waits.
+// release gives up the lease, so that the next mirror can start without waiting. An error is harmless: the next mirror just
+// waits.
 func (s *state) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseWatch)
 	defer cancel()
@@ -210,7 +212,7 @@ func (s *state) drop(ids ...string) {
 	}
 }
 
-// commitIndex returns the highest index so far, after it has taken note of another one.
+// commitIndex records a Raft index of Pyroscope's metastore, and returns the highest index seen so far.
 func (s *state) commitIndex(seen uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -25,16 +25,15 @@ var (
 var (
 	// ErrInUse means that a process has the database open for writing.
 	ErrInUse = errors.New("another process has the database open: stop Pyroscope's metastore, or take one of its snapshots")
-	// ErrNotPyroscope means that the file is no database of a metastore.
+	// ErrNotPyroscope means that the file is not a metastore database.
 	ErrNotPyroscope = errors.New("not a database of a Pyroscope v2 metastore")
-	// ErrCorrupt means that the file itself is damaged, and not just a row: nothing
-	// of it can be trusted.
+	// ErrCorrupt means that the file's structure is damaged, and not just one row. None of its content can be trusted.
 	ErrCorrupt = errors.New("the database file is damaged: take a newer copy, or another replica's")
 )
 
-// DamageError tells of a row that cannot be used. Others can.
+// DamageError reports an unusable row. The other rows can still be read.
 type DamageError struct {
-	// Names of the buckets and the key, readable, separated by slashes.
+	// Path holds the readable names of the row's BoltDB buckets and key, separated by slashes.
 	Path string
 	Err  error
 }
@@ -47,11 +46,11 @@ func (e *DamageError) Unwrap() error { return e.Err }
 // DB is an open database. It is safe for concurrent use.
 type DB struct {
 	bolt *bbolt.DB
-	// Where it came from, for people.
+	// source describes the database's origin, for messages.
 	source string
 }
 
-// lockTimeout is how long a database may be in use.
+// lockTimeout is how long Open waits for another process to release the file lock.
 const lockTimeout = time.Second
 
 // Open opens a BoltDB file for reading.
@@ -97,11 +96,10 @@ func checkKind(tx *bbolt.Tx) error {
 // Close closes the database.
 func (d *DB) Close() error { return d.bolt.Close() }
 
-// String tells where the database came from.
+// String describes where the database came from.
 func (d *DB) String() string { return d.source }
 
-// Applied returns the term and index of the last Raft entry that the database
-// holds; zero if it does not say.
+// Applied returns the term and index of the last Raft entry applied to the database, or zeros if they are not recorded.
 func (d *DB) Applied() (term, index uint64, err error) {
 	err = d.view(func(tx *bbolt.Tx) error {
 		bucket := tx.Bucket(raftName)
@@ -121,15 +119,15 @@ func (d *DB) Applied() (term, index uint64, err error) {
 	return term, index, err
 }
 
-// view reads in one transaction.
+// view runs fn in a read transaction.
 func (d *DB) view(fn func(*bbolt.Tx) error) error {
 	return guarded(func() error { return d.bolt.View(fn) })
 }
 
-// callerPanic carries a panic of who is called back past guarded.
+// callerPanic wraps a panic in the caller's callback, so that guarded does not mistake it for file corruption.
 type callerPanic struct{ value any }
 
-// shielded calls back: what panics there is not the file's fault.
+// shielded wraps a callback, so that its panics propagate instead of being reported as file corruption.
 func shielded[T any](yield func(T, error) bool) func(T, error) bool {
 	return func(value T, err error) bool {
 		defer func() {
@@ -141,8 +139,7 @@ func shielded[T any](yield func(T, error) bool) func(T, error) bool {
 	}
 }
 
-// guarded turns what the BoltDB library does with a damaged file into an error: it
-// panics, or follows an offset out of the file.
+// guarded runs fn, and turns panics and memory faults into ErrCorrupt. bbolt causes both when it reads a damaged file.
 func guarded(fn func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -157,7 +154,7 @@ func guarded(fn func() error) (err error) {
 	return fn()
 }
 
-// path writes names of buckets and keys for people.
+// path formats bucket names and keys as a readable path.
 func path(names ...[]byte) string {
 	words := make([]string, len(names))
 	for i, name := range names {
@@ -166,7 +163,7 @@ func path(names ...[]byte) string {
 	return strings.Join(words, "/")
 }
 
-// readable is a name as it is if that is plain text, and else in hexadecimal.
+// readable returns a name unchanged if it is printable ASCII, and in hexadecimal otherwise. It truncates long names.
 func readable(name []byte) string {
 	const most = 200
 	for _, b := range name {

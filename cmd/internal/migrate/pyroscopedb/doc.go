@@ -1,5 +1,5 @@
-// Package pyroscopedb reads the database of a stock Pyroscope v2 metastore: a BoltDB
-// file, or a Raft snapshot, which holds one. It never changes either.
+// Package pyroscopedb reads the database of a stock Pyroscope v2 metastore, from a BoltDB file or from a Raft snapshot that
+// contains one. It never modifies its input. The layout of the buckets is:
 //
 //	partition / start ns (8) | duration s (4) / tenant, or "-" / shard (4)
 //	    .index    min and max time of data; not needed
@@ -11,6 +11,5 @@
 //	tombstones             / Raft index (8) | time (8) | name → Tombstones
 //	raft                   / term.applied_index → term (8) | index (8)
 //
-// Rows are checked one by one. One that is damaged is told as a *DamageError and
-// passed over; an error of another type ends what is read.
+// Rows are validated one by one. A damaged row is reported as a *DamageError and skipped. Any other error ends the iteration.
 package pyroscopedb

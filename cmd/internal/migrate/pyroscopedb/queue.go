@@ -17,12 +17,11 @@ type Queued struct {
 	Tenant string
 	Shard  uint32
 	Level  uint32
-	// Whether the block is in the index: a metastore leaves some entries behind.
+	// Indexed reports whether the block is in the index. Pyroscope leaves some stale entries in its queue.
 	Indexed bool
 }
 
-// Queue yields the compaction queue, oldest first. A *DamageError comes with a zero
-// entry, and others follow it.
+// Queue yields the compaction queue, oldest first. For a damaged row it yields a *DamageError, and continues.
 func (d *DB) Queue() iter.Seq2[Queued, error] {
 	return func(yield func(Queued, error) bool) {
 		yield = shielded(yield)
@@ -60,10 +59,10 @@ func decodeQueued(key, value []byte) (Queued, error) {
 	}, nil
 }
 
-// lookup finds blocks by id: metastores may have partitions of several lengths.
+// lookup finds blocks by id. It searches the partitions, because one database may have partitions of different lengths.
 type lookup struct {
 	partitions *bbolt.Bucket
-	names      [][]byte // in order of their starts
+	names      [][]byte // sorted by start time
 }
 
 func newLookup(tx *bbolt.Tx) lookup {
@@ -87,7 +86,8 @@ func (l lookup) has(entry Queued) bool {
 	if directory == "" {
 		directory = anonymous
 	}
-	// Backwards from the last one that does not begin later; longer ones may begin before.
+	// Search backwards from the last partition that starts at or before the block. An earlier, longer partition may also cover
+	// it.
 	for i := from - 1; i >= 0 && i >= from-maxOverlap; i-- {
 		start, duration, _ := decodePartition(l.names[i])
 		if !at.Before(start.Add(duration)) {
@@ -104,5 +104,5 @@ func (l lookup) has(entry Queued) bool {
 	return false
 }
 
-// maxOverlap bounds the partitions that are looked into for one block.
+// maxOverlap limits the partitions that are searched for one block.
 const maxOverlap = 8

@@ -10,15 +10,13 @@ import (
 
 var errRow = errors.New("damaged row")
 
-// resolver gives the blocks of a shard string tables of their own, in the order in
-// which Pyroscope's producers fill them: tenant, creator, then for each dataset
-// tenant, name and labels. It is for one goroutine.
+// resolver gives each block of a shard its own string table, in the order in which Pyroscope's producers fill it: tenant,
+// creator, then each dataset's tenant, name and labels. It is not safe for concurrent use.
 type resolver struct {
 	table *stringTable
-	// By number in the shard's table: the first number of the same string. A table
-	// that is whole has no string twice.
+	// first maps each index in the shard's table to the first index of the same string. An intact table has no duplicates.
 	first []int32
-	// By such a number: number in the block's table, 0 if not used yet.
+	// own maps such a first index to the index in the current block's table, or to 0 if the block has not used the string yet.
 	own  []int32
 	used []int32
 }
@@ -56,7 +54,7 @@ func (r *resolver) block(key, value []byte, place Place) (*metastorev1.BlockMeta
 	if at := time.UnixMilli(int64(id.Time())); at.Before(place.Start) || !at.Before(place.Start.Add(place.Duration)) {
 		return nil, fmt.Errorf("%w: the block was made at %s, which is not in the partition", errRow, at.UTC().Format(time.RFC3339))
 	}
-	// Tables with fewer than two entries are stored as they came.
+	// A block normally refers to the shard's string table. If it was stored with a table of its own, use that one.
 	strings := r
 	if own := block.GetStringTable(); len(own) > 1 {
 		strings = newResolver(&stringTable{all: own})
@@ -76,7 +74,7 @@ func (r *resolver) block(key, value []byte, place Place) (*metastorev1.BlockMeta
 	return block, nil
 }
 
-// resolve replaces references into the shard's table.
+// resolve replaces a block's references into the shard's string table with references into a table of its own.
 func (r *resolver) resolve(block *metastorev1.BlockMeta) error {
 	if err := metastorev1.CheckRefs(block, len(r.table.all)); err != nil {
 		if r.table.fault != nil {

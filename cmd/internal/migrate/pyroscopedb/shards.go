@@ -14,8 +14,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// anonymous is the directory of blocks without a tenant. A tenant of that name
-// has its blocks there, too.
+// anonymous is the directory of blocks without a tenant. A tenant named "-" shares it.
 const anonymous = "-"
 
 var (
@@ -23,35 +22,33 @@ var (
 	stringsKey = []byte(".strings")
 )
 
-// ErrPlace means that a bucket has a name that says nothing: what is in it is not
-// read.
+// ErrPlace means that a BoltDB bucket has a malformed name. Its content is not read.
 var ErrPlace = errors.New("the bucket's name is malformed")
 
-// Place is where a shard's blocks are filed.
+// Place is the partition, tenant and shard under which blocks are stored.
 type Place struct {
-	// Of the partition, by creation time of the blocks.
+	// Start and Duration describe the partition. Blocks are partitioned by their creation time.
 	Start    time.Time
 	Duration time.Duration
-	// The tenant, or "-".
+	// Directory is the tenant, or "-" for none.
 	Directory string
 	Shard     uint32
 }
 
-// String is for people.
+// String formats the place for messages.
 func (p Place) String() string {
 	return fmt.Sprintf("partition %s+%s, tenant %.64q, shard %d", p.Start.UTC().Format("2006-01-02T15:04Z"), p.Duration, p.Directory, p.Shard)
 }
 
-// Shard is the blocks of one tenant and shard in one partition. It is valid until
-// the next one is asked for.
+// Shard holds the blocks of one tenant and shard in one partition. It is valid only until the iterator advances.
 type Shard struct {
 	Place
 	bucket *bbolt.Bucket
 	names  [][]byte
 }
 
-// Shards yields all shards, in the order of partition, directory and shard. A
-// *DamageError comes without a shard, and others follow it.
+// Shards yields all shards, sorted by partition, directory and shard. For a damaged bucket it yields a *DamageError, and
+// continues.
 func (d *DB) Shards() iter.Seq2[*Shard, error] {
 	return func(yield func(*Shard, error) bool) {
 		yield = shielded(yield)
@@ -65,20 +62,20 @@ func (d *DB) Shards() iter.Seq2[*Shard, error] {
 	}
 }
 
-// walk goes through the levels of buckets above shards.
+// walk traverses the nested buckets down to the shards.
 type walk struct {
 	yield func(*Shard, error) bool
 	names [][]byte
 	place Place
 }
 
-// in goes one level down.
+// in returns a walk that has descended into the named bucket.
 func (w walk) in(name []byte) walk {
 	w.names = append(w.names[:len(w.names):len(w.names)], name)
 	return w
 }
 
-// damaged tells of a bucket or row.
+// damaged yields a DamageError for the current path.
 func (w walk) damaged(err error) bool {
 	return w.yield(nil, &DamageError{path(w.names...), err})
 }
@@ -110,7 +107,7 @@ func (w walk) shard(name []byte, bucket *bbolt.Bucket) bool {
 	return w.yield(&Shard{w.place, bucket, w.names}, nil)
 }
 
-// each calls down for the buckets in a bucket; it returns false once down does.
+// each calls down for each nested bucket. It stops and returns false if down returns false.
 func (w walk) each(bucket *bbolt.Bucket, down func(walk, []byte, *bbolt.Bucket) bool) bool {
 	cursor := bucket.Cursor()
 	for name, value := cursor.First(); name != nil; name, value = cursor.Next() {
@@ -139,8 +136,8 @@ func decodePartition(name []byte) (time.Time, time.Duration, error) {
 	return time.Unix(0, int64(start)), time.Duration(seconds) * time.Second, nil
 }
 
-// Blocks yields the shard's blocks by id, each with a string table of its own. A
-// *DamageError comes without a block, and others follow it.
+// Blocks yields the shard's blocks in id order, each with its own string table. For a damaged row it yields a *DamageError, and
+// continues.
 func (s *Shard) Blocks() iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
 		yield = shielded(yield)
@@ -182,8 +179,8 @@ func (s *Shard) rows(yield func(*metastorev1.BlockMeta, error) bool) {
 // row returns the block of a row, nil if it is a row of another kind.
 func (s *Shard) row(resolver *resolver, key, value []byte) (*metastorev1.BlockMeta, error) {
 	if string(key) == string(indexKey) {
-		// It only bounds the data, and Skerry knows that by the blocks. Older files have 16
-		// bytes, or no row.
+		// The .index row only holds time bounds, which Skerry derives from the blocks. In older files it has 16 bytes, or is
+		// missing.
 		if n := len(value); n != 16 && n != 24 {
 			return nil, fmt.Errorf("%w: %d bytes, want 24", errRow, n)
 		}

@@ -26,18 +26,18 @@ var ErrSnapshot = errors.New("not a usable snapshot")
 
 var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 
-// Window of a compressed snapshot, above what encoders choose by default.
+// zstdWindowMax limits the decoder's window. It is larger than the window that encoders use by default.
 const zstdWindowMax = 128 << 20
 
 // Unpacking says where a compressed snapshot is unpacked.
 type Unpacking struct {
-	// Directory of the temporary file; empty for the system's.
+	// Directory is where the temporary file is created. Empty means the system's default.
 	Directory string
-	// MaxBytes bounds its size. Required.
+	// MaxBytes limits the size of the temporary file. It is required.
 	MaxBytes int64
 }
 
-// snapshotMeta is what Raft says about a snapshot.
+// snapshotMeta is the content of a Raft snapshot's meta.json.
 type snapshotMeta struct {
 	ID    string
 	Index uint64
@@ -46,9 +46,8 @@ type snapshotMeta struct {
 	CRC   []byte
 }
 
-// OpenSnapshot opens the database in the directory of a Raft snapshot, after it has
-// checked the sum that Raft made. A compressed one is unpacked to a temporary file
-// that is gone once the database is closed, or the process ends.
+// OpenSnapshot verifies the checksum of a Raft snapshot, and opens the database in it. A compressed snapshot is unpacked to a
+// temporary file, which disappears when the database is closed or the process exits.
 func OpenSnapshot(ctx context.Context, directory string, unpacking Unpacking) (*DB, error) {
 	meta, err := readMeta(directory)
 	if err != nil {
@@ -81,7 +80,7 @@ func OpenSnapshot(ctx context.Context, directory string, unpacking Unpacking) (*
 		return nil, errors.Join(fmt.Errorf("%s: %w", state, err), remove())
 	}
 	db, err := openAs(path, fmt.Sprintf("snapshot %s (term %d, index %d)", directory, meta.Term, meta.Index))
-	// An open file stays until it is closed.
+	// The temporary file can be unlinked now, because it stays readable while it is open.
 	if removed := remove(); removed != nil && err == nil {
 		return nil, errors.Join(removed, db.Close())
 	}
@@ -148,7 +147,7 @@ func (c *counter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// readerOf stops reading once a context ends.
+// readerOf returns a reader that fails once the context is done.
 func readerOf(ctx context.Context, r io.Reader) io.Reader { return contextReader{ctx, r} }
 
 type contextReader struct {

@@ -9,11 +9,11 @@ import (
 
 var errStrings = errors.New("damaged string table")
 
-// stringTable is the strings that the blocks of a shard share. Entry 0 is "".
+// stringTable holds the strings that the blocks of a shard share. Entry 0 is "".
 type stringTable struct {
 	all []string
-	// Why the table ends where it does; nil if it is whole. Strings behind the first
-	// fault are not known: their numbers depend on it.
+	// fault is the first decoding error, or nil if the table is intact. Strings after the error are unusable, because their
+	// indexes are unknown.
 	fault error
 }
 
@@ -46,7 +46,7 @@ func (t *stringTable) add(key, value []byte) {
 // decodeStrings reads a row of a string table.
 func decodeStrings(value []byte) ([]string, error) {
 	count, rest, ok := cutUint32(value)
-	// Each string takes 4 bytes at least: a wrong count must not cost memory.
+	// Each string takes at least 4 bytes. Check that first, so that a corrupt count cannot cause a huge allocation.
 	if !ok || uint64(count) > uint64(len(rest)/4) {
 		return nil, fmt.Errorf("%d strings in %d bytes", count, len(value))
 	}

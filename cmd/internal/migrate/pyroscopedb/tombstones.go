@@ -12,13 +12,12 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// planTombstones is the field of a CompactionJobPlan that holds Tombstones. A
-// metastore forgets tombstones once it has put them on a job, so they are there only.
+// planTombstones is the field number of the tombstones in a CompactionJobPlan. Once Pyroscope has attached a tombstone to a job,
+// the job's plan holds the only copy.
 const planTombstones protowire.Number = 6
 
-// Tombstones yields what the metastore left to be deleted: tombstones that wait, and
-// those on jobs. Each is either of blocks or of a shard; a row that holds both comes
-// as two. A *DamageError comes without one, and others follow it.
+// Tombstones yields all pending tombstones, including those attached to jobs. Each is either a block tombstone or a shard
+// tombstone; a row with both is yielded as two. For a damaged row it yields a *DamageError, and continues.
 func (d *DB) Tombstones() iter.Seq2[*metastorev1.Tombstones, error] {
 	return func(yield func(*metastorev1.Tombstones, error) bool) {
 		yield = shielded(yield)
@@ -47,8 +46,7 @@ func (d *DB) Tombstones() iter.Seq2[*metastorev1.Tombstones, error] {
 	}
 }
 
-// eachRow calls fn for the rows of a root bucket, which may be missing, until it
-// returns false.
+// eachRow calls fn for each row of a top-level bucket, until fn returns false. A missing bucket counts as empty.
 func eachRow[T any](tx *bbolt.Tx, name []byte, fn func(damaged func(error) bool, key, value []byte) bool, yield func(T, error) bool) bool {
 	bucket := tx.Bucket(name)
 	if bucket == nil {
@@ -73,7 +71,7 @@ func eachRow[T any](tx *bbolt.Tx, name []byte, fn func(damaged func(error) bool,
 	return true
 }
 
-// yieldTombstone yields the halves of an encoded message.
+// yieldTombstone decodes a message, and yields its block tombstone and its shard tombstone separately.
 func yieldTombstone(yield func(*metastorev1.Tombstones, error) bool, damaged func(error) bool, encoded []byte) bool {
 	tombstone := &metastorev1.Tombstones{}
 	if err := tombstone.UnmarshalVT(encoded); err != nil {
@@ -100,7 +98,7 @@ func yieldTombstone(yield func(*metastorev1.Tombstones, error) bool, damaged fun
 	return true
 }
 
-// maxTombstoneBlocks is far above what a job has.
+// maxTombstoneBlocks is a sanity limit, far above the number of blocks in a job.
 const maxTombstoneBlocks = 1000
 
 func checkBlocks(blocks *metastorev1.BlockTombstones) error {

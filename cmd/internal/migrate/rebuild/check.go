@@ -10,16 +10,15 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Catalog is a cluster that can be asked for all that it has.
+// Catalog is an Index that can also list all its blocks.
 type Catalog interface {
 	Index
-	// Blocks yields the blocks that are indexed: one at least once, in any order.
-	// An error ends it.
+	// Blocks yields every indexed block at least once, in any order. It stops after an error.
 	Blocks(ctx context.Context) iter.Seq2[*metastorev1.BlockMeta, error]
 }
 
-// Check compares in both directions and changes nothing. Besides what Run keeps
-// it keeps the places of all objects in memory, some 100 bytes each.
+// Check compares the bucket and the index in both directions, and changes nothing. In addition to the memory that Run needs, it
+// keeps the location of every object, about 100 bytes each.
 func Check(ctx context.Context, bucket objects.Bucket, index Catalog, options Options) (Counts, error) {
 	options.DryRun = true
 	r, err := newRun(bucket, index, options)
@@ -33,7 +32,7 @@ func Check(ctx context.Context, bucket objects.Bucket, index Catalog, options Op
 	return r.counted(), err
 }
 
-// absent finds blocks without an object.
+// absent reports the indexed blocks that have no object.
 func (r *run) absent(ctx context.Context, index Catalog) error {
 	for block, err := range index.Blocks(ctx) {
 		if err != nil {
@@ -48,12 +47,12 @@ func (r *run) absent(ctx context.Context, index Catalog) error {
 		if r.seen[location] || id.Timestamp().Before(r.options.Since) || r.options.Tenant != "" && tenant != "" && tenant != r.options.Tenant {
 			continue
 		}
-		r.seen[location] = true // once is enough
+		r.seen[location] = true // report each block only once
 		gone, err := r.gone(ctx, location.Name())
 		if err != nil {
 			return err
 		}
-		// It may have been compacted, and its object deleted, since it was yielded.
+		// Look the block up again, because it may have been compacted and its object deleted since it was listed.
 		still, err := r.index.Lookup(ctx, tenant, block.Shard, []string{block.Id})
 		if err != nil {
 			return err

@@ -9,19 +9,19 @@ import (
 // suspect is a block that shares profiles with others.
 type suspect struct {
 	*judged
-	// nil if its profiles cannot be read.
+	// parts is nil if the block's profile ids cannot be read.
 	parts []part
 }
 
-// part is the profiles of a block that the same others hold.
+// part is a subset of a block's profiles that are all held by the same set of other blocks.
 type part struct {
 	profiles int
 	in       []*object
 }
 
-// madeOfOthers tells whether blocks of lower levels hold profiles of a block that is
-// nowhere alone: their next job may make a block of the very same id. So it must not be
-// removed; nor must they, for its sake.
+// madeOfOthers reports whether all of a block's profiles are also in other blocks, some of which have a lower level. The next job
+// over those blocks may produce a block with the same id. So this block must not be removed, and it must not justify removing
+// them.
 func (s *suspect) madeOfOthers() bool {
 	lower := false
 	for _, p := range s.parts {
@@ -33,7 +33,7 @@ func (s *suspect) madeOfOthers() bool {
 	return lower
 }
 
-// share counts the profiles, and those that are in blocks which stay, and names these.
+// share counts the block's profiles, and those that are also in a remaining block. It also returns those remaining blocks.
 func (s *suspect) share(gone map[*object]bool) (profiles, elsewhere int, in []*object) {
 	holders := map[*object]bool{}
 	for _, p := range s.parts {
@@ -49,16 +49,17 @@ func (s *suspect) share(gone map[*object]bool) (profiles, elsewhere int, in []*o
 	return profiles, elsewhere, slices.SortedFunc(maps.Keys(holders), func(a, b *object) int { return strings.Compare(a.entry.Name, b.entry.Name) })
 }
 
-// choose says which suspects go, one after the other, until none is left that is wholly in
-// others. First goes what has most in common with blocks that must stay, as they hold
-// something alone: of two chains of jobs over the same segments one goes as a whole,
-// and not some of each. Without such, the first goes.
+// choose marks duplicate blocks as gone, one at a time, until no remaining block is fully contained in others.
+//
+// It first picks the block that shares the most with blocks that must stay because they hold unique profiles. So if two chains of
+// jobs compacted the same segments, one whole chain is dropped. Keeping parts of both would leave duplicates at each boundary.
+// Ties are broken by the order of suspects.
 func choose(suspects []*suspect, gone map[*object]bool) {
 	byObject := map[*object]*suspect{}
 	for _, s := range suspects {
 		byObject[s.object] = s
 	}
-	// What is no suspect stays, whatever happens.
+	// A block that is not a suspect always stays.
 	stays := map[*object]bool{}
 	score := make([]float64, len(suspects))
 	position := map[*suspect]int{}
@@ -90,7 +91,7 @@ func choose(suspects []*suspect, gone map[*object]bool) {
 			return
 		}
 		gone[suspects[best].object] = true
-		// Its neighbours may hold something alone by now, which matters to theirs.
+		// The dropped block's neighbours may now hold unique profiles, which changes the scores of their own neighbours.
 		changed := map[*suspect]bool{}
 		for _, near := range suspects[best].neighbours(byObject) {
 			stays[near.object] = near.alone(gone)
@@ -105,7 +106,7 @@ func choose(suspects []*suspect, gone map[*object]bool) {
 	}
 }
 
-// alone tells whether a block holds anything that no other does which is left.
+// alone reports whether a block holds a profile that no other remaining block has.
 func (s *suspect) alone(gone map[*object]bool) bool {
 	return len(s.parts) == 0 || slices.ContainsFunc(s.parts, func(p part) bool {
 		return !slices.ContainsFunc(p.in, func(o *object) bool { return !gone[o] })

@@ -8,17 +8,15 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// cover knows the datasets of a shard's blocks, and tells which blocks were
-// compacted into others.
+// cover indexes the datasets of a shard's blocks, to find the blocks that were compacted into others.
 //
-// A job of compaction takes blocks of one level and shard that follow each other
-// in time. What it makes has the ID time of the oldest of them, the next level,
-// and for each dataset the times from the first to the last of it. So a block is
-// covered if for each of its datasets there is a block of a higher level
-// that is not younger, is at most coverMargin older, and holds times of the
-// same dataset before and after. A block that compaction left out, between others that
-// it took, looks the same: that is the price, and why what is covered is not
-// brought back, but told.
+// A compaction job takes consecutive blocks of one level and shard. Its result has the next level, and the id time of the oldest
+// source. Each of its datasets spans the time range of that dataset in the sources. So a block is covered if, for each of its
+// datasets, some block of a higher level spans the dataset's time range, and has an id that is not newer and at most coverMargin
+// older.
+//
+// A block that compaction skipped while it took the blocks around it looks the same. That is why covered blocks are reported,
+// even though they are not added.
 type cover struct {
 	spans map[datasetKey][]span
 }
@@ -26,14 +24,14 @@ type cover struct {
 type datasetKey struct{ tenant, name string }
 
 type span struct {
-	made     uint64 // the ID's milliseconds
+	made     uint64 // time in the block's id, in Unix milliseconds
 	level    uint32
 	from, to int64
 	of       *object
 	dataset  *metastorev1.Dataset
 }
 
-// newCover takes objects with metadata, the oldest first.
+// newCover builds a cover from objects that have metadata, sorted oldest first.
 func newCover(all []*object) cover {
 	c := cover{map[datasetKey][]span{}}
 	for _, o := range all {
@@ -45,8 +43,7 @@ func newCover(all []*object) cover {
 	return c
 }
 
-// covers tells whether a block seems to have been compacted. One without
-// datasets has nothing to tell it from.
+// covers reports whether a block appears to have been compacted. It returns false for a block without datasets.
 func (c cover) covers(o *object) bool {
 	for _, dataset := range o.block.Datasets {
 		if !c.coversDataset(o, dataset) {
@@ -63,12 +60,12 @@ func (c cover) coversDataset(o *object, dataset *metastorev1.Dataset) bool {
 	return false
 }
 
-// over yields what covers a dataset of a block.
+// over yields the datasets of higher-level blocks that cover one dataset of a block.
 func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	return func(yield func(span) bool) {
 		made := o.location.ID.Time()
 		spans := c.spans[datasetOf(o.block, dataset)]
-		// From the youngest that is not younger, back.
+		// Search backwards, from the newest block that is not newer than o.
 		for i := sort.Search(len(spans), func(i int) bool { return spans[i].made > made }) - 1; i >= 0; i-- {
 			s := spans[i]
 			if made-s.made > uint64(coverMargin/time.Millisecond) {
@@ -81,8 +78,8 @@ func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
 	}
 }
 
-// sourceOf returns the block that a block was made of, if it is among these: the
-// oldest of its sources has its time, and none of the data is anywhere else.
+// sourceOf returns the block in the cover that appears to be the oldest source of o, or nil. That source has the same id time, is
+// one level lower, and has a dataset that lies within o's.
 func (c cover) sourceOf(o *object) *object {
 	if o.block.CompactionLevel == 0 {
 		return nil
@@ -107,7 +104,7 @@ func datasetOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) datas
 	return datasetKey{text(block, dataset.Tenant), text(block, dataset.Name)}
 }
 
-// text resolves a reference; bad ones are nobody's.
+// text resolves a reference into a block's string table. It returns "" for an invalid reference.
 func text(block *metastorev1.BlockMeta, reference int32) string {
 	if reference < 0 || int(reference) >= len(block.StringTable) {
 		return ""

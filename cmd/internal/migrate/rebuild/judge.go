@@ -8,15 +8,14 @@ import (
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
-// judged is an object and what it is to the index.
+// judged is an object with its verdict.
 type judged struct {
 	*object
 	verdict Verdict
 	detail  string
 }
 
-// judge says by names, sizes and times what each object that is asked for is to the index.
-// They are given the oldest first.
+// judge gives each selected object a verdict, based on names, sizes and times. all must be sorted oldest first.
 func (r *run) judge(all []*object) []*judged {
 	indexed := newCover(slices.Collect(func(yield func(*object) bool) {
 		for _, o := range all {
@@ -25,7 +24,7 @@ func (r *run) judge(all []*object) []*judged {
 			}
 		}
 	}))
-	// What is half done covers nothing.
+	// Results of unfinished jobs are left out, so that they do not make their sources look compacted.
 	var rest []*object
 	byTimes := !r.options.Doubtful && r.options.Restored == nil
 	verdicts := map[*object]Verdict{}
@@ -70,7 +69,7 @@ func (r *run) young(o *object) bool {
 	return r.options.Restored == nil && r.options.Now.Sub(o.entry.Modified) < r.options.MinAge
 }
 
-// ofTenant tells whether there is data in it of the tenant that is asked for.
+// ofTenant reports whether an object has data of the tenant that Options.Tenant selects.
 func (r *run) ofTenant(o *object) bool {
 	if r.options.Tenant == "" || o.location.Kind == blockobject.Block {
 		return true
@@ -83,7 +82,7 @@ func (r *run) ofTenant(o *object) bool {
 	return false
 }
 
-// rejectedKey is the key of the block's dead letter after it was moved aside.
+// rejectedKey returns the key that the block's dead letter has below dlq-rejected/.
 func rejectedKey(o *object) string {
 	letter := blockobject.DeadLetterOf(o.block.TenantName(), o.location.Shard, o.block.GetCompactionLevel(), o.location.ID)
 	return "dlq-rejected/" + strings.TrimPrefix(letter.Name(), "dlq/")

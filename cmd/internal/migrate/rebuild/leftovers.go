@@ -12,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Leftover is an object that can be deleted: the index does not list it, and has each of its profiles in other blocks.
+// Leftover is an object that can be deleted: it is not indexed, and each of its profiles is in an indexed block.
 type Leftover struct {
 	Tenant       string // empty for segments
 	Shard, Level uint32
@@ -20,12 +20,12 @@ type Leftover struct {
 	Bytes        uint64
 }
 
-// findLeftovers gives the verdict Superfluous to the objects that are proved to be leftovers, and reports them. The
-// verdicts so far only choose the candidates: they are drawn from times, and count missing blocks as holders.
+// findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The earlier verdicts
+// only select the candidates. They are no proof, because they rely on times, and on blocks that are missing from the index.
 func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
 	p := &proof{run: r, indexed: newCover(those(all, func(o *object) bool { return o.indexed })), doubts: map[*object]string{}}
 	var candidates []*judged
-	// Datasets of one name are compared in the order of time, so that each holder's ids are read once.
+	// Compare the datasets of each name in time order, so that the profile ids of each indexed block are read only once.
 	datasets := map[datasetKey][]span{}
 	for _, j := range found {
 		if j.indexed || j.verdict != Compacted && j.verdict != Unfinished && j.verdict != Repeated {
@@ -80,7 +80,7 @@ func (p *proof) doubted(o *object) bool {
 	return p.doubts[o] != ""
 }
 
-// examine takes datasets of one tenant and name, the oldest first.
+// examine checks the candidates' datasets of one tenant and name, which must be sorted oldest first.
 func (p *proof) examine(ctx context.Context, datasets []span) error {
 	known := map[*metastorev1.Dataset][]profileids.ID{}
 	for _, candidate := range datasets {
@@ -104,7 +104,8 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 	return nil
 }
 
-// compare returns why a dataset's object must stay; nothing if the holders have all its profiles. known caches their ids.
+// compare returns the reason why a dataset's object must stay, or "" if the holders have all its profiles. known caches the
+// holders' profile ids.
 func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset][]profileids.ID) (string, error) {
 	own, err := p.profiles(ctx, candidate.of, candidate.dataset)
 	if err != nil {
@@ -126,7 +127,7 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 			_, found := slices.BinarySearchFunc(theirs, id, compareIDs)
 			return found
 		}
-		// A job may be running, or may be repeated, whose result has this very name.
+		// A running or repeated job over the lower-level block may produce a result with exactly this object's name.
 		if holder.level < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, held) {
 			return fmt.Sprintf("a job may yet make it of %s; repeat this once that is compacted", holder.of.block.Id), nil
 		}

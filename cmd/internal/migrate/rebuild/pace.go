@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// pace lets so many through in a second; nil lets all through.
+// pace limits operations to a fixed rate. A nil pace imposes no limit.
 type pace struct {
 	mu    sync.Mutex
 	every time.Duration

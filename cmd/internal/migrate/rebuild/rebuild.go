@@ -1,14 +1,12 @@
-// Package rebuild compares the objects of blocks in a bucket with what a cluster
-// has indexed, and brings back what the index lacks: each object ends in its own
-// metadata.
+// Package rebuild compares the block objects in a bucket with a cluster's index, and adds the blocks that the index lacks. That
+// is possible because each object ends with a footer that holds its metadata.
 //
 //	shard by shard: objects ──┬─► index: which of them are known
 //	                          └─► footers of the others ──► verdicts ──► AddBlock
 //
-// Not all that the index lacks is missed. What was compacted stays in the bucket
-// until a worker deletes it, and would count twice beside what was made of it. No
-// footer names its sources, so the verdict is drawn from times: see cover. What two jobs
-// made of the same segments is told by the ids of profiles: see compare.
+// Not every unindexed object is a lost block. A compacted block stays in the bucket until a worker deletes it, and adding it
+// again would duplicate its data. Footers do not name a block's sources, so compacted blocks are recognized by their times (see
+// cover). Results of two jobs over the same segments are recognized by their profile ids (see compare).
 package rebuild
 
 import (
@@ -22,56 +20,53 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Index is a cluster, as far as blocks are concerned.
+// Index is the part of a cluster's API that looks up and adds blocks.
 type Index interface {
-	// Lookup returns those of the blocks that are indexed, in any order. Tenant is
-	// empty for segments. There are at most LookupMax ids.
+	// Lookup returns those of the given blocks that are indexed, in any order. tenant is empty for segments. It is called with at
+	// most LookupMax ids.
 	Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error)
-	// Add adds a block unless it is there, or is to be deleted.
+	// Add adds a block, unless the block is already indexed or has a tombstone.
 	Add(ctx context.Context, block *metastorev1.BlockMeta) error
 }
 
-// LookupMax is how many blocks one Lookup asks for.
+// LookupMax is the maximum number of ids in one Lookup.
 const LookupMax = 200
 
-// Options say what to bring back.
+// Options select the blocks to add, and configure the run.
 type Options struct {
-	// Since leaves out blocks made before it; zero for none.
+	// Since skips blocks created before this time. The zero value skips none.
 	Since time.Time
-	// Tenant leaves out blocks of others, and segments without data of it; empty for
-	// none.
+	// Tenant, if set, skips other tenants' blocks, and segments without data of this tenant.
 	Tenant string
-	// MinAge leaves out objects that are younger: their writers may be about to add
-	// them.
+	// MinAge skips newer objects, because their writers may be about to add them.
 	MinAge time.Duration
-	// Doubtful brings also back what is Compacted, Unfinished, Repeated or Overlapping.
+	// Doubtful also adds the blocks that would be classified as Compacted, Unfinished, Repeated or Overlapping.
 	Doubtful bool
-	// Tombstones are the cluster's, as far as they are known.
+	// Tombstones holds the cluster's known tombstones.
 	Tombstones Tombstones
-	// Restored is set if the index comes from a backup. No object is too young then.
+	// Restored is set if the index was restored from a backup. MinAge is then ignored.
 	Restored *Restored
 	// DryRun adds nothing.
 	DryRun bool
-	// Concurrency bounds footers read, and blocks added, at a time.
+	// Concurrency limits the concurrent footer reads and adds.
 	Concurrency int
-	// Rate bounds footers read in a second; 0 is no bound.
+	// Rate limits the footers read per second. 0 means no limit.
 	Rate float64
-	// Done tells which shards need not be looked at again; it may be nil.
+	// Done reports whether an earlier run has finished a shard, which is then skipped. It may be nil.
 	Done func(shard uint32) bool
-	// Finished is called when all of a shard was dealt with; it may be nil.
+	// Finished is called when a shard is complete. It may be nil.
 	Finished func(shard uint32) error
-	// Found is called for each object that is not in order, or was dealt with; one
-	// call at a time.
+	// Found is called with each object's verdict. It is never called concurrently.
 	Found func(Finding)
-	// Doubled is called for what can be removed, see Repeat; nil if nobody wants to know.
-	// One call at a time.
+	// Doubled is called for each duplicate block that can be removed; see Repeat. It may be nil, and is never called
+	// concurrently.
 	Doubled func(Repeat)
-	// Leftover is called by Check for each object that can be deleted; nil leaves out that
-	// search, which reads much. One call at a time.
+	// Leftover is called by Check for each object that can be deleted. If it is nil, that expensive search is skipped. It is
+	// never called concurrently.
 	Leftover func(Leftover)
-	// Progress is called now and then, one call at a time; it may be nil.
+	// Progress is called whenever the counts change. It may be nil, and is never called concurrently.
 	Progress func(Counts)
-	// Now is the time that ages are told from.
+	// Now is the reference time for the age of objects.
 	Now time.Time
 }
 
@@ -85,83 +80,81 @@ func (o *Options) validate() error {
 	return nil
 }
 
-// Verdict says what an object is to the index.
+// Verdict classifies an object in relation to the index.
 type Verdict string
 
-// Verdicts. Those that the index lacks nothing of come first.
+// These are the verdicts. The first group holds those of objects that are not added.
 const (
-	// Indexed objects are in order.
+	// Indexed objects are in the index, as they should be.
 	Indexed Verdict = "indexed"
-	// Compacted ones are covered by blocks of higher levels; a worker is about to
-	// delete them, or has failed to.
+	// Compacted objects are covered by blocks of higher levels. A worker is about to delete them, or has failed to.
 	Compacted Verdict = "compacted"
-	// Unfinished ones were made of blocks that are indexed: their job has not been
-	// completed, or another worker completed it.
+	// Unfinished objects are compaction results whose sources are still indexed. Their job has not completed, or another worker
+	// completed it.
 	Unfinished Verdict = "unfinished"
-	// Repeated ones hold nothing but profiles that are in other blocks of the index, or in
-	// some that are missing: another job compacted the same.
+	// Repeated objects hold only profiles that are also in other indexed or missing blocks, because another job compacted the
+	// same data.
 	Repeated Verdict = "repeated"
-	// Overlapping ones hold profiles that are in other blocks, and some that are not. What
-	// is not indexed is left out if most are: somebody has to choose.
+	// Overlapping objects share some of their profiles with other blocks. An unindexed object is skipped if it shares most of
+	// them, and the operator must decide.
 	Overlapping Verdict = "overlapping"
-	// Young ones are left to their writers.
+	// Young objects are skipped, because their writers may still add them.
 	Young Verdict = "young"
-	// Gone ones were deleted meanwhile.
+	// Gone objects were deleted during the run.
 	Gone Verdict = "gone"
-	// Tombstoned ones are to be deleted: the cluster says so, or did not take them.
+	// Tombstoned objects are due for deletion: the cluster has a tombstone for them, or ignored their add.
 	Tombstoned Verdict = "tombstoned"
-	// Quarantined ones are left out, because adding them has stopped a replica.
+	// Quarantined objects are skipped, because adding them has stopped a replica before.
 	Quarantined Verdict = "quarantined"
 
-	// Missing ones are not indexed. A dry run leaves them so.
+	// Missing objects should be indexed but are not. This verdict is final only in a dry run.
 	Missing Verdict = "missing"
-	// Added ones were missing.
+	// Added objects were missing, and are now indexed.
 	Added Verdict = "added"
 
-	// Damaged ones have no footer, or one of another block.
+	// Damaged objects have no footer, or the footer of another block.
 	Damaged Verdict = "damaged"
-	// Resized ones have another size than the index says.
+	// Resized objects have a different size than the index records.
 	Resized Verdict = "resized"
-	// Refused ones could not be added.
+	// Refused objects were rejected by the index.
 	Refused Verdict = "refused"
-	// Absent ones are indexed, but not in the bucket.
+	// Absent blocks are indexed, but have no object in the bucket.
 	Absent Verdict = "absent"
-	// Doubled ones are indexed, and so are all of their profiles in other blocks: they
-	// count twice.
+	// Doubled blocks are indexed, but all their profiles are also in other indexed blocks, so queries count them twice.
 	Doubled Verdict = "doubled"
-	// Superfluous ones were Compacted, Unfinished or Repeated, and are proved to be leftovers.
+	// Superfluous objects were Compacted, Unfinished or Repeated, and are proven safe to delete.
 	Superfluous Verdict = "leftover"
-	// Removed ones were doubled.
+	// Removed blocks were Doubled, and have been removed from the index.
 	Removed Verdict = "removed"
 
-	// Replaced ones were in a restored index, and gave way to what was made of them.
+	// Replaced blocks were in a restored index, and have been replaced by their compaction results.
 	Replaced Verdict = "replaced"
-	// Dropped ones were Absent.
+	// Dropped blocks were Absent, and have been removed from the index.
 	Dropped Verdict = "dropped"
-	// Busy ones could not be taken out.
+	// Busy blocks should be removed from the index, but could not be at this time.
 	Busy Verdict = "busy"
 )
 
-// Finding is an object and what it is to the index.
+// Finding is an object's name and verdict.
 type Finding struct {
 	Verdict Verdict `json:"verdict"`
 	Object  string  `json:"object"`
 	Detail  string  `json:"detail,omitempty"`
 }
 
-// Counts sums up findings.
+// Counts summarizes the findings of a run.
 type Counts struct {
-	// Objects of blocks that were looked at, and names that are none.
+	// Objects counts the block objects examined. Strays counts the objects whose name is not that of a block.
 	Objects uint64 `json:"objects"`
 	Strays  uint64 `json:"other_objects"`
 	Footers uint64 `json:"footers_read"`
-	// Datasets whose profiles were looked at, to compare them.
+	// Compared counts the datasets whose profile ids were read.
 	Compared uint64 `json:"datasets_compared"`
-	// Of a restored index.
+	// Entries counts the blocks listed from a restored index.
 	Entries uint64 `json:"entries_read,omitempty"`
-	// By verdict.
+	// Verdicts counts the objects by verdict.
 	Verdicts map[Verdict]uint64 `json:"verdicts"`
-	// Shards that were dealt with, and all that there are.
+	// Shards counts the finished shards, out of ShardsAll.
 	Shards    int `json:"shards"`
 	ShardsAll int `json:"shards_all"`
 }
@@ -175,8 +168,8 @@ func (c Counts) clone() Counts {
 	return c
 }
 
-// Run brings back what the index lacks. It ends at the first fault of the bucket
-// or the index, and can then be repeated: what is known is not added again.
+// Run adds the blocks that the index lacks. It stops at the first error from the bucket or the index. It can safely be run again,
+// because indexed blocks are not added twice.
 func Run(ctx context.Context, bucket objects.Bucket, index Index, options Options) (Counts, error) {
 	r, err := newRun(bucket, index, options)
 	if err != nil {
@@ -186,7 +179,7 @@ func Run(ctx context.Context, bucket objects.Bucket, index Index, options Option
 	return r.counted(), err
 }
 
-// all deals with one shard after the other: what belongs together is in one.
+// all processes the shards one at a time. They are independent, because compaction never crosses shards.
 func (r *run) all(ctx context.Context) error {
 	if err := r.listEntries(ctx); err != nil {
 		return err
@@ -215,16 +208,17 @@ func (r *run) all(ctx context.Context) error {
 	return nil
 }
 
-// object is an object of a block.
+// object is a block's object in the bucket.
 type object struct {
 	location blockobject.Location
 	entry    objects.Entry
-	// What the index has of it, or else what its footer says; nil if it has none.
+	// block is the metadata from the index or, for an unindexed object, from its footer. It is nil if there is none.
 	block   *metastorev1.BlockMeta
 	indexed bool
-	// After a restore: blocks of higher levels with profiles of it; whether they have all; whether its job failed.
+	// These fields are used after a restore. holders are the higher-level blocks that contain this block's profiles, and
+	// succeeded is set if they contain all of them. unfinished marks the result of a failed job.
 	holders               []*object
 	succeeded, unfinished bool
-	// It has its verdict.
+	// judged is set once the object has a verdict.
 	judged bool
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
-// Repeat is an indexed block, all of whose profiles are in others of the same shard, of its
-// level or higher ones.
+// Repeat describes a duplicate: an indexed block whose profiles are all in other blocks of the same shard, at the same or a
+// higher level.
 type Repeat struct {
 	Shard  uint32
 	Object string
@@ -33,7 +33,7 @@ func repeatOf(o *object, in []*object) Repeat {
 	return repeat
 }
 
-// doubled tells of a block that can be removed.
+// doubled reports a duplicate block that can be removed.
 func (r *run) doubled(repeat Repeat) {
 	if r.options.Doubled == nil {
 		return
@@ -43,11 +43,11 @@ func (r *run) doubled(repeat Repeat) {
 	r.options.Doubled(repeat)
 }
 
-// holds tells whether the block and all that hold its profiles are indexed beside each
-// other. Those of several tenants are not looked up at one moment, and compaction may
-// replace blocks meanwhile. So the block is looked up first: had it been made of the others,
-// they would be gone by then. And had they been made of it, it would be gone, as they were
-// seen before.
+// holds reports whether the duplicate and all blocks that hold its profiles are indexed at the same time.
+//
+// Blocks of different tenants cannot be looked up atomically, and compaction may replace blocks in between. So the duplicate is
+// looked up first. If it had been compacted from the others, they would be gone by the later lookups. If they had been compacted
+// from it, it would already be gone, because they were seen earlier.
 func (r Repeat) holds(ctx context.Context, index Index) (bool, error) {
 	byTenant := map[string][]string{}
 	for _, ref := range r.In {
@@ -63,8 +63,7 @@ func (r Repeat) holds(ctx context.Context, index Index) (bool, error) {
 	return there && err == nil, err
 }
 
-// allThere tells whether the index has all of some blocks at one moment: more than one
-// lookup takes are said not to be there.
+// allThere reports whether one atomic lookup finds all the given blocks. It returns false for more than LookupMax ids.
 func allThere(ctx context.Context, index Index, tenant string, shard uint32, ids []string) (bool, error) {
 	if len(ids) > LookupMax {
 		return false, nil
@@ -80,14 +79,12 @@ func allThere(ctx context.Context, index Index, tenant string, shard uint32, ids
 // Remover is an index from which single blocks can be removed.
 type Remover interface {
 	Index
-	// Remove takes a block out of the index, and has its object deleted. It reports
-	// false if there is no such block.
+	// Remove removes a block from the index, and schedules its object for deletion. It returns false if there is no such block.
 	Remove(ctx context.Context, shard uint32, block Ref) (bool, error)
 }
 
-// Remove removes a block that counts twice. It reports false, and removes nothing, unless
-// all that hold its profiles are still indexed beside it: what became of them since is for
-// another check to say.
+// Remove removes a duplicate block, but only if it and all blocks that hold its profiles are still indexed. Otherwise it returns
+// false, and a new check must evaluate the changed blocks.
 func Remove(ctx context.Context, index Remover, repeat Repeat) (bool, error) {
 	if there, err := repeat.holds(ctx, index); err != nil || !there {
 		return false, err

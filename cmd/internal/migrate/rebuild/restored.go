@@ -10,24 +10,24 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Restored says that the index was set back, and compacts nothing. It then has sources whose results it lacks. These
-// give way, but only once the index has what was made of them.
+// Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index has source blocks
+// that were compacted after the backup. A source is removed only once its compaction results are indexed.
 type Restored struct {
 	Index interface {
 		Catalog
-		// Forget takes blocks out of the index, and deletes no object. It returns those that it took. If they are
-		// replaced, the index leaves out later adds of them for a day, whether or not it had them.
+		// Forget removes blocks from the index without deleting their objects, and returns the ids that it removed. If replaced
+		// is set, the index ignores adds of these blocks for a day, whether or not it had them.
 		Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error)
 	}
-	// At is the time that it was set back to.
+	// At is the time of the backup.
 	At time.Time
-	// DropAbsent also forgets blocks whose objects are gone although nothing was made of them. All blocks look so in the
-	// wrong bucket.
+	// DropAbsent also removes blocks whose objects are gone and that have no compaction result. It is off by default, because
+	// with the wrong bucket all blocks look like that.
 	DropAbsent bool
 }
 
-// listEntries notes where the index expects objects, and of which tenants. It comes before the bucket is listed, so
-// those are written by then.
+// listEntries records the object location and tenant of each block in a restored index. It runs before the bucket is listed, so
+// that all these objects have been written by the time of the listing.
 func (r *run) listEntries(ctx context.Context) error {
 	r.entries = map[uint32]map[blockobject.Location]string{}
 	if r.options.Restored == nil {
@@ -54,11 +54,11 @@ func (r *run) listEntries(ctx context.Context) error {
 	return nil
 }
 
-// catchUp deals with the objects of a shard, which are given the oldest first.
+// catchUp brings one shard of a restored index up to date with the bucket. all must be sorted oldest first.
 func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
 	s := &succession{run: r, live: those(all, func(o *object) bool { return o.indexed || !r.options.Tombstones.cover(o.location) })}
 	before := newCover(s.live)
-	// The sources of a block that is left out get their turn.
+	// If a compaction result could not be added, repeat the loop for its source blocks.
 	for open := those(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.indexed }) {
 		if err := s.settle(ctx, open); err != nil {
 			return err
@@ -81,13 +81,13 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
 	return r.giveWay(ctx, shard, all, before)
 }
 
-// batch is what the blocks of one call of Forget have in common.
+// batch is the key by which blocks are grouped into calls of Forget.
 type batch struct {
 	tenant  string
 	verdict Verdict
 }
 
-// giveWay forgets the sources of what the index has after the adds, and deals with entries without an object.
+// giveWay removes the source blocks whose compaction results are now indexed. It also handles indexed blocks without an object.
 func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before cover) error {
 	stays := func(o *object) bool { return o.indexed && !o.succeeded }
 	c := newCover(those(all, stays))
@@ -99,7 +99,8 @@ func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before c
 		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o))
 	}
 	going := map[batch][]*object{}
-	// A writer may repeat the add of a segment that was written and compacted after the backup.
+	// Also mark unindexed segments as replaced: a writer may retry the add of a segment that was written and compacted after the
+	// backup.
 	for _, o := range all {
 		if !o.indexed && !o.judged && o.succeeded && o.block.CompactionLevel == 0 && held(o) {
 			key := batch{blockobject.Tenant(o.block), Replaced}
@@ -107,7 +108,7 @@ func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before c
 		}
 	}
 	for _, o := range append(those(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
-		// A tenant of whom the bucket has no result was deleted.
+		// If the bucket has no compaction result for one of a segment's tenants, that tenant was deleted.
 		key, gone := batch{blockobject.Tenant(o.block), Replaced}, !o.succeeded
 		switch {
 		case gone && c.covers(o), held(o):
@@ -147,7 +148,7 @@ func (r *run) withoutObjects(ctx context.Context, shard uint32, listed []*object
 		}
 		absent = append(absent, some...)
 	}
-	// A list does not lead to all names: a tenant's may have a slash.
+	// Confirm each object directly, because the listing misses tenants whose name contains a slash.
 	err = each(ctx, r.options.Concurrency, absent, func(ctx context.Context, o *object) error {
 		gone, err := r.gone(ctx, o.entry.Name)
 		o.indexed = o.indexed && gone
@@ -168,7 +169,7 @@ func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*obje
 	}
 	for _, o := range blocks {
 		switch {
-		case !o.indexed: // it was reported as compacted
+		case !o.indexed: // already reported as compacted
 		case slices.Contains(ids, o.block.Id):
 			r.found(of.verdict, o.entry.Name, "")
 		default:

@@ -21,13 +21,13 @@ type run struct {
 	index   Index
 	options Options
 	pace    *pace
-	// Of a restored index, by shard.
+	// entries maps the objects that a restored index expects to their tenants, by shard.
 	entries map[uint32]map[blockobject.Location]string
-	// Ids of blocks that must not be added.
+	// quarantined lists the ids of blocks that must not be added.
 	quarantined []string
 
 	mu sync.Mutex
-	// What was listed, if that is asked for.
+	// seen holds all listed objects. Only Check uses it; otherwise it is nil.
 	seen   map[blockobject.Location]bool
 	counts Counts
 }
@@ -66,7 +66,7 @@ func (r *run) found(verdict Verdict, name, detail string) {
 	}
 }
 
-// shards lists the shards that have objects, or should.
+// shards lists the shards that have objects in the bucket, or blocks in a restored index.
 func (r *run) shards(ctx context.Context) ([]uint32, error) {
 	all := map[uint32]bool{}
 	for shard := range r.entries {
@@ -86,7 +86,7 @@ func (r *run) shards(ctx context.Context) ([]uint32, error) {
 	return slices.Sorted(maps.Keys(all)), nil
 }
 
-// directories lists what is directly below a prefix.
+// directories lists the directories directly below a prefix.
 func (r *run) directories(ctx context.Context, prefix string) ([]string, error) {
 	var all []string
 	for entry, err := range r.bucket.List(ctx, objects.ListOptions{Prefix: prefix, Delimited: true}) {
@@ -100,7 +100,7 @@ func (r *run) directories(ctx context.Context, prefix string) ([]string, error) 
 	return all, nil
 }
 
-// tenants lists whose blocks a shard has, as far as they matter.
+// tenants lists the tenants that have blocks in a shard, or only Options.Tenant if that is set.
 func (r *run) tenants(ctx context.Context, shard uint32) ([]string, error) {
 	if r.options.Tenant != "" {
 		return []string{r.options.Tenant}, nil
@@ -112,7 +112,7 @@ func shardPrefix(prefix string, shard uint32) string {
 	return prefix + strconv.FormatUint(uint64(shard), 10) + "/"
 }
 
-// objects lists the objects of one directory, made since a time.
+// objects lists the block objects in one directory that were created at or after since.
 func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, directory string, since time.Time) ([]*object, error) {
 	prefix := blockobject.BlockPrefix
 	if kind == blockobject.Segment {
@@ -121,7 +121,7 @@ func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, 
 	prefix = shardPrefix(prefix, shard) + directory + "/"
 	list := objects.ListOptions{Prefix: prefix}
 	if !since.IsZero() {
-		// IDs begin with their time, and are listed in their order.
+		// Block ids start with their time and are listed in order, so the listing can skip older objects.
 		var first ulid.ULID
 		if err := first.SetTime(ulid.Timestamp(since)); err == nil {
 			list.After = prefix + first.String()
@@ -138,7 +138,7 @@ func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, 
 			strays++
 			continue
 		}
-		location.Directory = directory // the same text for all of them
+		location.Directory = directory // share one string among all objects, to save memory
 		all = append(all, &object{location: location, entry: entry})
 	}
 	r.update(func(c *Counts) {
@@ -152,7 +152,7 @@ func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, 
 	return all, nil
 }
 
-// each does something with each of all, some at a time, up to the first fault.
+// each calls do for every element, with at most atATime calls in flight. It stops at the first error.
 func each[T any](ctx context.Context, atATime int, all []T, do func(context.Context, T) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

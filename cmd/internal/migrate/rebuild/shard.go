@@ -13,16 +13,15 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// coverMargin is how much older a block may be than one of those it was made of:
-// it has the time of the oldest. Jobs of all levels together span less.
+// coverMargin is how much older a compacted block's id may be than the id of one of its sources. A result has the id time of its
+// oldest source, and the jobs of all levels together span less than this.
 const coverMargin = 48 * time.Hour
 
 // listsMax bounds how many directories are listed at a time.
 const listsMax = 8
 
-// shard deals with the objects of one shard, of which compaction never leads out.
-// Memory holds the metadata of the shard's blocks that are not older than asked
-// for, and coverMargin.
+// shard processes the objects of one shard. It keeps the metadata of the shard's blocks in memory, back to coverMargin before
+// Options.Since.
 func (r *run) shard(ctx context.Context, shard uint32) error {
 	all, err := r.read(ctx, shard)
 	if err != nil {
@@ -34,7 +33,7 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	return r.bringBack(ctx, shard, all)
 }
 
-// bringBack judges objects, and adds those that are missing. They count as indexed afterwards, also in a dry run.
+// bringBack classifies objects, and adds the missing ones. Afterwards they count as indexed, even in a dry run.
 func (r *run) bringBack(ctx context.Context, shard uint32, all []*object) error {
 	found := r.judge(all)
 	if !r.options.Doubtful {
@@ -107,7 +106,7 @@ func (r *run) read(ctx context.Context, shard uint32) ([]*object, error) {
 	return all, nil
 }
 
-// lookUp asks the index what it has of some objects of one tenant.
+// lookUp looks up objects of one tenant in the index, and stores the metadata of those that it finds.
 func (r *run) lookUp(ctx context.Context, tenant string, shard uint32, all []*object) error {
 	for some := range slices.Chunk(all, LookupMax) {
 		byID, ids := map[string]*object{}, make([]string, len(some))
@@ -128,8 +127,7 @@ func (r *run) lookUp(ctx context.Context, tenant string, shard uint32, all []*ob
 	return nil
 }
 
-// readFooter reads the metadata of what the index lacks. What has none, or is
-// gone, is dealt with by that.
+// readFooter reads the metadata of an unindexed object. If the object is damaged or gone, it reports that verdict right away.
 func (r *run) readFooter(ctx context.Context, o *object) error {
 	asked := r.asked(o)
 	if asked {
@@ -150,7 +148,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 	switch {
 	case err == nil:
 		o.block = block
-		// A segment may belong to a tenant, which its name does not tell.
+		// A segment may belong to a tenant, which only its footer shows. Look it up again under that tenant.
 		if tenant := blockobject.Tenant(block); o.location.Kind == blockobject.Segment && tenant != "" {
 			return r.lookUp(ctx, tenant, block.Shard, []*object{o})
 		}
@@ -170,7 +168,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 
 var errOtherBlock = errors.New("the footer is another block's")
 
-// belongs refuses a footer with which the block would be looked for elsewhere.
+// belongs returns an error if the footer describes a block whose object would have a different name.
 func belongs(block *metastorev1.BlockMeta, location blockobject.Location) error {
 	id, err := metastorev1.ParseID(block.Id)
 	if err != nil {
@@ -182,7 +180,7 @@ func belongs(block *metastorev1.BlockMeta, location blockobject.Location) error 
 	return nil
 }
 
-// asked tells whether the options ask for an object, as far as its name tells.
+// asked reports whether Options.Since selects an object.
 func (r *run) asked(o *object) bool {
 	return !o.location.ID.Timestamp().Before(r.options.Since)
 }
@@ -198,13 +196,12 @@ func (r *run) add(ctx context.Context, o *object) error {
 	return err
 }
 
-// RefusedError is Add's of a block that the index will never take.
+// RefusedError is returned by Index.Add for a block that the index will never accept.
 type RefusedError struct{ Reason string }
 
 func (e *RefusedError) Error() string { return e.Reason }
 
-// confirm looks whether the index took what was added: it does not say so of
-// blocks that are to be deleted.
+// confirm checks that the added blocks are now indexed. Add silently ignores blocks that have a tombstone.
 func (r *run) confirm(ctx context.Context, shard uint32, added []*object) error {
 	byTenant := map[string][]*object{}
 	for _, o := range added {

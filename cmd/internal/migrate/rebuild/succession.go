@@ -12,21 +12,22 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// succession finds out which blocks of a shard went into others while the index did not look. Times say which may
-// have, and the ids of profiles whether they did: late data lies within the time of other blocks, too.
+// succession finds the blocks of a shard that were compacted into others after the backup. Times only give candidates, because
+// late data also lies within the time range of other blocks. Profile ids give the proof.
 type succession struct {
 	*run
-	// The blocks that count, the oldest first.
+	// live holds the blocks that are still under consideration, oldest first.
 	live []*object
-	// By pair of datasets: whether they have a profile in common.
+	// shared caches, for each pair of datasets, whether they have a profile in common.
 	shared sync.Map
-	// The ids of the last datasets that were looked into: many sources share a result.
+	// ids caches the profile ids of recently read datasets, because many sources share one result.
 	idsMu sync.Mutex
 	ids   map[*metastorev1.Dataset]func() ([]profileids.ID, error)
 }
 
-// settle traces some blocks. Those that went into no other must have nothing in common. A result that has, and is wholly
-// elsewhere, is of a job that failed or was cut off. It is taken out, and its sources are traced again.
+// settle determines which of the open blocks were compacted into others. The remaining blocks must not share profiles. A
+// compaction result that shares some, and whose profiles are all in other blocks, comes from a failed or interrupted job. settle
+// discards it, and traces its sources again.
 func (s *succession) settle(ctx context.Context, open []*object) error {
 	for {
 		c := newCover(s.live)
@@ -42,7 +43,7 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 	}
 }
 
-// without takes blocks out, and returns those that they held profiles of.
+// without removes the matching blocks from s.live, and returns the blocks that had one of them as a holder.
 func (s *succession) without(out func(*object) bool) []*object {
 	s.live = slices.DeleteFunc(s.live, out)
 	return those(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
@@ -52,7 +53,7 @@ func those(all []*object, are func(*object) bool) []*object {
 	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
 }
 
-// failed returns such a result, the one that was written first; nil if there is none.
+// failed returns a result of a failed or interrupted job, the earliest written first. It returns nil if there is none.
 func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	var holders []*object
 	for _, o := range s.live {
@@ -75,7 +76,7 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 		if errors.Is(err, profileids.ErrUnreadable) {
 			continue
 		}
-		// A segment cannot stay for one tenant, if what its job made of another one does.
+		// A segment cannot be kept for one tenant if a completed job's result for another of its tenants is kept.
 		mayStay := func(in *object) bool {
 			return in.block.CompactionLevel > 0 || !slices.ContainsFunc(in.holders, completed)
 		}
@@ -86,15 +87,16 @@ func (s *succession) failed(ctx context.Context, c cover) (*object, error) {
 	return nil, nil
 }
 
-// leftBehind tells whether most of a result went into others, but not one of its sources. Then its job had failed.
+// leftBehind reports whether a result comes from a failed job. That is so if most of its profiles were compacted into
+// higher-level blocks, but none of those blocks holds this source's profiles.
 func leftBehind(source, result *object) bool {
 	return result.succeeded && !result.indexed && !slices.ContainsFunc(result.holders, func(next *object) bool {
 		return slices.Contains(source.holders, next) || source.location.ID.Timestamp().Sub(next.location.ID.Timestamp()) > coverMargin
 	})
 }
 
-// rivals returns results that would be added, and share profiles with a block that would stay. It begins with some, and
-// goes on with those that they share with.
+// rivals returns the results that would be added, but share profiles with another remaining block. It starts from the open
+// blocks, and follows the blocks that they share profiles with.
 func (s *succession) rivals(ctx context.Context, open []*object) (found []*object, err error) {
 	last, seen := newCover(those(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
 	for ; len(open) > 0; open = open[1:] {
@@ -113,7 +115,7 @@ func (s *succession) rivals(ctx context.Context, open []*object) (found []*objec
 	return found, nil
 }
 
-// sharers returns the other blocks of a cover that have a profile of one. Each pair of datasets is read once.
+// sharers returns the other blocks in c that share a profile with o. Each pair of datasets is compared only once.
 func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*object, err error) {
 	var mu sync.Mutex
 	err = each(ctx, min(s.options.Concurrency, comparedMax), profileDatasets(o.block), func(ctx context.Context, dataset *metastorev1.Dataset) error {
@@ -140,11 +142,12 @@ func (s *succession) sharers(ctx context.Context, c cover, o *object) (found []*
 	return found, err
 }
 
-// completed tells whether the job that took a block's segments is known to have written all its results.
+// completed reports whether the job that compacted a block's segments is known to have written all its results.
 func completed(o *object) bool { return o.indexed || o.block.CompactionLevel > 1 }
 
-// trace finds the blocks that have profiles of one, and whether they have all. A job takes a block as a whole, so
-// one dataset of each tenant tells. If the job was completed, one of any tenant does: those without a result were deleted.
+// trace finds the higher-level blocks that hold o's profiles, and whether they hold all of them. A job compacts whole blocks, so
+// checking one dataset per tenant is enough. For a segment whose job completed, one tenant is enough, because tenants without a
+// result were deleted.
 func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 	o.holders, o.succeeded = nil, false
 	whole, seen := c.covers(o), map[string]bool{}
@@ -167,8 +170,9 @@ func (s *succession) trace(ctx context.Context, c cover, o *object) error {
 	return nil
 }
 
-// holders returns the blocks of higher levels that have most profiles of a dataset: compaction drops those that are
-// equal. Where ids cannot be read times decide, unless the index had both blocks beside each other; that proves nothing.
+// holders returns the higher-level blocks that have most of a dataset's profiles. It does not require all, because compaction
+// drops equal profiles. If ids cannot be read, times decide and proven is false. In that case a block is not a holder if both
+// blocks were already indexed in the backup.
 func (s *succession) holders(ctx context.Context, c cover, o *object, dataset *metastorev1.Dataset) (found []*object, proven bool, err error) {
 	own := sync.OnceValues(func() ([]profileids.ID, error) { return s.profiles(ctx, o, dataset) })
 	proven = true
@@ -191,7 +195,7 @@ func unreadable(err error) bool {
 	return errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound)
 }
 
-// common tells how many of some profiles another dataset has.
+// common returns how many of the profiles from own are also in another dataset, and how many there are in total.
 func (s *succession) common(ctx context.Context, own func() ([]profileids.ID, error), other span) (common, of int, err error) {
 	mine, err := own()
 	if err != nil {

@@ -9,11 +9,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Tombstones say which objects a cluster wants to be deleted. The zero value says
-// none.
+// Tombstones records which objects a cluster has scheduled for deletion. The zero value is empty and ready to use.
 type Tombstones struct {
 	blocks map[blockobject.Location]bool
-	// What is made before these milliseconds, by directory.
+	// before maps a directory to a time in Unix milliseconds. All older objects in the directory are to be deleted.
 	before map[directory]uint64
 }
 
@@ -23,7 +22,7 @@ type directory struct {
 	name  string
 }
 
-// Note takes one in.
+// Note records a tombstone.
 func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) {
 	if t.blocks == nil {
 		t.blocks, t.before = map[blockobject.Location]bool{}, map[directory]uint64{}

@@ -21,7 +21,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// PartitionDuration is Pyroscope's.
+// PartitionDuration is Pyroscope's partition length.
 const PartitionDuration = 6 * time.Hour
 
 // Writer fills a new database. Its methods panic on errors of the database.
@@ -53,7 +53,7 @@ func (w *Writer) begin() {
 	must(err)
 }
 
-// Commit writes what was put so far to disk: a transaction keeps it in memory.
+// Commit writes the pending rows to disk. Until then, the transaction keeps them in memory.
 func (w *Writer) Commit() {
 	must(w.tx.Commit())
 	w.begin()
@@ -71,13 +71,13 @@ func must(err error) {
 	}
 }
 
-// Bucket is a bucket by the names that lead to it, made if need be.
+// Bucket is a BoltDB bucket whose Put panics on errors.
 type Bucket struct{ *bbolt.Bucket }
 
 // Put panics on errors.
 func (b Bucket) Put(key, value []byte) { must(b.Bucket.Put(key, value)) }
 
-// Bucket returns a bucket. It is valid until the next Commit.
+// Bucket returns the nested bucket with the given path, and creates it if needed. The result is valid until the next Commit.
 func (w *Writer) Bucket(names ...string) Bucket {
 	bucket, err := w.tx.CreateBucketIfNotExists([]byte(names[0]))
 	must(err)
@@ -88,7 +88,7 @@ func (w *Writer) Bucket(names ...string) Bucket {
 	return Bucket{bucket}
 }
 
-// Shard returns the names of the bucket of a block.
+// Shard returns the path of the bucket that stores a block.
 func Shard(block *metastorev1.BlockMeta) []string {
 	id, err := metastorev1.ParseID(block.GetId())
 	must(err)
@@ -104,7 +104,7 @@ func PartitionKey(start time.Time, duration time.Duration) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, uint64(start.UnixNano())), uint32(duration/time.Second))
 }
 
-// Add files a block, and queues it if its level is compacted.
+// Add stores a block, and queues it for compaction unless it has the final level.
 func (w *Writer) Add(block *metastorev1.BlockMeta) {
 	w.AddAt(block, Shard(block)...)
 	if block.GetCompactionLevel() < 3 {
@@ -112,7 +112,7 @@ func (w *Writer) Add(block *metastorev1.BlockMeta) {
 	}
 }
 
-// AddAt files a block in the shard of a bucket.
+// AddAt stores a block in the shard bucket with the given path.
 func (w *Writer) AddAt(block *metastorev1.BlockMeta, names ...string) {
 	shard := w.Bucket(names...)
 	if shard.Get([]byte(".index")) == nil {
@@ -123,7 +123,7 @@ func (w *Writer) AddAt(block *metastorev1.BlockMeta, names ...string) {
 	shard.Put([]byte(block.GetId()), stored)
 }
 
-// intern returns a block that refers to its shard's strings.
+// intern returns a copy of the block whose string references point into its shard's string table.
 func (w *Writer) intern(block *metastorev1.BlockMeta, names []string) *metastorev1.BlockMeta {
 	key := fmt.Sprint(names)
 	table := w.tables[key]
@@ -178,7 +178,7 @@ func (w *Writer) Queue(block *metastorev1.BlockMeta) {
 	w.Bucket("compaction_block_queue").Put(append(w.next(), block.GetId()...), append(value, block.TenantName()...))
 }
 
-// Tombstone writes a tombstone that waits.
+// Tombstone writes a tombstone that is not attached to a job.
 func (w *Writer) Tombstone(tombstone *metastorev1.Tombstones) {
 	name := tombstone.GetBlocks().GetName() + tombstone.GetShard().GetName()
 	key := append(binary.BigEndian.AppendUint64(w.next(), uint64(time.Now().UnixNano())), name...)
@@ -208,7 +208,7 @@ func (w *Writer) next() []byte {
 	return binary.BigEndian.AppendUint64(nil, w.serial)
 }
 
-// Snapshot writes a file as the snapshot of a directory, as Raft does.
+// Snapshot writes a database file into a directory, in the format of a Raft snapshot.
 func Snapshot(file, directory string, compress bool) error {
 	state, err := os.ReadFile(file)
 	if err != nil {

@@ -1,12 +1,12 @@
-// Package profileids tells which profiles a block's object holds. Each push of a profile
-// gets an id, which stays with it through all compactions: so two blocks have a profile in
-// common if, and only if, they were made of the same segment, or somebody pushed it twice.
+// Package profileids reads the ids of the profiles in a block's object. Each pushed profile gets an id, which it keeps through
+// all compactions. So two blocks share a profile only if they were made from the same segment, or a client pushed the profile
+// twice.
 //
 //	dataset: │ profiles, a Parquet file │ index │ symbols │
 //	               └ column "ID": 16 bytes for each row
 //
-// The package reads that one column, as Pyroscope writes it: plain and not compressed.
-// Anything else is ErrUnreadable, and nothing is said of the block.
+// The package reads only that column, and only in the form that Pyroscope writes: plain encoding, without compression. Anything
+// else returns ErrUnreadable.
 package profileids
 
 import (
@@ -18,11 +18,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// ErrUnreadable is returned for datasets whose profiles are not as this package knows them.
+// ErrUnreadable is returned for a dataset whose profiles are not in the expected format.
 var ErrUnreadable = errors.New("the ids of its profiles cannot be read")
 
-// ID names a push of a profile. It may stand in several rows, one for each type of the
-// profile's samples.
+// ID identifies a pushed profile. It may occur in several rows, one for each sample type.
 type ID [16]byte
 
 // Ranger reads a part of an object, as objects.Bucket does.
@@ -31,15 +30,14 @@ type Ranger interface {
 }
 
 const (
-	// A section of profiles that is not longer is read at once, of others the end first.
+	// A profiles section of up to wholeBytes is read in one request. Of a larger section, the last wholeBytes are read first.
 	wholeBytes = 256 << 10
-	// Bounds of what is kept of a dataset at a time: Parquet's footer, and the column in a
-	// group of rows.
+	// These limit the memory used for one dataset: the Parquet footer, and the ID column of one row group.
 	footerBytesMax = 64 << 20
 	columnBytesMax = 256 << 20
 )
 
-// Has tells whether a dataset has profiles: others index them.
+// Has reports whether a dataset contains profiles. Other datasets are only indexes.
 func Has(dataset *metastorev1.Dataset) bool {
 	return dataset.GetFormat() == 0 && len(dataset.GetTableOfContents()) == 3
 }
@@ -80,7 +78,7 @@ type section struct {
 	bucket     Ranger
 	name       string
 	start, end int64
-	// What was read of its end.
+	// tail caches the end of the section.
 	tail []byte
 }
 
@@ -101,7 +99,7 @@ func (s *section) read(offset, length int64) ([]byte, error) {
 	return content, err
 }
 
-// Fields of Parquet's metadata that matter.
+// These are the Thrift field numbers of the Parquet metadata that this package uses.
 const (
 	footerRows      = 3
 	footerRowGroups = 4
@@ -124,7 +122,7 @@ const (
 
 const (
 	magic = "PAR1"
-	// Pages of data, of both versions.
+	// These are the page types of version 1 and version 2 data pages.
 	dataPage, dataPageV2 = 0, 3
 )
 
@@ -153,7 +151,7 @@ func (s *section) footer() (fields, error) {
 	return footer, nil
 }
 
-// column reads the pages of the column of ids in a group of rows.
+// column reads the pages of the ID column in a row group.
 func (s *section) column(group fields) ([]byte, error) {
 	for _, chunk := range group.list(groupColumns) {
 		chunk, _ := chunk.(fields)
@@ -176,7 +174,7 @@ func (s *section) column(group fields) ([]byte, error) {
 	return nil, fmt.Errorf("%w: there is no column ID", ErrUnreadable)
 }
 
-// appendPages appends the ids of a group of rows.
+// appendPages appends the ids in the pages of one row group.
 func appendPages(ids []ID, pages []byte, rows int64) ([]ID, error) {
 	for rows > 0 {
 		header, rest, err := decodeStruct(pages)

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// fields is a struct of Thrift's compact protocol, by the numbers of its fields. Values
-// are bool, int64, []byte, fields, or []any of these; others are skipped.
+// fields is a decoded struct of Thrift's compact protocol, keyed by field number. Values are bool, int64, []byte, fields, or
+// []any of these. Other types are skipped.
 type fields map[int16]any
 
 func (f fields) number(id int16) int64 { n, _ := f[id].(int64); return n }
@@ -16,7 +16,7 @@ func (f fields) group(id int16) fields { g, _ := f[id].(fields); return g }
 
 var errThrift = errors.New("malformed Thrift")
 
-// nestingMax is more than Parquet needs.
+// nestingMax limits the nesting depth. Parquet metadata needs less.
 const nestingMax = 16
 
 // Types of the compact protocol.
@@ -34,14 +34,14 @@ const (
 	typeStruct = 12
 )
 
-// decodeStruct decodes the struct that some bytes begin with, and returns the rest.
+// decodeStruct decodes the struct at the start of b, and returns the remaining bytes.
 func decodeStruct(b []byte) (fields, []byte, error) {
 	d := decoder{left: b}
 	f := d.structure(0)
 	return f, d.left, d.err
 }
 
-// decoder keeps its first error; what it returns after it has no meaning.
+// decoder keeps its first error. Values decoded after an error are meaningless.
 type decoder struct {
 	left []byte
 	err  error
@@ -113,7 +113,7 @@ func (d *decoder) structure(depth int) fields {
 
 func (d *decoder) value(kind byte, depth int) any {
 	switch kind {
-	case typeTrue, typeFalse: // in a list, each has a byte
+	case typeTrue, typeFalse: // in a list, each bool takes one byte
 		return d.byte() == typeTrue
 	case typeByte:
 		return int64(int8(d.byte()))
@@ -144,7 +144,7 @@ func (d *decoder) list(depth int) []any {
 		d.fail("a list")
 		return nil
 	}
-	var all []any // it grows with what is there, not with what is said
+	var all []any // not preallocated, because the declared length is untrusted
 	for range n {
 		if d.err != nil {
 			return nil

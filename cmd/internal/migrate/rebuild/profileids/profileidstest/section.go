@@ -1,5 +1,4 @@
-// Package profileidstest makes what package profileids reads, for tests that need objects
-// with profiles.
+// Package profileidstest builds the Parquet data that package profileids reads, for tests that need objects with profiles.
 package profileidstest
 
 import (
@@ -8,16 +7,16 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 )
 
-// pageRows is few, so that larger sections have several pages.
+// pageRows is small, so that larger sections have several pages.
 const pageRows = 100
 
-// Section returns a Parquet file with a row for each id, and no column but that.
+// Section returns a Parquet file that has only the ID column, with one row for each id.
 func Section(ids ...profileids.ID) []byte {
 	file := []byte("PAR1")
 	for left := ids; len(left) > 0; left = left[min(pageRows, len(left)):] {
 		page := left[:min(pageRows, len(left))]
 		bytes, rows := int64(16*len(page)), int64(len(page))
-		// Its type, sizes, and about its data: values, encodings.
+		// The page header holds the page type, two sizes, and the data page header (value count and encodings).
 		file = append(file, structure(number(1, 0), number(2, bytes), number(3, bytes), group(5, number(1, rows), number(2, 0), number(3, 3), number(4, 3)))...)
 		for _, id := range page {
 			file = append(file, id[:]...)
@@ -35,7 +34,7 @@ func Section(ids ...profileids.ID) []byte {
 	return append(file, "PAR1"...)
 }
 
-// field is one of a struct in Thrift's compact protocol.
+// field is a struct field in Thrift's compact protocol.
 type field struct {
 	id, kind byte
 	value    []byte
@@ -59,7 +58,7 @@ func texts(id byte, text string) field {
 	return list(id, 8, append(binary.AppendUvarint(nil, uint64(len(text))), text...))
 }
 
-// list holds one element, or none if it is empty.
+// list returns a list field with one element, or an empty list if element is empty.
 func list(id, kind byte, element []byte) field {
 	if len(element) == 0 {
 		return field{id, 9, []byte{kind}}
