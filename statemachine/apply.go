@@ -27,15 +27,15 @@ import (
 // all its checks before it changes any row.
 type handler func(*update, *raftlogv1.Command) (*raftlogv1.Result, error)
 
-// since pairs a handler with the first data format (Cluster.active_version) in which its commands may be proposed.
-type since struct {
+// versionedHandler pairs a handler with the first data format (Cluster.active_version) in which its commands may be proposed.
+type versionedHandler struct {
 	format uint32
 	handle handler
 }
 
 const first = clusterv1.FirstFormat
 
-var dataHandlers = map[raftlogv1.Kind]since{
+var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_INIT_GROUP:       {first, initGroup},
 	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP: {first, claimLeadership},
 	raftlogv1.Kind_KIND_ADD_BLOCK:        {first, addBlock},
@@ -77,7 +77,7 @@ var dataHandlers = map[raftlogv1.Kind]since{
 	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
 }
 
-var directoryHandlers = map[raftlogv1.Kind]since{
+var directoryHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY: {first, bootstrapDirectory},
 	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP:    {first, claimLeadership},
 	raftlogv1.Kind_KIND_CHANGE_DIRECTORY:    {first, changeDirectory},
@@ -88,7 +88,7 @@ var directoryHandlers = map[raftlogv1.Kind]since{
 // update holds the state of one Update call. Helpers that only one command needs are next to that command's handler.
 type update struct {
 	tx       *kv.Tx
-	handlers map[raftlogv1.Kind]since
+	handlers map[raftlogv1.Kind]versionedHandler
 	// beforeFormat is the callback that was set by Machine.BeforeFormat.
 	beforeFormat func(uint32) error
 	*groupState
@@ -101,8 +101,8 @@ type update struct {
 	tables *compaction
 	// position is the index of the current command in its Raft entry.
 	position int
-	// graves counts the tombstones that deletions in the current command have created.
-	graves int
+	// tombstonesAdded counts the tombstones that deletions in the current command have created.
+	tombstonesAdded int
 	// indexed counts the unindexed blocks that the current command has moved into the index.
 	indexed int
 	// mark is the request id of the MARK command that AwaitMark waits for. marked is set once that command is applied.
@@ -133,7 +133,7 @@ func (u *update) entry(raw sm.Entry) ([]byte, error) {
 	u.header.logTime = max(u.header.logTime, int64(entry.GetProposedAt()))
 	results := &raftlogv1.Results{Results: make([]*raftlogv1.Result, len(entry.GetCommands()))}
 	for i, command := range entry.GetCommands() {
-		u.position, u.graves, u.indexed = i, 0, 0
+		u.position, u.tombstonesAdded, u.indexed = i, 0, 0
 		result, err := u.command(entry, command)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", command.GetKind(), err)
@@ -159,7 +159,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 			LeaderEpoch: u.header.leaderEpoch,
 		}, nil
 	}
-	if refusal := u.halfRestored(command.GetKind()); refusal != nil {
+	if refusal := u.refuseDuringRestore(command.GetKind()); refusal != nil {
 		return refusal, nil
 	}
 	if err := u.enter(known.format); err != nil {

@@ -65,12 +65,12 @@ func (u *update) decideCompaction(command *raftlogv1.Command, packs bool) (*raft
 	if !d.remembers {
 		return results.OK(), nil
 	}
-	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredEach*(1+len(decision.GetComplete())))
+	return results.OK(), tables.replaced.Expire(u.header.logTime, expiredRowsPerJob*(1+len(decision.GetComplete())))
 }
 
-// expiredEach is how many expired rows of replaced blocks a decision may delete, plus this many for each job that it completes. A
-// completion usually adds one row, so expiry keeps up.
-const expiredEach = 16
+// expiredRowsPerJob limits the expiry of replaced-block rows. A decision deletes at most this many rows, plus this many for each
+// job that it completes. A completion usually adds one row, so expiry keeps up.
+const expiredRowsPerJob = 16
 
 // decided applies one compaction decision.
 type decided struct {
@@ -172,7 +172,8 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 		return err
 	}
 	if (len(completion.GetBlocks()) > 0) != (len(completion.GetSources()) > 0) {
-		return fmt.Errorf("job %q reports %d sources and %d result blocks: it must have both or neither", job.GetName(), len(completion.GetSources()), len(completion.GetBlocks()))
+		return fmt.Errorf("job %q reports %d sources and %d result blocks: it must have both or neither",
+			job.GetName(), len(completion.GetSources()), len(completion.GetBlocks()))
 	}
 	results := map[string]bool{}
 	for _, block := range completion.GetBlocks() {
@@ -181,8 +182,8 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 		}
 		foreign := job.GetTenant() != "" && block.TenantName() != job.GetTenant()
 		if foreign || block.GetShard() != job.GetShard() || block.GetCompactionLevel() != job.GetLevel()+1 {
-			return fmt.Errorf("job %q: result block %s (tenant %q, shard %d, level %d) does not match the job's tenant, shard or next level", job.GetName(), block.GetId(),
-				block.TenantName(), block.GetShard(), block.GetCompactionLevel())
+			return fmt.Errorf("job %q: result block %s (tenant %q, shard %d, level %d) does not match the job's tenant, shard or next level",
+				job.GetName(), block.GetId(), block.TenantName(), block.GetShard(), block.GetCompactionLevel())
 		}
 		// Object paths include the tenant, so a block id has to be unique only within its tenant.
 		name := block.TenantName() + "/" + block.GetId()
@@ -243,7 +244,8 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 	for _, job := range created {
 		key := keyOf(job)
 		if job.GetName() == "" || len(job.GetName()) > maxNameBytes || job.GetLevel() >= queue.Levels || len(job.GetSources())+len(job.GetTombstones()) == 0 {
-			return results.Invalid(fmt.Errorf("job %.64q of level %d has an invalid name or level, or has neither sources nor tombstones", job.GetName(), job.GetLevel())), nil
+			return results.Invalid(fmt.Errorf("job %.64q of level %d has an invalid name or level, or has neither sources nor tombstones",
+				job.GetName(), job.GetLevel())), nil
 		}
 		existing, err := d.jobs.Get(job.GetName())
 		if err != nil {

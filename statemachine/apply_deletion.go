@@ -64,7 +64,7 @@ func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenan
 	u.index.Hide(u.deleted.Hidden())
 	d := &deletion{
 		update: u, tenant: request.GetTenant(), until: request.GetUntil(), budget: budget,
-		gone: map[uint32]*forgotten{}, younger: map[uint32]map[ulid.ULID]bool{}, withheld: map[uint32]map[ulid.ULID]bool{}, settled: map[uint32]bool{},
+		gone: map[uint32]*forgotten{}, younger: map[uint32]map[ulid.ULID]bool{}, goneFromOutbox: map[uint32]map[ulid.ULID]bool{}, settled: map[uint32]bool{},
 	}
 	return &d.outcome, d.run(span)
 }
@@ -109,8 +109,8 @@ type deletion struct {
 	gone map[uint32]*forgotten
 	// younger holds the outbox blocks to keep because their jobs already knew of the deletion, by data shard.
 	younger map[uint32]map[ulid.ULID]bool
-	// withheld holds the blocks to remove from the outbox, by data shard.
-	withheld map[uint32]map[ulid.ULID]bool
+	// goneFromOutbox holds the blocks to remove from the outbox, by data shard.
+	goneFromOutbox map[uint32]map[ulid.ULID]bool
 	// settled is true for data shards in which deleteFirst has already applied this deletion.
 	settled map[uint32]bool
 }
@@ -164,8 +164,8 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 			return err
 		}
 	}
-	for _, shard := range slices.Sorted(maps.Keys(d.withheld)) {
-		if err := d.tables.outbox.Forget(shard, d.tenant, d.withheld[shard]); err != nil {
+	for _, shard := range slices.Sorted(maps.Keys(d.goneFromOutbox)) {
+		if err := d.tables.outbox.Forget(shard, d.tenant, d.goneFromOutbox[shard]); err != nil {
 			return err
 		}
 	}
@@ -235,7 +235,7 @@ func (d *deletion) unpack(span *clusterv1.RangeRef) error {
 			d.outcome.Blocks++
 			d.outcome.ObjectBytes += block.GetSize()
 		}
-		if err := d.bury(index.ShardKey{Tenant: d.tenant, Shard: stream}, old); err != nil {
+		if err := d.addTombstones(index.ShardKey{Tenant: d.tenant, Shard: stream}, old); err != nil {
 			return err
 		}
 		if !done {
@@ -285,8 +285,8 @@ func (d *deletion) shard(key index.ShardKey) (bool, error) {
 		d.outcome.Blocks += blocks
 		d.outcome.ObjectBytes += objectBytes
 		gone.partitions[key.Partition] = true
-		d.withhold(key, old)
-		return true, d.bury(key, old)
+		d.dropFromTransfers(key, old)
+		return true, d.addTombstones(key, old)
 	}
 	for _, block := range old {
 		before := d.header.objectBytes
@@ -297,8 +297,8 @@ func (d *deletion) shard(key index.ShardKey) (bool, error) {
 		d.outcome.ObjectBytes += before - d.header.objectBytes
 		gone.ids[block.ID] = true
 	}
-	d.withhold(key, old)
-	return len(old) > 0, d.bury(key, old)
+	d.dropFromTransfers(key, old)
+	return len(old) > 0, d.addTombstones(key, old)
 }
 
 // spared returns the outbox blocks that hold only data from after the deletion, even if their ids are older.
@@ -331,25 +331,25 @@ func (d *deletion) forgotten(key index.ShardKey) *forgotten {
 	return gone
 }
 
-// withhold records deleted outbox blocks, so that they are also removed from their transfers.
-func (d *deletion) withhold(key index.ShardKey, old []index.Listed) {
+// dropFromTransfers records deleted outbox blocks, so that they are also removed from their transfers.
+func (d *deletion) dropFromTransfers(key index.ShardKey, old []index.Listed) {
 	if !key.Outbox() || len(old) == 0 {
 		return
 	}
-	if d.withheld[key.Shard] == nil {
-		d.withheld[key.Shard] = map[ulid.ULID]bool{}
+	if d.goneFromOutbox[key.Shard] == nil {
+		d.goneFromOutbox[key.Shard] = map[ulid.ULID]bool{}
 	}
 	for _, block := range old {
-		d.withheld[key.Shard][block.ID] = true
+		d.goneFromOutbox[key.Shard][block.ID] = true
 	}
 }
 
 // tombstoneBlocks is the maximum number of blocks in one tombstone.
 const tombstoneBlocks = 1000
 
-// bury creates tombstones that name the blocks one by one. It never creates a tombstone for a whole partition, however old: that
+// addTombstones creates tombstones that name the blocks one by one. It never creates a tombstone for a whole partition, however old: that
 // would also delete later blocks in the partition, which may hold data from after the deletion (see deleteFirst).
-func (d *deletion) bury(key index.ShardKey, blocks []index.Listed) error {
+func (d *deletion) addTombstones(key index.ShardKey, blocks []index.Listed) error {
 	byLevel := map[uint32][]string{}
 	for _, block := range blocks {
 		byLevel[block.Level] = append(byLevel[block.Level], block.ID.String())
@@ -368,8 +368,8 @@ func (d *deletion) bury(key index.ShardKey, blocks []index.Listed) error {
 // apply several deletions.
 // The name is stored, so its format must never change.
 func (d *deletion) tombstone(t *raftlogv1.Tombstone) error {
-	t.Name = fmt.Sprintf(tombstones.Deleted+"%d.%d.%d: T%s-S%d", d.header.applied, d.position, d.graves, t.GetTenant(), t.GetShard())
+	t.Name = fmt.Sprintf(tombstones.Deleted+"%d.%d.%d: T%s-S%d", d.header.applied, d.position, d.tombstonesAdded, t.GetTenant(), t.GetShard())
 	t.Since = d.header.logTime
-	d.graves++
+	d.tombstonesAdded++
 	return d.addTombstone(t)
 }

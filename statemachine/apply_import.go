@@ -90,7 +90,7 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 	if held != nil {
 		return raftlogv1.ImportOutcome_IMPORT_OUTCOME_HELD, nil
 	}
-	if live, err := standsForLive(u, t); live || err != nil {
+	if live, err := coversLiveBlock(u, t); live || err != nil {
 		return raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE, err
 	}
 	return raftlogv1.ImportOutcome_IMPORT_OUTCOME_ADDED, u.addTombstone(&raftlogv1.Tombstone{
@@ -99,9 +99,9 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 	})
 }
 
-// standsForLive reports whether a tombstone would delete the object of a block that the group still has. The tombstone of a
+// coversLiveBlock reports whether a tombstone would delete the object of a block that the group still has. The tombstone of a
 // partition also covers all older partitions.
-func standsForLive(u *update, t *raftlogv1.Tombstone) (bool, error) {
+func coversLiveBlock(u *update, t *raftlogv1.Tombstone) (bool, error) {
 	if len(t.GetBlocks()) == 0 {
 		head, err := u.startedHead(t.GetTenant(), t.GetShard())
 		if err != nil || head != nil && head.HasUpTo(endOfPartition(t.GetPartition())) {

@@ -217,15 +217,15 @@ func (d *decided) discard(job *raftlogv1.CompactionJob, left []ulid.ULID, blocks
 		byTenant[block.TenantName()] = append(byTenant[block.TenantName()], block.GetId())
 	}
 	for _, tenant := range slices.Sorted(maps.Keys(byTenant)) {
-		if err := d.tooLate(tenant, job.GetShard(), job.GetLevel()+1, byTenant[tenant]); err != nil {
+		if err := d.addLateTombstone(tenant, job.GetShard(), job.GetLevel()+1, byTenant[tenant]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// tooLate adds a tombstone for the objects of blocks that arrived too late to be indexed.
-func (u *update) tooLate(tenant string, shard, level uint32, ids []string) error {
+// addLateTombstone adds a tombstone for the objects of blocks that arrived too late to be indexed.
+func (u *update) addLateTombstone(tenant string, shard, level uint32, ids []string) error {
 	ids = slices.Sorted(slices.Values(ids))
 	return u.addTombstone(&raftlogv1.Tombstone{
 		Name:   tombstones.Late + metastorev1.JobName(ids, tenant, shard, level),

@@ -94,7 +94,8 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 		}); err != nil {
 			return err
 		}
-		if outcome.Move, outcome.More = left, left.Purged != nil; !outcome.More {
+		outcome.Move, outcome.More = left, left.Purged != nil
+		if !outcome.More {
 			outcome.Move = nil
 		}
 	case raftlogv1.MoveStep_STEP_OWN:
@@ -155,7 +156,7 @@ func (u *update) adoptJobs(of *clusterv1.Range, marks *raftlogv1.MoveMarks) erro
 	u.header.logTime++ // make the jobs later than all deletions
 	for _, was := range came {
 		if was.GetCreatedAt() <= marks.GetDeletedAt() || !bytes.Equal(known, marks.GetDeletions()) {
-			if err := u.takeApart(was); err != nil {
+			if err := u.cancelJob(was); err != nil {
 				return err
 			}
 			continue
@@ -201,8 +202,8 @@ func (u *update) jobsOf(of *clusterv1.Range) ([]*raftlogv1.JobState, error) {
 	return found, err
 }
 
-// takeApart cancels a job and queues its sources again.
-func (u *update) takeApart(state *raftlogv1.JobState) error {
+// cancelJob cancels a job and queues its sources again.
+func (u *update) cancelJob(state *raftlogv1.JobState) error {
 	job := state.GetJob()
 	ids, err := parseIDs(job.GetSources())
 	if err != nil {

@@ -53,13 +53,13 @@ func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if err != nil {
 		return nil, err
 	}
-	buries := command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS
-	if !buries {
+	withTombstones := command.GetKind() == raftlogv1.Kind_KIND_REMOVE_BLOCKS
+	if !withTombstones {
 		if err := u.endJobsWith(request, ids); err != nil {
 			return nil, err
 		}
 	}
-	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, buries)
+	outcome, err := u.remove(request.GetTenant(), request.GetShard(), ids, withTombstones)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (u *update) endJobsWith(r *raftlogv1.RemoveBlocks, ids []ulid.ULID) error {
 	states, err := u.jobsOf(&clusterv1.Range{Keyspace: keyspace, Lo: point, Hi: point + 1})
 	for _, state := range states {
 		if job := state.GetJob(); err == nil && job.GetTenant() == r.GetTenant() && job.GetShard() == r.GetShard() && slices.ContainsFunc(job.GetSources(), named) {
-			err = u.takeApart(state)
+			err = u.cancelJob(state)
 		}
 	}
 	return err
@@ -115,7 +115,7 @@ func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.U
 	return slices.Compact(ids), nil
 }
 
-func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, buries bool) (*raftlogv1.RemovalOutcome, error) {
+func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, withTombstones bool) (*raftlogv1.RemovalOutcome, error) {
 	outcome, removed := &raftlogv1.RemovalOutcome{}, map[ulid.ULID]bool{}
 	d := &deletion{update: u, tenant: tenant}
 	// The ids are sorted, so the ids of each partition are adjacent.
@@ -147,8 +147,8 @@ func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, buries boo
 			outcome.Removed = append(outcome.Removed, block.ID.String())
 			outcome.ObjectBytes += before - u.header.objectBytes
 		}
-		if buries {
-			if err := d.bury(key, gone); err != nil {
+		if withTombstones {
+			if err := d.addTombstones(key, gone); err != nil {
 				return nil, err
 			}
 		}

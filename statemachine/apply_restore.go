@@ -29,8 +29,8 @@ func loadRestore(tx *kv.Tx) (*raftlogv1.RestoreProgress, error) {
 	return progress, nil
 }
 
-// halfRestored refuses commands that touch data while a restore is in progress.
-func (u *update) halfRestored(kind raftlogv1.Kind) *raftlogv1.Result {
+// refuseDuringRestore refuses commands that touch data while a restore is in progress.
+func (u *update) refuseDuringRestore(kind raftlogv1.Kind) *raftlogv1.Result {
 	switch kind {
 	case raftlogv1.Kind_KIND_INIT_GROUP, raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, raftlogv1.Kind_KIND_RESTORE, raftlogv1.Kind_KIND_MARK:
 		return nil
@@ -65,7 +65,8 @@ func restore(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	case u.restored.GetEnded() || step.GetPosition() != u.restored.GetPosition():
 		result = results.Already()
 	case step.GetEnd() != nil && step.GetEnd().GetBlocks() != u.header.blocks:
-		return results.Conflict("group %d has %d blocks after the restore, but the backup lists %d for it", u.header.groupID, u.header.blocks, step.GetEnd().GetBlocks()), nil
+		return results.Conflict("group %d has %d blocks after the restore, but the backup lists %d for it",
+			u.header.groupID, u.header.blocks, step.GetEnd().GetBlocks()), nil
 	default:
 		if err := u.restoreStep(step); err != nil {
 			return nil, err

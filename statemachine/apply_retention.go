@@ -153,7 +153,8 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 		return nil, err
 	}
 	if record.GetRevision() != sweep.GetRecord() {
-		return results.Conflict("the retention record has changed since the sweep was planned: its revision was %d, and is now %d", sweep.GetRecord(), record.GetRevision()), nil
+		return results.Conflict("the retention record has changed since the sweep was planned: its revision was %d, and is now %d",
+			sweep.GetRecord(), record.GetRevision()), nil
 	}
 	spared, err := newSparing(u)
 	if err != nil {
@@ -294,7 +295,8 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 			continue
 		}
 		withdrawn = append(withdrawn, t)
-		if outcome.IndexShards++; outcome.Oldest == 0 || t.GetPartition() < outcome.Oldest {
+		outcome.IndexShards++
+		if outcome.Oldest == 0 || t.GetPartition() < outcome.Oldest {
 			outcome.Oldest = t.GetPartition()
 		}
 	}

@@ -58,8 +58,10 @@ func TestOwnershipAtApply(t *testing.T) {
 		reason clusterv1.RouteError_Reason
 		hint   bool
 	}{
-		{"older epoch", &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1, Epoch: 4}, raftlogv1.Result_STATUS_ROUTE, clusterv1.RouteError_REASON_STALE_EPOCH, true},
-		{"newer epoch", &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1, Epoch: 6}, raftlogv1.Result_STATUS_ROUTE, clusterv1.RouteError_REASON_EPOCH_AHEAD, false},
+		{"older epoch", &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1, Epoch: 4},
+			raftlogv1.Result_STATUS_ROUTE, clusterv1.RouteError_REASON_STALE_EPOCH, true},
+		{"newer epoch", &clusterv1.RangeRef{Keyspace: keyspace, Lo: point, Hi: point + 1, Epoch: 6},
+			raftlogv1.Result_STATUS_ROUTE, clusterv1.RouteError_REASON_EPOCH_AHEAD, false},
 		{"wider than owned", &clusterv1.RangeRef{Keyspace: keyspace, Epoch: 5}, raftlogv1.Result_STATUS_ROUTE, clusterv1.RouteError_REASON_NOT_OWNER, true},
 		{"other point", &clusterv1.RangeRef{Keyspace: keyspace, Lo: point + 1, Hi: point + 2, Epoch: 5}, raftlogv1.Result_STATUS_INVALID, 0, false},
 		{"other keyspace", &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, Epoch: 5}, raftlogv1.Result_STATUS_INVALID, 0, false},
@@ -147,7 +149,8 @@ func TestInitGroupOfAnotherClusterIsRefused(t *testing.T) {
 	r := newReplica(t)
 	r.apply(initCommand())
 	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "other", GroupId: group})), raftlogv1.Result_STATUS_CONFLICT)
-	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "cluster", GroupId: group + 1})), raftlogv1.Result_STATUS_CONFLICT)
+	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "cluster", GroupId: group + 1})),
+		raftlogv1.Result_STATUS_CONFLICT)
 	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{})), raftlogv1.Result_STATUS_INVALID)
 	if s := r.status(); s.ClusterID != "cluster" || s.GroupID != group || len(s.Ranges) != 2 {
 		t.Errorf("identity is now %+v", s)

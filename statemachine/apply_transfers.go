@@ -63,7 +63,8 @@ func checkTransfer(transfer *raftlogv1.OutgoingTransfer, span *clusterv1.RangeRe
 		return fmt.Errorf("%w: invalid tenant name length of %d bytes", errTransfer, len(tenant))
 	}
 	if transfer.GetIncarnation() == 0 || transfer.GetPrevious() >= transfer.GetNumber() {
-		return fmt.Errorf("%w: invalid numbering (number %d, previous %d, incarnation %d)", errTransfer, transfer.GetNumber(), transfer.GetPrevious(), transfer.GetIncarnation())
+		return fmt.Errorf("%w: invalid numbering (number %d, previous %d, incarnation %d)",
+			errTransfer, transfer.GetNumber(), transfer.GetPrevious(), transfer.GetIncarnation())
 	}
 	keyspace, point := clusterv1.BlockPoint(tenant, stream)
 	if span.GetKeyspace() != keyspace || !span.Contains(point) {
@@ -158,7 +159,7 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 		return next, nil
 	}
 	for _, level := range slices.Sorted(maps.Keys(late)) {
-		if err := u.tooLate(tenant, stream, level, late[level]); err != nil {
+		if err := u.addLateTombstone(tenant, stream, level, late[level]); err != nil {
 			return mark, err
 		}
 	}
@@ -208,7 +209,8 @@ func ackTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	span := command.GetRange()
 	for _, ack := range request.GetAcks() {
 		if ack.GetTenant() == "" || len(ack.GetTenant()) > metastorev1.MaxTenantBytes || ack.GetNumber() == 0 {
-			return results.Invalid(fmt.Errorf("%w: the acknowledgement has an invalid number (%d) or tenant name (%d bytes)", errTransfer, ack.GetNumber(), len(ack.GetTenant()))), nil
+			return results.Invalid(fmt.Errorf("%w: the acknowledgement has an invalid number (%d) or tenant name (%d bytes)",
+				errTransfer, ack.GetNumber(), len(ack.GetTenant()))), nil
 		}
 		if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM || !span.Contains(clusterv1.StreamPoint(ack.GetStream())) {
 			return results.Invalid(ErrWrongSpan), nil

@@ -39,7 +39,8 @@ func BenchmarkApply(b *testing.B) {
 				block := proto.CloneOf(segment)
 				serial++
 				block.Id = fmt.Sprintf("%s%016d", segment.Id[:10], serial)
-				if pending = append(pending, addCommand(block)); len(pending) == blocks {
+				pending = append(pending, addCommand(block))
+				if len(pending) == blocks {
 					apply(pending...)
 					pending = pending[:0]
 				}

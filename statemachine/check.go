@@ -60,7 +60,8 @@ func checkHead(reader index.Reader, queued queue.View, head *heads.Head) error {
 		return err
 	}
 	if newest.Compare(head.Floor) > 0 {
-		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is newer than the head row's upper bound (floor) %s", head.Tenant, head.Shard, newest, head.Floor)
+		return fmt.Errorf("heads: tenant %q, shard %d: indexed block %s is newer than the head row's upper bound (floor) %s",
+			head.Tenant, head.Shard, newest, head.Floor)
 	}
 	err = reader.Entries(context.Background(), head.Tenant, head.Shard, head.IDs(), nil, func([]byte) error {
 		return fmt.Errorf("heads: tenant %q, shard %d: an unindexed block is in the index too", head.Tenant, head.Shard)

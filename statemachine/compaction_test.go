@@ -121,7 +121,8 @@ func stored(t *testing.T, r *replica) string {
 				if err != nil {
 					return err
 				}
-				if full++; key.Blocks < queue.Full[level] {
+				full++
+				if key.Blocks < queue.Full[level] {
 					return fmt.Errorf("%+v is not full", key)
 				}
 			}
@@ -156,7 +157,8 @@ func stored(t *testing.T, r *replica) string {
 			if err != nil {
 				return err
 			}
-			if waiting++; tombstone.Job != "" {
+			waiting++
+			if tombstone.Job != "" {
 				return fmt.Errorf("%v waits", tombstone)
 			}
 		}

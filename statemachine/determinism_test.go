@@ -243,12 +243,13 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 				source.update(log, len(log)-at) // the snapshot must not see this
 			})
 			fresh, dirty := newReplica(t), newReplica(t)
-			soil(t, dirty, log[0].Commands[0].GetKind() == raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY)
+			addUnrelatedState(t, dirty, log[0].Commands[0].GetKind() == raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY)
 			for _, r := range []*replica{fresh, dirty} {
 				if err := r.machine.RecoverFromSnapshot(bytes.NewReader(snapshot), nil); err != nil {
 					t.Fatal(err)
 				}
-				if r.applied = r.status().Applied; r.applied != uint64(at) {
+				r.applied = r.status().Applied
+				if r.applied != uint64(at) {
 					t.Fatalf("recovered at %d, want %d", r.applied, at)
 				}
 				if r == fresh { // the other replica keeps running, so it must drop its caches
@@ -279,8 +280,8 @@ func testDeterministic(t *testing.T, maker machineMaker, log []*raftlogv1.Entry)
 	})
 }
 
-// soil gives a replica state that is not in the log.
-func soil(t *testing.T, r *replica, directory bool) {
+// addUnrelatedState gives a replica state that is not in the log.
+func addUnrelatedState(t *testing.T, r *replica, directory bool) {
 	if directory {
 		r.apply(bootstrapCommand(t, "another"))
 		for i := range 20 {
@@ -417,6 +418,7 @@ func testRecorded(t *testing.T, maker machineMaker, recorded string, log func(*t
 		}
 	}
 	if want, err := os.ReadFile(recorded + ".sum"); err != nil || got != string(want) {
-		t.Errorf("%s: got\n%swant\n%s(%v)\nother results make replicas of two releases diverge; for another state alone, raise the format in shardgroup/identity.go", recorded, got, want, err)
+		t.Errorf("%s: got\n%swant\n%s(%v)\ndifferent results make replicas of two releases diverge; "+
+			"if only the state differs, the change needs a new data format", recorded, got, want, err)
 	}
 }

@@ -24,7 +24,9 @@ func TestDirectoryUnderRandomChanges(t *testing.T) {
 			for range 800 {
 				w.step()
 			}
-			for _, kind := range []raftlogv1.Result_Status{raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY, raftlogv1.Result_STATUS_CONFLICT, raftlogv1.Result_STATUS_INVALID} {
+			for _, kind := range []raftlogv1.Result_Status{
+				raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY, raftlogv1.Result_STATUS_CONFLICT, raftlogv1.Result_STATUS_INVALID,
+			} {
 				if w.results[kind] < 20 {
 					t.Errorf("the walk meets %s %d times only", kind, w.results[kind])
 				}
@@ -59,8 +61,9 @@ type directoryWalk struct {
 
 func newDirectoryWalk(t *testing.T, seed uint64) *directoryWalk {
 	w := &directoryWalk{
-		directoryReplica: newDirectoryWith(t, []uint32{clusterv1.FirstFormat, clusterv1.SecondFormat, clusterv1.FourthFormat}[min(seed, 2)]), random: rand.New(rand.NewPCG(seed, 7)),
-		ids: map[string]bool{}, founders: map[uint64]*clusterv1.Group{}, results: map[raftlogv1.Result_Status]int{},
+		directoryReplica: newDirectoryWith(t, []uint32{clusterv1.FirstFormat, clusterv1.SecondFormat, clusterv1.FourthFormat}[min(seed, 2)]),
+		random:           rand.New(rand.NewPCG(seed, 7)),
+		ids:              map[string]bool{}, founders: map[uint64]*clusterv1.Group{}, results: map[raftlogv1.Result_Status]int{},
 		done: map[*raftlogv1.Entry]bool{},
 	}
 	w.apply(claim("a", 1))
@@ -268,7 +271,8 @@ func (w *directoryWalk) draw() *raftlogv1.Command {
 			n.RaftAddress = testNode(node(), 0).RaftAddress
 		}
 		n.MaxFormat = w.random.Uint32N(6)
-		if part = register(n); w.random.IntN(2) == 0 {
+		part = register(n)
+		if w.random.IntN(2) == 0 {
 			part = w.admission(n)
 		}
 	case 3, 4, 5:
@@ -313,7 +317,9 @@ func (w *directoryWalk) draw() *raftlogv1.Command {
 		if w.random.IntN(3) > 0 {
 			group = youngest
 		}
-		part = []proto.Message{leave(group.GetGroupId()), removeGroup(group.GetGroupId()), removeGroup(group.GetGroupId()), stay(group.GetGroupId())}[w.random.IntN(4)]
+		part = []proto.Message{
+			leave(group.GetGroupId()), removeGroup(group.GetGroupId()), removeGroup(group.GetGroupId()), stay(group.GetGroupId()),
+		}[w.random.IntN(4)]
 	default:
 		part = &raftlogv1.ActivateFormat{Format: w.random.Uint32N(5)}
 	}

@@ -16,7 +16,8 @@ func safeguards(t *testing.T) []*raftlogv1.Entry {
 			Successors:  []*raftlogv1.CreateGroup{{NodeIds: []string{node}}}, LostNodes: []string{"c"},
 		}
 	}
-	loaded, done := &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_LOADED}, &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_DONE}
+	loaded := &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_LOADED}
+	done := &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_DONE}
 	compared := func(group, index uint64) *raftlogv1.RecordComparison {
 		return &raftlogv1.RecordComparison{GroupId: group, Comparison: &clusterv1.Comparison{Index: index}}
 	}

@@ -203,7 +203,9 @@ func TestRegisterNode(t *testing.T) {
 		{0, register(with(testNode("h", 1), func(n *clusterv1.Node) { n.Zone = strings.Repeat("z", 1025) })), "INVALID", "1,024"},
 	})
 	d.applyEntry(&raftlogv1.Entry{ProposedAt: 99, Commands: []*raftlogv1.Command{changeCommand(0, register(testNode("i", 1)))}})
-	d.applyEntry(&raftlogv1.Entry{ProposedAt: 120, Commands: []*raftlogv1.Command{changeCommand(0, register(with(testNode("i", 2), func(n *clusterv1.Node) { n.JoinedAt = 5 })))}})
+	d.applyEntry(&raftlogv1.Entry{ProposedAt: 120, Commands: []*raftlogv1.Command{
+		changeCommand(0, register(with(testNode("i", 2), func(n *clusterv1.Node) { n.JoinedAt = 5 }))),
+	}})
 	m, err := clusterv1.NewMap(d.directory().Map)
 	if err != nil {
 		t.Fatal(err)
@@ -240,7 +242,8 @@ func TestAdmitNode(t *testing.T) {
 		{0, admit("new", "d", 1), "OK v6", ""},
 		{0, admit("new", "e", 1), "CONFLICT v6", "the data directory was copied"},
 		{0, admit("b", "e", 0), "CONFLICT v6", "this process has start count 0"},
-		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress, n.MaxFormat = "d:1", 2 })), "CONFLICT v6", "address d:1 is registered to node new"},
+		{0, register(with(testNode("x", 1), func(n *clusterv1.Node) { n.RaftAddress, n.MaxFormat = "d:1", 2 })),
+			"CONFLICT v6", "address d:1 is registered to node new"},
 		{0, admit("", "f", 1), "INVALID", "needs an id"},
 	})
 	places := ""

@@ -18,7 +18,7 @@ func TestCommandsOfNewerFormats(t *testing.T) {
 	db := kvtest.DB(t, 1)
 	const kind, next = raftlogv1.Kind(99), clusterv1.MaxFormat + 1
 	applied := 0
-	m := newMachine(db, NewCache(1<<20), map[raftlogv1.Kind]since{
+	m := newMachine(db, NewCache(1<<20), map[raftlogv1.Kind]versionedHandler{
 		raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY: {first, bootstrapDirectory},
 		raftlogv1.Kind_KIND_CHANGE_DIRECTORY:    {first, changeDirectory},
 		kind: {next, func(*update, *raftlogv1.Command) (*raftlogv1.Result, error) {
@@ -60,7 +60,8 @@ func TestCommandsOfNewerFormats(t *testing.T) {
 	if r := apply(raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY, &raftlogv1.BootstrapDirectory{Map: layout}); r.GetStatus() != raftlogv1.Result_STATUS_OK {
 		t.Fatal(r)
 	}
-	if r := apply(kind, nil); r.GetStatus() != raftlogv1.Result_STATUS_CONFLICT || !strings.Contains(r.GetMessage(), fmt.Sprintf("activate format %d first", next)) || applied != 0 {
+	if r := apply(kind, nil); r.GetStatus() != raftlogv1.Result_STATUS_CONFLICT ||
+		!strings.Contains(r.GetMessage(), fmt.Sprintf("activate format %d first", next)) || applied != 0 {
 		t.Errorf("%v, applied %d times", r, applied)
 	}
 	activate := &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: next}}}

@@ -91,7 +91,8 @@ func TestTombstonesThatDoNotYield(t *testing.T) {
 			job := &raftlogv1.CompactionJob{Name: "job", Tenant: "acme", Shard: 1, Tombstones: []string{tombstone.Name}}
 			r.decide(&raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: token, Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
 			// The tombstone waits again, but a worker may already have deleted its objects.
-			r.decide(&raftlogv1.CompactionDecision{Release: []*raftlogv1.JobRelease{{Job: &raftlogv1.JobRef{Name: "job", Revision: r.applied}}}}, raftlogv1.Result_STATUS_OK)
+			r.decide(&raftlogv1.CompactionDecision{Release: []*raftlogv1.JobRelease{{Job: &raftlogv1.JobRef{Name: "job", Revision: r.applied}}}},
+				raftlogv1.Result_STATUS_OK)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

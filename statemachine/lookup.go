@@ -106,7 +106,8 @@ func (q GetBlocks) read(v *view) (any, error) {
 		}
 	}
 	take := func(encoded []byte) error {
-		if bytes += uint64(len(encoded)); q.MaxBytes > 0 && bytes > q.MaxBytes {
+		bytes += uint64(len(encoded))
+		if q.MaxBytes > 0 && bytes > q.MaxBytes {
 			return ErrTooLarge
 		}
 		found = append(found, encoded)

@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// transfersPerLook is the number of transfers that a read handles between two checks of its context.
-const transfersPerLook = 256
+// transfersPerCheck is the number of transfers that a read handles between two checks of its context.
+const transfersPerCheck = 256
 
 // TransferPosition identifies a transfer. Positions are ordered by stream, then by creation. The zero value sorts first.
 type TransferPosition = outbox.Position
@@ -56,7 +56,8 @@ func (q PendingTransfers) read(v *view) (any, error) {
 	table := v.outbox
 	pending, size, looked := &Pending{}, 0, 0
 	for at, err := range table.After(q.After) {
-		if looked++; err == nil && looked%transfersPerLook == 0 {
+		looked++
+		if err == nil && looked%transfersPerCheck == 0 {
 			err = turn.Await(q.Context)
 		}
 		if err != nil {
@@ -73,7 +74,8 @@ func (q PendingTransfers) read(v *view) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if size += one.Bytes; q.MaxBytes > 0 && size > q.MaxBytes && len(pending.Transfers) > 0 {
+		size += one.Bytes
+		if q.MaxBytes > 0 && size > q.MaxBytes && len(pending.Transfers) > 0 {
 			pending.More = true
 			break
 		}
@@ -178,7 +180,8 @@ func (q OutboxChains) read(v *view) (any, error) {
 	var chains []OutboxChain
 	looked := 0
 	for at, err := range table.After(TransferPosition{}) {
-		if looked++; err == nil && looked%transfersPerLook == 0 {
+		looked++
+		if err == nil && looked%transfersPerCheck == 0 {
 			err = turn.Await(q.Context)
 		}
 		if err != nil {

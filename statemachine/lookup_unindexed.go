@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
-// headsPerLook is the number of head rows between two checks of the context.
-const headsPerLook = 1024
+// headsPerCheck is the number of head rows between two checks of the context.
+const headsPerCheck = 1024
 
 // searchHeads calls search for each unindexed block that overlaps the time range.
 func (v *view) searchHeads(of []*heads.Head, time index.Bounds, search func(index.Encoded) error) error {
@@ -71,7 +71,7 @@ func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Se
 		looked := 0
 		for head, err := range table.After(from) {
 			looked++
-			if err == nil && looked%headsPerLook == 0 {
+			if err == nil && looked%headsPerCheck == 0 {
 				err = turn.Await(ctx)
 			}
 			if head == nil && err == nil {

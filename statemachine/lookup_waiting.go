@@ -25,7 +25,8 @@ func (v *view) packed(ctx context.Context, marks *nodev1.Watermarks) iter.Seq2[o
 				continue
 			}
 			for entry, err := range table.Packed(mark.GetStream(), mark.GetTenant()) {
-				if looked++; err == nil && looked%transfersPerLook == 0 {
+				looked++
+				if err == nil && looked%transfersPerCheck == 0 {
 					err = turn.Await(ctx)
 				}
 				if !yield(entry, err) || err != nil {
@@ -63,7 +64,8 @@ func boundsOf(entry outbox.Entry) index.Bounds {
 func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 	packed, looked := map[string][]byte{}, 0
 	for entry, err := range v.outbox.Packed(q.Shard, q.Tenant) {
-		if looked++; err == nil && looked%transfersPerLook == 0 {
+		looked++
+		if err == nil && looked%transfersPerCheck == 0 {
 			err = turn.Await(q.Context)
 		}
 		if err != nil {
@@ -94,7 +96,8 @@ func (v *view) waitingEntries(q GetBlocks, take func([]byte) error) error {
 func (v *view) withWaiting(ctx context.Context, tenants []string, in points.Set) ([]string, error) {
 	looked := 0
 	for tenant, err := range v.outbox.Tenants(in) {
-		if looked++; err == nil && looked%transfersPerLook == 0 {
+		looked++
+		if err == nil && looked%transfersPerCheck == 0 {
 			err = turn.Await(ctx)
 		}
 		if err != nil {

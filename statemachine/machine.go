@@ -18,7 +18,7 @@ import (
 // Update.
 type Machine struct {
 	db       *kv.DB
-	handlers map[raftlogv1.Kind]since
+	handlers map[raftlogv1.Kind]versionedHandler
 	memory   *memory
 	// beforeFormat is the callback that was set by BeforeFormat, or nil.
 	beforeFormat func(uint32) error
@@ -46,7 +46,7 @@ func NewDirectory(db *kv.DB, cache *Cache) *Machine {
 	return newMachine(db, cache, directoryHandlers)
 }
 
-func newMachine(db *kv.DB, cache *Cache, handlers map[raftlogv1.Kind]since) *Machine {
+func newMachine(db *kv.DB, cache *Cache, handlers map[raftlogv1.Kind]versionedHandler) *Machine {
 	return &Machine{db: db, handlers: handlers, memory: newMemory(db, cache), prepared: map[*kv.Tx]struct{}{}}
 }
 
@@ -105,7 +105,8 @@ func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
 			if err != nil {
 				return fmt.Errorf("entry %d: %w", entries[i].Index, err)
 			}
-			if entries[i].Result = (sm.Result{Value: uint64(len(data)), Data: data}); u.marked {
+			entries[i].Result = sm.Result{Value: uint64(len(data)), Data: data}
+			if u.marked {
 				marked = i + 1
 				break
 			}

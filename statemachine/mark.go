@@ -68,7 +68,8 @@ func digestBucket(sum *moves.Digest, path []byte, bucket *kv.Bucket, read func(i
 	defer cursor.Release()
 	var name []byte
 	for k, v := cursor.First(); k != nil && err == nil; k, v = cursor.Next() {
-		if name = ordered.Append(append(name[:0], path...), string(k)); v == nil {
+		name = ordered.Append(append(name[:0], path...), string(k))
+		if v == nil {
 			err = digestBucket(sum, name, bucket.Bucket(bytes.Clone(k)), read)
 			continue
 		}

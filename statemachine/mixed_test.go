@@ -104,7 +104,8 @@ func (m *mixed) command() *raftlogv1.Command {
 		}
 		return command(raftlogv1.Kind_KIND_DECIDE_RETENTION, d)
 	case k < 28:
-		cmd := command(raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: mixedTenants[1+m.random.IntN(3)], Until: uint64(m.now/1e6) - m.random.Uint64N(2)*m.random.Uint64N(12*3600*1000)})
+		cmd := command(raftlogv1.Kind_KIND_DELETE_TENANT,
+			&raftlogv1.DeleteTenant{Tenant: mixedTenants[1+m.random.IntN(3)], Until: uint64(m.now/1e6) - m.random.Uint64N(2)*m.random.Uint64N(12*3600*1000)})
 		cmd.Range = wholeSpans()[m.random.IntN(2)]
 		return cmd
 	case k > 30:
@@ -300,7 +301,9 @@ func (m *mixed) check() {
 }
 
 func everything(t *testing.T, r *replica) *nodev1.QueryBlocksResponse {
-	return r.lookup(statemachine.QueryBlocks{Context: t.Context(), Ranges: wholeSpans(), Tenants: mixedTenants, Start: -1 << 62, End: 1 << 62, Labels: []string{"svc", "x"}}).(*nodev1.QueryBlocksResponse)
+	return r.lookup(statemachine.QueryBlocks{
+		Context: t.Context(), Ranges: wholeSpans(), Tenants: mixedTenants, Start: -1 << 62, End: 1 << 62, Labels: []string{"svc", "x"},
+	}).(*nodev1.QueryBlocksResponse)
 }
 
 func (m *mixed) apply(e *raftlogv1.Entry) {
@@ -353,7 +356,9 @@ func TestMixedHistories(t *testing.T) {
 								default:
 								}
 								// The error is ignored, because the group refuses queries until it has its ranges.
-								_, _ = r.machine.Machine.Lookup(statemachine.QueryBlocks{Context: t.Context(), Ranges: wholeSpans(), Tenants: []string{"acme", ""}, Start: 0, End: 1 << 62})
+								_, _ = r.machine.Machine.Lookup(statemachine.QueryBlocks{
+									Context: t.Context(), Ranges: wholeSpans(), Tenants: []string{"acme", ""}, Start: 0, End: 1 << 62,
+								})
 							}
 						})
 					}

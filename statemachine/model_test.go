@@ -81,7 +81,8 @@ func satisfies(set []pair, matchers []*labels.Matcher) bool {
 func text(block *metastorev1.BlockMeta) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %q %d L%d v%d %d..%d by %q size %d meta %d\n", block.GetId(), str(block, block.GetTenant()), block.GetShard(),
-		block.GetCompactionLevel(), block.GetFormatVersion(), block.GetMinTime(), block.GetMaxTime(), str(block, block.GetCreatedBy()), block.GetSize(), block.GetMetadataOffset())
+		block.GetCompactionLevel(), block.GetFormatVersion(), block.GetMinTime(), block.GetMaxTime(),
+		str(block, block.GetCreatedBy()), block.GetSize(), block.GetMetadataOffset())
 	for _, d := range block.GetDatasets() {
 		fmt.Fprintf(&b, "  %q %q %d..%d toc %v size %d format %d %q\n", str(block, d.GetTenant()), str(block, d.GetName()),
 			d.GetMinTime(), d.GetMaxTime(), d.GetTableOfContents(), d.GetSize(), d.GetFormat(), sets(block, d))

@@ -232,7 +232,8 @@ func (m *mover) sendWhole(e *exchange) {
 			e.t.Fatal(err)
 		}
 		m.sendRows(e, rows, span)
-		if m.after = span.To; len(span.To) == 0 {
+		m.after = span.To
+		if len(span.To) == 0 {
 			m.whole = true
 			return
 		}
@@ -461,7 +462,8 @@ func TestMovesAgainstModel(t *testing.T) {
 				}
 				e.settle()
 				if seed < usualSeeds && slices.Min([]int{m.moved, m.givenUp, m.copies - m.moved - m.givenUp, m.checked, m.late, m.carried}) == 0 {
-					t.Errorf("too little happened: %d moved, %d given up, %d copies, %d compared, %d steps came late, %d jobs with tombstones", m.moved, m.givenUp, m.copies, m.checked, m.late, m.carried)
+					t.Errorf("too little happened: %d moved, %d given up, %d copies, %d compared, %d steps came late, %d jobs with tombstones",
+						m.moved, m.givenUp, m.copies, m.checked, m.late, m.carried)
 				}
 			})
 		}

@@ -194,7 +194,8 @@ func (s *saving) queued(table queue.View, key queue.Key) error {
 		if err != nil || s.stopped {
 			return err
 		}
-		if blocks, since = append(blocks, place.ID.String()), append(since, place.At); len(blocks) == savedQueue {
+		blocks, since = append(blocks, place.ID.String()), append(since, place.At)
+		if len(blocks) == savedQueue {
 			s.waiting(key, blocks, since)
 			blocks, since = nil, nil
 		}

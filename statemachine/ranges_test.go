@@ -262,7 +262,9 @@ func TestRandomSplitsAndMerges(t *testing.T) {
 		for _, block := range w.blocks {
 			ref := pointRef(block.TenantName(), block.GetShard())
 			ref.Epoch = m.Lookup(ref.GetKeyspace(), ref.GetLo()).GetEpoch()
-			got := w.lookup(statemachine.GetBlocks{Context: t.Context(), Range: ref, Tenant: block.TenantName(), Shard: block.GetShard(), IDs: []ulid.ULID{mustID(t, block)}}).([][]byte)
+			got := w.lookup(statemachine.GetBlocks{
+				Context: t.Context(), Range: ref, Tenant: block.TenantName(), Shard: block.GetShard(), IDs: []ulid.ULID{mustID(t, block)},
+			}).([][]byte)
 			if len(got) != 1 {
 				t.Errorf("block %s is found %d times", block.GetId(), len(got))
 			}

@@ -202,7 +202,8 @@ func TestDigestsAtAMark(t *testing.T) {
 				defer state.Rollback()
 				want(t, index, uint64(at+1))
 				tables, err := statemachine.DigestTables(state, func(int) error { return nil })
-				if digests = append(digests, tables); err != nil || len(tables) < 3 || !maps.EqualFunc(tables, digests[0], bytes.Equal) {
+				digests = append(digests, tables)
+				if err != nil || len(tables) < 3 || !maps.EqualFunc(tables, digests[0], bytes.Equal) {
 					t.Errorf("in batches of %d: %v: %s", batch, err, cmp.Diff(digests[0], tables))
 				}
 			})

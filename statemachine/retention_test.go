@@ -97,7 +97,8 @@ func TestRetention(t *testing.T) {
 	if outcome.Skipped != 1 || outcome.Shards != 1 || outcome.Blocks != 1 {
 		t.Errorf("with a shard that has changed: %v", outcome)
 	}
-	if outcome = r.retain(epoch, expired(listed(t, r)[0])); outcome.Shards != 1 || outcome.Blocks != 2 {
+	outcome = r.retain(epoch, expired(listed(t, r)[0]))
+	if outcome.Shards != 1 || outcome.Blocks != 2 {
 		t.Errorf("again: %v", outcome)
 	}
 	if left := (request{[]string{"acme", "other"}, 0, 9000, `{}`, nil}).blocks(t, r); len(left) != 1 || left[0].Id != old.Id {

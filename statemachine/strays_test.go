@@ -25,7 +25,9 @@ func strayed(t *testing.T) []*raftlogv1.Entry {
 	r := emptyGroup(t, 2)
 	var items []*raftlogv1.Saved
 	forget := &raftlogv1.ForgetStrays{Names: []string{"late unknown"}}
-	for i, one := range [][2]string{{"deleted by 1", "acme"}, {"deleted by 2", ""}, {"late 1", "acme"}, {"late 2 (moved 7)", "acme"}, {"late 3", "acme"}, {"of-a-job", "acme"}} {
+	for i, one := range [][2]string{
+		{"deleted by 1", "acme"}, {"deleted by 2", ""}, {"late 1", "acme"}, {"late 2 (moved 7)", "acme"}, {"late 3", "acme"}, {"of-a-job", "acme"},
+	} {
 		tombstone := &raftlogv1.Tombstone{Name: one[0], Tenant: one[1], Blocks: []string{inPartition(1, i, one[1], 1).Id}}
 		items = append(items, &raftlogv1.Saved{Keyspace: streams, Tenant: []byte(one[1]), Item: &raftlogv1.Saved_Tombstone{Tombstone: tombstone}})
 		forget.Names = append(forget.Names, one[0])

@@ -91,10 +91,12 @@ func TestSweepsRefused(t *testing.T) {
 		sweep *raftlogv1.RetentionSweep
 		want  raftlogv1.Result_Status
 	}{
-		"no decision":    {&raftlogv1.RetentionSweep{}, raftlogv1.Result_STATUS_INVALID},
-		"no moment":      {&raftlogv1.RetentionSweep{Decision: decision, Mark: &raftlogv1.RetentionMark{}}, raftlogv1.Result_STATUS_INVALID},
-		"no name":        {&raftlogv1.RetentionSweep{Decision: &raftlogv1.RetentionDecision{LeaderEpoch: epoch, Shards: []*raftlogv1.ExpiredShard{{}}}}, raftlogv1.Result_STATUS_INVALID},
-		"deposed leader": {&raftlogv1.RetentionSweep{Decision: &raftlogv1.RetentionDecision{LeaderEpoch: epoch - 1}, Mark: &raftlogv1.RetentionMark{At: 1}}, raftlogv1.Result_STATUS_STALE_LEADER},
+		"no decision": {&raftlogv1.RetentionSweep{}, raftlogv1.Result_STATUS_INVALID},
+		"no moment":   {&raftlogv1.RetentionSweep{Decision: decision, Mark: &raftlogv1.RetentionMark{}}, raftlogv1.Result_STATUS_INVALID},
+		"no name": {&raftlogv1.RetentionSweep{Decision: &raftlogv1.RetentionDecision{LeaderEpoch: epoch, Shards: []*raftlogv1.ExpiredShard{{}}}},
+			raftlogv1.Result_STATUS_INVALID},
+		"deposed leader": {&raftlogv1.RetentionSweep{Decision: &raftlogv1.RetentionDecision{LeaderEpoch: epoch - 1}, Mark: &raftlogv1.RetentionMark{At: 1}},
+			raftlogv1.Result_STATUS_STALE_LEADER},
 	} {
 		if got := r.sweep(c.sweep).GetStatus(); got != c.want {
 			t.Errorf("%s: %v", name, got)

@@ -51,14 +51,17 @@ func manyTenants(t testing.TB, names []string) *statemachine.Machine {
 			d.MinTime, d.MaxTime = 1000, 2000
 			d.Labels = []int32{1, 1, 2}
 		}
-		if pending = append(pending, addCommand(b)); len(pending) == 1000 {
+		pending = append(pending, addCommand(b))
+		if len(pending) == 1000 {
 			flush()
 		}
 	}
 	for first := 0; first < len(names); first += 100 {
 		segment := &metastorev1.BlockMeta{Shard: uint32(1 + first/100%16), StringTable: []string{"", "service_name", "service"}}
 		for _, name := range names[first:min(first+100, len(names))] {
-			add(&metastorev1.BlockMeta{Tenant: 3, Shard: 1, CompactionLevel: 1, StringTable: []string{"", "service_name", "service", name}, Datasets: []*metastorev1.Dataset{{Tenant: 3, Name: 2}}})
+			add(&metastorev1.BlockMeta{
+				Tenant: 3, Shard: 1, CompactionLevel: 1, StringTable: []string{"", "service_name", "service", name}, Datasets: []*metastorev1.Dataset{{Tenant: 3, Name: 2}},
+			})
 			segment.StringTable = append(segment.StringTable, name)
 			segment.Datasets = append(segment.Datasets, &metastorev1.Dataset{Tenant: int32(len(segment.StringTable) - 1), Name: 2})
 		}

@@ -217,7 +217,9 @@ func withPacked(t *testing.T, count int) (*Machine, *kv.DB) {
 	t.Helper()
 	db := kvtest.DB(t, 1)
 	m := NewData(db, NewCache(1<<20))
-	init := &raftlogv1.InitGroup{ClusterId: "c", GroupId: 1, Ranges: []*clusterv1.Range{{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, GroupId: 1, Epoch: 1}}}
+	init := &raftlogv1.InitGroup{ClusterId: "c", GroupId: 1, Ranges: []*clusterv1.Range{
+		{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, GroupId: 1, Epoch: 1},
+	}}
 	if status := applyOne(t, m, 1, raftlogv1.Kind_KIND_INIT_GROUP, init); status != raftlogv1.Result_STATUS_OK {
 		t.Fatal(status)
 	}
@@ -357,7 +359,8 @@ func TestDamagedPackedTransfers(t *testing.T) {
 			t.Fatal(err)
 		}
 		applied++
-		if status := applyOne(t, m, applied, raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: "acme", Until: 1}); status != raftlogv1.Result_STATUS_OK {
+		status := applyOne(t, m, applied, raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: "acme", Until: 1})
+		if status != raftlogv1.Result_STATUS_OK {
 			failed = append(failed, "deletion")
 		}
 		slices.Sort(failed)

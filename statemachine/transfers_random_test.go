@@ -114,7 +114,8 @@ func newExchange(t *testing.T, seed uint64, layout [][]span, kinds ...raftlogv1.
 			id++
 			rows = append(rows, &clusterv1.Range{RangeId: id, Keyspace: s.keyspace, Lo: s.lo, Hi: s.hi, GroupId: group + uint64(n), Epoch: 1})
 		}
-		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: group + uint64(n), Ranges: rows})), raftlogv1.Result_STATUS_OK)
+		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: group + uint64(n), Ranges: rows})),
+			raftlogv1.Result_STATUS_OK)
 		r.apply(claim("node", 1))
 		e.groups = append(e.groups, r)
 	}

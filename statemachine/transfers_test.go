@@ -84,7 +84,9 @@ func (r *replica) tenants() []string {
 func (r *replica) times(tenant string) string {
 	r.t.Helper()
 	one := r.lookup(statemachine.TenantStats{Context: r.t.Context(), Ranges: wholeSpans(), Tenant: tenant}).(*nodev1.TenantStatsResponse).GetStats()
-	all := r.lookup(statemachine.ListTenantStats{Context: r.t.Context(), Ranges: wholeSpans(), Tenants: []string{"nobody", tenant}}).(*nodev1.ListTenantStatsResponse).GetStats()
+	all := r.lookup(statemachine.ListTenantStats{
+		Context: r.t.Context(), Ranges: wholeSpans(), Tenants: []string{"nobody", tenant},
+	}).(*nodev1.ListTenantStatsResponse).GetStats()
 	want(r.t, all[0].GetDataIngested(), false)
 	text := func(s *metastorev1.TenantStats) string {
 		return fmt.Sprint(s.GetDataIngested(), " ", s.GetOldestProfileTime(), " ", s.GetNewestProfileTime())

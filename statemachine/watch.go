@@ -195,7 +195,8 @@ func digestRows(ctx context.Context, rows moves.Rows, span *raftlogv1.MovedSpan,
 		size -= len(row.Name) + len(row.Value) + digestCost
 		last = append(last[:0], row.Name...)
 		digest.Add(row)
-		if answer.Rows++; answer.Rows%1024 == 0 && ctx.Err() != nil {
+		answer.Rows++
+		if answer.Rows%1024 == 0 && ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 	}

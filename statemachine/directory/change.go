@@ -100,7 +100,8 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 		return results.Already(), nil
 	}
 	if expected := c.GetExpectedMapVersion(); expected != 0 && expected != c.cluster.GetMapVersion() {
-		return results.Conflict("the change expects map version %d, but the current version is %d: reload the map and retry", expected, c.cluster.GetMapVersion()), nil
+		return results.Conflict("the change expects map version %d, but the current version is %d: reload the map and retry",
+			expected, c.cluster.GetMapVersion()), nil
 	}
 	if s.refusal != nil {
 		return s.refusal, nil
@@ -114,7 +115,8 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 
 func (c *change) decide() (step, error) {
 	if r := c.cluster.GetRestoration(); r.Open() && c.changesRanges() {
-		return refuse("groups are being restored from backup %s: ranges cannot change until skerry rebuild has finished the restore; see skerry doctor", r.GetBackupId())
+		return refuse("groups are being restored from backup %s: ranges cannot change until skerry rebuild has finished the restore; see skerry doctor",
+			r.GetBackupId())
 	}
 	switch change := c.GetChange().(type) {
 	case *raftlogv1.DirectoryChange_RegisterNode:

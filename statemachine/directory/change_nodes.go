@@ -75,7 +75,8 @@ func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 		if !slices.ContainsFunc(over, func(s *raftlogv1.NodeStart) bool {
 			return s.GetNodeId() == other.GetNodeId() && s.GetBoots() == other.GetBoots()
 		}) {
-			return refuse("address %s is registered to node %s: give node %s another address, or restart it if the address is now its own", address, other.GetNodeId(), id)
+			return refuse("address %s is registered to node %s: give node %s another address, or restart it if the address is now its own",
+				address, other.GetNodeId(), id)
 		}
 		displaced = append(displaced, other)
 	}
@@ -112,7 +113,8 @@ func restarted(known, came *clusterv1.Node) *raftlogv1.Result {
 	case came.GetBoots() == known.GetBoots() && came.GetBoots() > 0 && known.GetRaftAddress() != "" &&
 		(came.GetRaftAddress() != known.GetRaftAddress() || came.GetApiAddress() != known.GetApiAddress()):
 		return results.Conflict("node %s is registered at %s with start count %d, and a process at %s has the same count: "+
-			"the data directory was copied; stop one of them and start it with an empty data directory", id, known.GetRaftAddress(), known.GetBoots(), came.GetRaftAddress())
+			"the data directory was copied; stop one of them and start it with an empty data directory",
+			id, known.GetRaftAddress(), known.GetBoots(), came.GetRaftAddress())
 	}
 	return nil
 }

@@ -62,7 +62,8 @@ func (c *change) startMerge(p *raftlogv1.StartMerge) (step, error) {
 	case first.GetKeyspace() != second.GetKeyspace() || first.GetHi() == 0 || first.GetHi() != second.GetLo():
 		return refuse("range %d does not follow range %d: only neighbours can be merged", second.GetRangeId(), first.GetRangeId())
 	case first.GetGroupId() != second.GetGroupId():
-		return refuse("range %d is in group %d, range %d in group %d: only ranges of one group can be merged", first.GetRangeId(), first.GetGroupId(), second.GetRangeId(), second.GetGroupId())
+		return refuse("range %d is in group %d, range %d in group %d: only ranges of one group can be merged",
+			first.GetRangeId(), first.GetGroupId(), second.GetRangeId(), second.GetGroupId())
 	}
 	return c.start(clusterv1.Operation_KIND_MERGE, []*clusterv1.Range{first, second})
 }

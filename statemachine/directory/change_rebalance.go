@@ -67,10 +67,12 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 		return refuse("rebalance %d has ended: run skerry rebalance start for a new one", r.GetId())
 	}
 	return step{apply: func() error {
-		if r.BytesPerSecond, r.MovesAtOnce = rate, atOnce; plans {
+		r.BytesPerSecond, r.MovesAtOnce = rate, atOnce
+		if plans {
 			r.Moves = p.GetMoves()
 		}
-		if r.State = p.GetState(); !r.Open() {
+		r.State = p.GetState()
+		if !r.Open() {
 			r.Outcome, r.EndedAt = c.why(), c.now
 		}
 		return put(c.w.root, rebalanceKey, r)

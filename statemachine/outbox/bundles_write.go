@@ -138,7 +138,8 @@ func (w *Writer) checkBundled(list *jobList, at Position) (news bool, err error)
 }
 
 func notIssued(at Position, p Progress) error {
-	return fmt.Errorf("%w: stream %d, tenant %q, transfer %d (finished up to %d, issued up to %d)", ErrNotIssued, at.Stream, at.Tenant, at.Number, p.Finished, p.Issued)
+	return fmt.Errorf("%w: stream %d, tenant %q, transfer %d (finished up to %d, issued up to %d)",
+		ErrNotIssued, at.Stream, at.Tenant, at.Number, p.Finished, p.Issued)
 }
 
 // finishBundled removes a transfer from its bundle, and all earlier transfers to the same tenant.

@@ -189,13 +189,15 @@ func (c *checker) packed(shard uint32, tenant string, x uint64, transfer *raftlo
 	again := &raftlogv1.Transfer{}
 	for _, block := range blocks {
 		if block.TenantName() != tenant || block.GetShard() != shard {
-			c.fault("blocks", "block %s of tenant %q, shard %d does not belong in transfer %d of stream %d to %q", block.GetId(), block.TenantName(), block.GetShard(), x, shard, tenant)
+			c.fault("blocks", "block %s of tenant %q, shard %d does not belong in transfer %d of stream %d to %q",
+				block.GetId(), block.TenantName(), block.GetShard(), x, shard, tenant)
 		}
 		if err := Pack(again, block); err != nil {
 			return err
 		}
 	}
-	if !slices.Equal(again.Blocks, transfer.GetBlocks()) || again.Bytes != transfer.GetBytes() || again.MinTime != transfer.GetMinTime() || again.MaxTime != transfer.GetMaxTime() {
+	if !slices.Equal(again.Blocks, transfer.GetBlocks()) || again.Bytes != transfer.GetBytes() ||
+		again.MinTime != transfer.GetMinTime() || again.MaxTime != transfer.GetMaxTime() {
 		c.fault("blocks", "the block ids, size or time range of transfer %d of stream %d to %q do not match its packed blocks", x, shard, tenant)
 	}
 	return nil
@@ -248,7 +250,8 @@ func (c *checker) tenant(k, stored []byte) error {
 		end = link{p.Finished, p.Finished}
 	}
 	if end != (link{p.Finished, p.Issued}) {
-		c.fault("chain", "stream %d to %q has finished %d and issued %d, but its waiting transfers run from %d to %d", shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
+		c.fault("chain", "stream %d to %q has finished %d and issued %d, but its waiting transfers run from %d to %d",
+			shard, id.tenant, p.Finished, p.Issued, end.from, end.to)
 	}
 	if got := c.rows.Get(append(ownerKey(id.tenant), k[1:streamSize]...)); string(got) != string(stored) {
 		c.fault("tenants", "the two progress rows of stream %d to %q differ: %x and %x", shard, id.tenant, stored, got)
@@ -287,7 +290,8 @@ func (c *checker) left() {
 	}
 	var faults []string
 	for id, end := range c.ends {
-		faults = append(faults, fmt.Sprintf("chain: stream %d to %q has no progress row, but has waiting transfers from %d to %d", id.stream, id.tenant, end.from, end.to))
+		faults = append(faults, fmt.Sprintf("chain: stream %d to %q has no progress row, but has waiting transfers from %d to %d",
+			id.stream, id.tenant, end.from, end.to))
 	}
 	for id := range c.listed {
 		faults = append(faults, fmt.Sprintf("bundles: bundle %d of job %d of stream %d is listed, but missing", id.part, id.number, id.shard))

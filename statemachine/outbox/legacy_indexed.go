@@ -63,7 +63,8 @@ func (w *Writer) Forget(shard uint32, tenant string, gone map[ulid.ULID]bool) er
 			continue
 		}
 		blocks += uint64(len(e.GetBlocks()) - len(left))
-		if e.Blocks = left; len(left) == 0 {
+		e.Blocks = left
+		if len(left) == 0 {
 			bytes += e.GetBytes()
 			e.Bytes = 0
 		}

@@ -19,7 +19,8 @@ func BenchmarkPush(b *testing.B) {
 			known, n := queue.NewKnown(), uint64(0)
 			b.ReportAllocs()
 			for b.Loop() {
-				if n++; n%uint64(batch) != 0 {
+				n++
+				if n%uint64(batch) != 0 {
 					continue
 				}
 				err := db.Update(func(tx *kv.Tx) error {

@@ -52,7 +52,8 @@ func (w *Writer) readAhead(k *known, blocks int) error {
 			return err
 		}
 		f.places, f.came[place.ID] = append(f.places, place), place.At
-		if blocks--; blocks == 0 {
+		blocks--
+		if blocks == 0 {
 			break
 		}
 	}

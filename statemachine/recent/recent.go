@@ -78,7 +78,8 @@ func (s *IDs) Add(id ulid.ULID) {
 	if found {
 		return
 	}
-	if s.above = slices.Insert(s.above, at, id); len(s.above) > maxIDs {
+	s.above = slices.Insert(s.above, at, id)
+	if len(s.above) > maxIDs {
 		s.Keep(maxIDs/2 + 1)
 	}
 }

@@ -91,7 +91,8 @@ func (w *Writer) unlisted(rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan
 		if listed[string(row.Name)] || row.Name[0] == tagDeletions {
 			continue
 		}
-		if gone = append(gone, row.Name); len(gone) == limit {
+		gone = append(gone, row.Name)
+		if len(gone) == limit {
 			break
 		}
 	}
@@ -148,7 +149,8 @@ func (w *Writer) Purge(after []byte, limit int) (last []byte, err error) {
 				break
 			}
 			last, gone = row.Name, append(gone, row.Name)
-			if cost++; cost >= limit {
+			cost++
+			if cost >= limit {
 				break
 			}
 		}

@@ -131,7 +131,8 @@ func (m *model) ask(s *modelState, q modelQuestion) modelVerdict {
 		Before: modelRange(q.before, source), After: modelRange(movedBy(move), 1-source), Kept: modelRange(keptBy(move), source),
 	})
 	v := modelVerdict{refused: verdict.Refusal != "", sealed: verdict.Move.GetState() == raftlogv1.Move_STATE_SEALED}
-	if v.taken = !v.refused && !verdict.Already; !v.taken {
+	v.taken = !v.refused && !verdict.Already
+	if !v.taken {
 		return v
 	}
 	if q.is.operation != 0 && q.is.operation != q.operation {

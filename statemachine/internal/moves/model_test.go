@@ -133,7 +133,8 @@ func (m *model) begin() modelState {
 func (s *modelState) place(move int) (id uint8, group int) {
 	id = 1
 	for i, earlier := range s.moves[:move] {
-		if id = keptBy(i); earlier.state == moved || earlier.state == done {
+		id = keptBy(i)
+		if earlier.state == moved || earlier.state == done {
 			id, group = movedBy(i), 1-group
 		}
 	}

@@ -117,7 +117,8 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 		follow = append(follow, step.GetKept())
 	}
 	for _, r := range follow {
-		if r.GetKeyspace() != before.GetKeyspace() || r.GetLo() != before.GetLo() || r.GetHi() != before.GetHi() || r.GetEpoch() <= before.GetEpoch() || r.GetRangeId() == before.GetRangeId() {
+		if r.GetKeyspace() != before.GetKeyspace() || r.GetLo() != before.GetLo() || r.GetHi() != before.GetHi() ||
+			r.GetEpoch() <= before.GetEpoch() || r.GetRangeId() == before.GetRangeId() {
 			return fmt.Errorf("operation %d: the new range must cover the same points as the old range, with a new id and a higher epoch", step.GetOperationId())
 		}
 	}
@@ -136,7 +137,8 @@ func check(g Group, step *raftlogv1.MoveStep) error {
 		group = before.GetGroupId()
 	}
 	ref := &clusterv1.RangeRef{Keyspace: before.GetKeyspace(), Lo: before.GetLo(), Hi: before.GetHi()}
-	if step.GetOperationId() == 0 || group != g.ID || before.GetGroupId() == after.GetGroupId() || len(follow) > 1 && follow[1].GetGroupId() != g.ID || !ref.Valid() {
+	if step.GetOperationId() == 0 || group != g.ID || before.GetGroupId() == after.GetGroupId() ||
+		len(follow) > 1 && follow[1].GetGroupId() != g.ID || !ref.Valid() {
 		return fmt.Errorf("operation %d: the move step is invalid for group %d", step.GetOperationId(), g.ID)
 	}
 	return nil
