@@ -9,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// recentPartitions is how long ago a partition may have started to count as recent.
+// recentPartitions is the maximum age of a partition that counts as recent, measured from its start.
 const recentPartitions = 24 * time.Hour
 
 // TenantSizes sums the blocks of each tenant at the points from lo up to hi. A hi of 0 means the end of the keyspace. After
