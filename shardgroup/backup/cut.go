@@ -17,29 +17,29 @@ import (
 
 const (
 	pinTimeout = 5 * time.Second
-	// Nodes end a session after two minutes.
+	// sessionRenewal is well below the two minutes after which nodes end an idle session.
 	sessionRenewal = 30 * time.Second
 )
 
-// errAgain is wrapped by what another cut may not meet.
+// errRetryable marks failures that a new attempt with a new cut may avoid.
 var errAgain = errors.New("not complete")
 
-// Cut is one state of each group, kept by the nodes until Close.
+// Cut is a consistent set of pinned states, one for each group. The nodes keep these states until Close.
 type Cut struct {
 	Map *clusterv1.RangeMap
-	// Groups of which the furthest replica counts, whatever it lacks.
+	// Lost lists the groups that are being recovered. For these, the most advanced replica is used, even if it lacks entries.
 	Lost []uint64
-	// By group. A lost one may have none.
+	// States has the pinned state of each group, by group id. A lost group may have none.
 	States map[uint64]*nodev1.PinnedGroup
-	// Points of lost groups that no state has.
+	// Missing lists the ranges of lost groups that no pinned state covers.
 	Missing []*clusterv1.RangeRef
-	// By node: why a voter of a lost group gave no state.
+	// Unread explains, by node id, why a voter of a lost group returned no state.
 	Unread map[string]string
 
-	// By group: the points that its state answers for, and those of them that are saved.
+	// owned has, by group, the ranges for which the group's state is authoritative. saved is the subset that goes into the backup.
 	owned, saved map[uint64][]*clusterv1.RangeRef
 
-	// Replicas that are left out, and voters of lost groups that could not be pinned.
+	// unreadable has the replicas that the cut must skip. unpinned has the voters of lost groups that could not be pinned.
 	unreadable map[replicaName]unreadableReplica
 	unpinned   []*nodev1.PinnedGroup
 
@@ -51,7 +51,8 @@ type Cut struct {
 	renewing sync.WaitGroup
 }
 
-// NewCut pins all data groups while no node delivers transfers. If some are lost, only their ranges are saved.
+// NewCut pins all data groups while the delivery of transfers is paused. If lost is not empty, only the ranges of those groups are
+// saved.
 func NewCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint64) (*Cut, error) {
 	return newCut(ctx, reach, m, lost, nil)
 }
@@ -79,20 +80,20 @@ func newCut(ctx context.Context, reach Reach, m *clusterv1.RangeMap, lost []uint
 	}
 	c.renewing.Go(func() {
 		for ; ctx.Err() == nil; _ = pause(ctx, sessionRenewal) {
-			c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{} }) // the first one ends the hold
+			c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{} }) // the first renewal also resumes the delivery of transfers
 		}
 	})
 	return c, nil
 }
 
-// Close lets the nodes give their states up.
+// Close tells the nodes to release the pinned states.
 func (c *Cut) Close() {
 	c.stop()
 	c.renewing.Wait()
 	c.tell(context.Background(), func(string) *nodev1.PinRequest { return &nodev1.PinRequest{End: true} })
 }
 
-// tell asks all nodes at once. It returns their states, and why nodes did not answer.
+// pinAll sends a Pin request to all nodes in parallel. It returns the pinned states, and the error of each node that failed.
 func (c *Cut) tell(ctx context.Context, request func(node string) *nodev1.PinRequest) (states []*nodev1.PinnedGroup, faults map[string]error) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
@@ -113,12 +114,12 @@ func (c *Cut) tell(ctx context.Context, request func(node string) *nodev1.PinReq
 	return states, faults
 }
 
-// suspect tells whether a node's replica was found to differ from a majority.
+// suspect reports whether a comparison found that a node's replica differs from the majority.
 func suspect(g *clusterv1.Group, node string) bool {
 	return g.GetComparison().GetMajority() && slices.ContainsFunc(g.Differing(), func(d *clusterv1.Difference) bool { return d.GetNodeId() == node })
 }
 
-// pinLiving asks one voter of each group that is not lost, and the next one if that fails.
+// pinLiving pins each group that is not lost on one of its voters, and tries the next voter if that fails.
 func (c *Cut) pinLiving(ctx context.Context, away map[string]error) error {
 	why := map[uint64]string{}
 	for round := 0; ; round++ {
@@ -156,7 +157,7 @@ func (c *Cut) pinLiving(ctx context.Context, away map[string]error) error {
 	}
 }
 
-// unreadError is about a group that should serve, and does not. It may be electing a leader.
+// unreadError reports that a group which is not lost cannot be read. The group may be electing a leader, so the error is retryable.
 type unreadError struct {
 	group uint64
 	why   string
@@ -168,8 +169,8 @@ func (e *unreadError) Error() string {
 
 func (e *unreadError) Unwrap() error { return errAgain }
 
-// pinLost takes the furthest replica of each lost group: all that a replica has applied was committed. One that is
-// known to differ is the last resort.
+// pinLost pins the most advanced replica of each lost group, which is safe because every applied entry was committed. A replica that
+// is known to differ from the majority is used only as a last resort.
 func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 	states, faults := c.tell(ctx, func(string) *nodev1.PinRequest { return &nodev1.PinRequest{Hold: true, Stale: true, GroupIds: c.Lost} })
 	if len(c.nodes) == 0 {
@@ -199,7 +200,8 @@ func (c *Cut) pinLost(ctx context.Context, away map[string]error) error {
 	return errors.Join(slices.Collect(maps.Values(faults))...)
 }
 
-// tile gives each point to the state that has it at the highest epoch: two have it if it moved between their pins.
+// tile assigns each point to the state that has it at the highest epoch. Two states have the same point if its range moved between
+// their pins.
 func (c *Cut) tile() error {
 	m, err := clusterv1.NewMap(c.Map)
 	if err != nil {
@@ -226,8 +228,8 @@ func (c *Cut) tile() error {
 	return nil
 }
 
-// claims divides a keyspace at each border that the map or a state has. Of each piece it returns the first point, and
-// the newest range that a state has there; nil for none.
+// claims splits a keyspace at every range boundary in the map or in a pinned state. For each piece it returns the first point and the
+// pinned range with the highest epoch, or nil if no state covers the piece.
 func (c *Cut) claims(keyspace clusterv1.Keyspace, named []*clusterv1.Range) (starts []uint64, owners []*clusterv1.Range) {
 	var held []*clusterv1.Range
 	for _, state := range c.States {

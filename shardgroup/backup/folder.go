@@ -13,10 +13,11 @@ import (
 // folderLag is how long a network file system may hide what another machine has written.
 const folderLag = 2 * time.Minute
 
-// checkFolder returns an error if the cluster's scheduled backups go to a folder, and this machine does not see that
-// folder. A volume that is not mounted, or not shared, leaves a path on the machine's own disk. So the folder must
-// exist, and must have received the last backup that the directory has recorded there, or a later one. A backup by
-// hand is thus how an operator says that a new volume is the right one.
+// checkFolder returns an error if scheduled backups go to a folder that this machine does not see.
+//
+// If a volume is not mounted or not shared, the same path leads to the machine's own disk. The folder must therefore exist, and must
+// contain the last backup that the directory recorded there, or a later one. To confirm that a new volume is the right one, an
+// operator takes a manual backup to it.
 func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place, last := cluster.GetSettings().GetBackupTo(), cluster.GetBackup()
 	if place == "" {
@@ -42,7 +43,7 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	if err != nil {
 		return err
 	}
-	// Recent ids include backups that an operator has removed since.
+	// The list of recent ids still includes backups that an operator has removed since.
 	recent, err := store.recent(ctx, cluster.GetClusterId())
 	if err != nil || slices.ContainsFunc(recent, func(id string) bool { return id >= last.GetId() }) {
 		return err

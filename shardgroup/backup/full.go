@@ -12,14 +12,14 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// ErrFull is wrapped by errors of a place that has no room, or whose quota is used up. Doctor recognises its text at the
-// start of a recorded error.
+// ErrFull is wrapped by errors that mean that the backup destination is out of space or quota. `skerry doctor` looks for this text at
+// the start of a recorded error.
 var ErrFull = errors.New("the place is full")
 
-// fullText matches how object stores report that. They have neither a status nor a code in common.
+// fullText matches the out-of-space errors of object stores, which have no status or error code in common.
 var fullText = regexp.MustCompile(`(?i)quota ?exceeded|exceeds quota|storage ?full|insufficient ?storage|minimum free (drive|disk)|status 507`)
 
-// markFull wraps ErrFull around an error of the place if that is its cause. Other errors, and nil, are returned as they are.
+// markFull wraps err in ErrFull if err means that the destination is out of space. It returns other errors, and nil, unchanged.
 func markFull(err error) error {
 	if err != nil && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || fullText.MatchString(err.Error())) {
 		return fmt.Errorf("%w: %w", ErrFull, err)
@@ -27,8 +27,8 @@ func markFull(err error) error {
 	return err
 }
 
-// cleanUpIfFull deletes the tables of a backup that failed for lack of room, which would keep the place full. After
-// other failures they stay, for the next attempt to use. The caller holds the lock.
+// cleanUpIfFull deletes the tables of a backup that ran out of space, because they would keep the destination full. After other
+// failures the tables stay, so that the next attempt can reuse them. The caller holds the lock.
 func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error) error {
 	if !errors.Is(failure, ErrFull) {
 		return failure
@@ -39,8 +39,8 @@ func (s Store) cleanUpIfFull(ctx context.Context, cluster string, failure error)
 	return failure
 }
 
-// trim prunes when no new backup could be made, so that a lower number of backups to keep makes room in a full place.
-// It removes nothing unless the newest scheduled backup is whole. Like Remove, it deletes manifests before it takes the lock.
+// trim prunes old backups when no new backup could be made, so that lowering backup-keep frees space in a full destination. It removes
+// nothing unless the newest scheduled backup is intact. Like Remove, it deletes manifests before it takes the lock.
 func (s Store) trim(ctx context.Context, cluster string, keep int, progress Progress) error {
 	all, err := s.entries(ctx, cluster)
 	if err != nil || len(all) <= keep {

@@ -15,13 +15,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Listings of some stores lag behind writes and deletions, while reads by name are exact. So the ids of a cluster's
-// latest backups are also kept in one object, which is read by name.
+// recentMax is the number of backup ids in a cluster's "recent" object. That object exists because listings of some stores lag behind
+// writes and deletions, while reads by name are always up to date.
 const recentMax = 32
 
 func recentOf(cluster string) string { return cluster + "/recent" }
 
-// recent returns the ids of the latest backups that were published, or were about to be. Some may not exist.
+// recent returns the ids of the latest backups that were published or about to be published. Some of these backups may not exist.
 func (s Store) recent(ctx context.Context, cluster string) ([]string, error) {
 	content, err := s.Bucket.Get(ctx, recentOf(cluster), objectMax)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) {
@@ -30,7 +30,7 @@ func (s Store) recent(ctx context.Context, cluster string) ([]string, error) {
 	return slices.DeleteFunc(strings.Fields(string(content)), func(id string) bool { return !isID(id) }), nil
 }
 
-// announce adds a backup to the recent ones, before its manifest is written. The caller holds the lock.
+// announce adds a backup's id to the "recent" object before the manifest is written. The caller holds the lock.
 func (s Store) announce(ctx context.Context, e Entry) error {
 	ids, err := s.recent(ctx, e.Cluster)
 	if err != nil {
@@ -43,7 +43,7 @@ func (s Store) announce(ctx context.Context, e Entry) error {
 	return nil
 }
 
-// exists asks for a manifest by its name.
+// exists checks for a manifest by name, without relying on a listing.
 func (s Store) exists(ctx context.Context, e Entry) (bool, error) {
 	_, err := s.Bucket.Attributes(ctx, e.name())
 	switch {
@@ -55,7 +55,7 @@ func (s Store) exists(ctx context.Context, e Entry) (bool, error) {
 	return true, nil
 }
 
-// entries returns the backups of one cluster, the oldest first.
+// entries returns the backups of one cluster, oldest first.
 func (s Store) entries(ctx context.Context, cluster string) ([]Entry, error) {
 	listed, err := s.below(ctx, Entry{Cluster: cluster}.name())
 	if err != nil {
@@ -86,8 +86,8 @@ func (s Store) entries(ctx context.Context, cluster string) ([]Entry, error) {
 	return all, nil
 }
 
-// List returns the backups of all clusters, the oldest first. It may include some that were just removed: for those,
-// Open returns objects.ErrNotFound.
+// List returns the backups of all clusters, oldest first. The list may include backups that were just removed, for which Open returns
+// objects.ErrNotFound.
 func (s Store) List(ctx context.Context) ([]Entry, error) {
 	clusters, err := s.below(ctx, "")
 	if err != nil {
@@ -108,14 +108,14 @@ func (s Store) List(ctx context.Context) ([]Entry, error) {
 	return all, nil
 }
 
-// Find returns the backup of an id. Without an id it returns the newest one, if all backups are of one cluster and of
-// clusters that it has succeeded.
+// Find returns the backup with the given id. If id is empty, it returns the newest backup, provided that all backups belong to one
+// cluster or to its predecessors.
 func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	all, err := s.List(ctx)
 	if err != nil {
 		return Entry{}, err
 	}
-	// The newest backup of each cluster, the newest of all first.
+	// newest collects the latest backup of each cluster, newest first.
 	var newest []Entry
 	for _, e := range slices.Backward(all) {
 		if id != "" && e.ID != id || slices.ContainsFunc(newest, func(other Entry) bool { return other.Cluster == e.Cluster }) {
@@ -143,8 +143,8 @@ func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: skerry backup list %[1]s", s.Place, newest[0].ID)
 }
 
-// withoutPredecessors drops the backups of clusters that another one has succeeded. It returns nothing if a manifest
-// cannot be read, because the user must choose then.
+// withoutPredecessors drops the backups of clusters that another cluster has replaced. It returns nothing if a manifest cannot be
+// read, so that the user has to choose a backup.
 func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry {
 	var backups []Backup
 	for _, e := range entries {
@@ -163,8 +163,8 @@ func (s Store) withoutPredecessors(ctx context.Context, entries []Entry) []Entry
 	return current
 }
 
-// succeeds reports whether the backup's cluster has taken the place of another one, given the other's newest backup.
-// A finished restore counts only if the old cluster has made no backup since: otherwise both may be in use.
+// succeeds reports whether b's cluster has replaced the cluster whose newest backup is old. A finished restore counts only if the old
+// cluster has made no backup since, because otherwise both clusters may be in use.
 func (b Backup) succeeds(old Backup) bool {
 	cluster := b.GetMap().GetCluster()
 	if cluster.Supersedes(old.Cluster()) {

@@ -15,27 +15,30 @@ import (
 )
 
 const (
-	// Of one step, and of the next steps of all groups together. An item costs as much as so many bytes beside its own.
+	// stepBytes limits one restore step, and stepsBytes the pending steps of all groups together. itemBytes is the overhead that is
+	// counted for each item.
 	stepBytes, stepsBytes, itemBytes = 1 << 20, 64 << 20, 256
-	// What one replica may take for a step, and a group.
+	// stepTimeout limits a step on one replica. stepRetryTimeout limits all attempts at the step, across the group's replicas.
 	stepTimeout, stepPatience = 10 * time.Second, time.Minute
-	// Tokens move on by more than the old cluster can have handed out after the backup.
+	// tokenLeap is added to the last job token. It exceeds the number of tokens that the old cluster can have issued after the backup.
 	tokenLeap = 1 << 40
-	// A block's id may be so much older than its object.
+	// idMargin is how much older the time in a block's id may be than the block's object.
 	idMargin = 48 * time.Hour
 )
 
-// WrittenAt returns when a replica's last entry was written, by the wall clock. If its lag is unknown, that may have been later.
+// WrittenAt returns the wall-clock time at which a replica's last entry was written. If the lag of the replica's log time is unknown,
+// the real time may be later.
 func WrittenAt(g *nodev1.PinnedGroup) int64 { return g.GetMarks().GetLogTime() + g.GetLag() }
 
-// Restoration describes the restore of some groups, for the directory.
+// Restoration returns the record that the directory keeps while the given groups are restored from this backup.
 func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restoration {
 	r := &clusterv1.Restoration{
 		State: clusterv1.Restoration_STATE_LOADING, BackupId: b.GetId(), Place: b.Store.Place, ClusterId: b.Cluster(),
 		TakenAt: b.GetTakenAt(), GroupIds: groups, Reason: reason,
 	}
-	// The replicas of a recovery may have been behind. In doubt the catch-up reads more of the bucket, and TakenAt is the
-	// later time: with one that is too early, the catch-up could take late data for a source of a block in the backup.
+	// The replicas that a recovery read may have been behind. When their time is uncertain, Since errs early, so that the catch-up
+	// reads more of the bucket. TakenAt errs late, because otherwise the catch-up could mistake newer data for a source of a block in
+	// the backup.
 	earliest := r.TakenAt
 	for _, part := range b.GetParts() {
 		g := part.GetGroup()
@@ -51,18 +54,19 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 	for _, t := range b.Tables() {
 		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
 	}
-	// A backup of some groups does not have the queues of the others. What those compact, and send to a lost group, may be of any age.
+	// A backup of some groups lacks the compaction queues of the other groups. Those groups may compact blocks of any age and send
+	// them to a lost group, so Since stays 0.
 	if len(b.GetMissing()) == 0 && b.GetKind() != nodev1.Manifest_KIND_GROUPS {
 		r.Since = max(0, time.UnixMilli(since).Add(-idMargin).UnixNano())
 	}
-	if last := b.GetMap().GetCluster().GetRestoration(); last.Open() { // what that left to do is still to be done
+	if last := b.GetMap().GetCluster().GetRestoration(); last.Open() { // include the unfinished work of the previous restoration
 		r.TakenAt, r.Since, r.Paused = min(r.TakenAt, last.GetTakenAt()), min(r.Since, last.GetSince()), last.GetPaused()
 	}
 	return r
 }
 
-// Load fills the groups that the map's restoration names, and makes them serve. Each group gets the same items in the
-// same order whenever this is done, so a repeat leaves out those that it has.
+// Load fills the groups that the map's restoration names, and puts them into service. Each group always gets the same items in the
+// same order, so a repeated Load skips the items that the group already has.
 func (b Backup) Load(ctx context.Context, reach Reach, target *clusterv1.RangeMap, progress Progress) error {
 	m, err := clusterv1.NewMap(target)
 	if err != nil {
@@ -86,14 +90,14 @@ type loader struct {
 	feeds  map[uint64]*feed
 }
 
-// feed is the way into one group.
+// feed batches the items for one group into restore steps.
 type feed struct {
 	group *clusterv1.Group
 	steps chan *raftlogv1.RestoreStep
-	// The next step.
+	// items and bytes describe the step that is being filled.
 	items []*raftlogv1.Saved
 	bytes int
-	// Items before it, and blocks with it.
+	// position counts the items of earlier steps. blocks counts all blocks so far, including those of the current step.
 	position, blocks uint64
 }
 
@@ -174,7 +178,7 @@ func (l *loader) end(f *feed) *raftlogv1.RestoreEnd {
 	return end
 }
 
-// send takes a group's steps one after the other, through any of its replicas.
+// send proposes a group's steps in order, through any of the group's replicas.
 func (l *loader) send(ctx context.Context, f *feed) error {
 	id, voters, turn := f.group.GetGroupId(), f.group.Voters(), 0
 	var has *raftlogv1.RestoreProgress

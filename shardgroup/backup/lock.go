@@ -14,7 +14,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// A lock is written again and again. Its holder gives up well before others take it for left behind.
+// The holder renews its lock by rewriting the object. If renewals fail, it gives up (lockLost) well before other writers consider the
+// lock stale (lockStale).
 const (
 	lockRenewal = 5 * time.Second
 	lockLost    = 30 * time.Second
@@ -31,14 +32,14 @@ func holderOf(cluster string) string { return cluster + "/holder" }
 
 var errLockLost = fmt.Errorf("the lock could not be written for %s", lockLost)
 
-// locked runs a function while nobody else writes or removes backups of a cluster: a table that no manifest names
-// may belong to a backup under way.
+// locked runs do while no other process writes or removes backups of the cluster. Deletions need the lock because a table that no
+// manifest names may belong to a backup in progress.
 func (s Store) locked(ctx context.Context, cluster string, progress Progress, do func(context.Context) error) error {
 	folder, own := locksOf(cluster), rand.Text()
 	release := func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockRenewal)
 		defer cancel()
-		_ = s.Bucket.Delete(ctx, folder+own) // else it becomes stale
+		_ = s.Bucket.Delete(ctx, folder+own) // if this fails, the lock expires by itself
 	}
 	defer release()
 	for {
@@ -75,9 +76,13 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 	return err
 }
 
-// tryLock writes first and looks then, so of two writers at least one sees the other. A listing may lag, so writers
-// also meet at an object that they read by name, and each waits until the listing has caught up with its own lock.
-// If that takes too long, a rival has had time to overwrite that object, and only the last to write it goes on.
+// tryLock writes its own lock before it looks for others, so of two competing writers at least one sees the other.
+//
+// Listings may lag. Each writer therefore also writes the "holder" object, which is read by name, and waits until the listing shows
+// its own lock. If that wait times out, a competitor has had time to overwrite "holder", and only its last writer proceeds.
+//
+// Older releases write neither "holder" nor "recent". If the store's listings keep the order of writes, the wait makes the locks and
+// manifests of those releases visible too.
 func (s Store) tryLock(ctx context.Context, cluster, own string) (alone bool, err error) {
 	if err := s.Bucket.Put(ctx, locksOf(cluster)+own, []byte("\n")); err != nil {
 		return false, fmt.Errorf("write to %s: %w", s.Place, err)
@@ -105,7 +110,7 @@ func (s Store) tryLock(ctx context.Context, cluster, own string) (alone bool, er
 	return holder == own, err
 }
 
-// holder returns the name of the lock that was taken last. It is empty if there is none, or if the object is damaged.
+// holder returns the name of the most recent lock. The name is empty if there is no lock or if the "holder" object is damaged.
 func (s Store) holder(ctx context.Context, cluster string) (string, error) {
 	content, err := s.Bucket.Get(ctx, holderOf(cluster), objectMax)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) {
@@ -114,7 +119,7 @@ func (s Store) holder(ctx context.Context, cluster string) (string, error) {
 	return string(lockName.Find(content)), nil
 }
 
-// awaitListed lists the locks until the caller's own is among them, for listingWait at most.
+// awaitListed lists the locks until the caller's own lock appears, for at most listingWait.
 func (s Store) awaitListed(ctx context.Context, cluster, own string) (map[string]objects.Entry, error) {
 	for began := time.Now(); ; {
 		locks, err := s.below(ctx, locksOf(cluster))
@@ -127,8 +132,8 @@ func (s Store) awaitListed(ctx context.Context, cluster, own string) (map[string
 	}
 }
 
-// takenBy reports whether another writer's lock exists and is being renewed. It deletes a stale one. Only the store's
-// clock counts, and both locks are read by name, because a listing may show a lock that was renewed or released since.
+// takenBy reports whether another writer's lock exists and is being renewed, and deletes that lock if it is stale. It compares only
+// the store's own timestamps. It reads both locks by name, because a listing may not show a recent renewal or release.
 func (s Store) takenBy(ctx context.Context, cluster, other, own string) (bool, error) {
 	if other == "" || other == own {
 		return false, nil

@@ -18,7 +18,7 @@ func TestOneWriterAtATime(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := Store{bucket, dir}
-	// enters gives up as soon as it has to wait.
+	// enters tries to take the lock, and gives up as soon as it would have to wait.
 	enters := func(cluster string, inside func()) (entered bool) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

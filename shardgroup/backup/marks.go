@@ -17,26 +17,26 @@ const (
 	ofStreams = clusterv1.Keyspace_KEYSPACE_STREAM
 )
 
-// pair is what transfers are numbered for.
+// pair identifies a stream and a tenant. Transfers are numbered for each pair.
 type pair struct {
 	stream uint32
 	tenant string
 }
 
-// mark is the number of a transfer.
+// mark is the position of a transfer in the sequence of its pair.
 type mark struct{ incarnation, number uint64 }
 
 func (m mark) less(other mark) bool {
 	return cmp.Or(cmp.Compare(m.incarnation, other.incarnation), cmp.Compare(m.number, other.number)) < 0
 }
 
-// sides is what stream and tenant know of their transfers.
+// sides holds the marks of a pair: finished and issued come from the stream's group, accepted from the tenant's group.
 type sides struct {
 	finished, accepted, issued mark
 	deletedUntil               uint64
 }
 
-// marks are those of a backup, some 150 bytes of memory for each pair.
+// marks holds all marks of a backup. It takes about 150 bytes of memory for each pair.
 type marks map[pair]sides
 
 func (b Backup) marks(ctx context.Context) (marks, error) {
@@ -60,7 +60,8 @@ func (b Backup) marks(ctx context.Context) (marks, error) {
 	})
 }
 
-// consistent demands finished ≤ accepted ≤ issued. Below, blocks are on neither side; above, also in their segments.
+// consistent checks that finished ≤ accepted ≤ issued for every pair. If accepted is lower, some blocks are in neither group. If it is
+// higher, some data is both in a tenant's blocks and in the segments that they were made from.
 func (m marks) consistent() error {
 	for of, s := range m {
 		if s.accepted.less(s.finished) || s.issued.less(s.accepted) {
@@ -71,13 +72,15 @@ func (m marks) consistent() error {
 	return nil
 }
 
-// delivered tells whether the tenant's side has what a transfer brings.
+// delivered reports whether the tenant's group had already accepted the transfer.
 func (m marks) delivered(t *raftlogv1.OutgoingTransfer) bool {
 	return !m[pair{t.GetStream(), t.GetTenant()}].accepted.less(mark{t.GetIncarnation(), t.GetNumber()})
 }
 
-// renewed returns the marks of both sides after a restore, in one order. A stream that is restored begins its next
-// incarnation. Of one that goes on, tenants count as accepted what it does not hold any more.
+// renewed returns the marks that streams and tenants get after a restore, in a deterministic order.
+//
+// A restored stream starts its next incarnation, and the tenant's mark moves to that incarnation so that nothing older is accepted. If
+// the stream is not restored, the tenant's mark is raised to the last transfer that the stream has finished.
 func (m marks) renewed(restored func(*raftlogv1.Saved) bool) (items []*raftlogv1.Saved) {
 	next := map[uint32]uint64{}
 	for of, s := range m {

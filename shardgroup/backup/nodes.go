@@ -12,20 +12,20 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Node is the client of a node, or of a router that passes calls on.
+// Node is a client of a node, or of a router that forwards the calls.
 type Node interface {
 	Pin(context.Context, *nodev1.PinRequest, ...grpc.CallOption) (*nodev1.PinResponse, error)
 	ReadTable(context.Context, *nodev1.ReadTableRequest, ...grpc.CallOption) (*nodev1.ReadTableResponse, error)
 	RestoreGroup(context.Context, *nodev1.RestoreGroupRequest, ...grpc.CallOption) (*nodev1.RestoreGroupResponse, error)
 }
 
-// Reach returns the way to a node. It is called concurrently.
+// Reach returns the client for a node. It is called concurrently.
 type Reach func(nodeID string) (Node, error)
 
-// Through reaches all nodes by one client.
+// Through returns a Reach that sends the calls for all nodes through one router.
 func Through(router Node) Reach { return func(string) (Node, error) { return router, nil } }
 
-// nodeError is a call that failed.
+// nodeError is the error of a failed call to a node.
 type nodeError struct {
 	node   string
 	status *status.Status
@@ -38,7 +38,7 @@ func (e *nodeError) Error() string {
 	return fmt.Sprintf("node %s: %s", e.node, e.status.Message())
 }
 
-// GRPCStatus is for status.Code.
+// GRPCStatus lets status.Code read the code of the error.
 func (e *nodeError) GRPCStatus() *status.Status { return e.status }
 
 func call[Q interface{ GetNodeId() string }, A any](ctx context.Context, reach Reach, within time.Duration,

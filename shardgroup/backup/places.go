@@ -9,13 +9,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Places says how to open what users name.
+// Places translates a place, which is a folder or bucket as a user names it, into the options for opening it.
 type Places func(place string) (objects.Options, error)
 
-// Create opens a place, and makes it if it is a folder.
+// Create opens a place. If the place is a folder that does not exist, Create creates it.
 func (p Places) Create(place string) (Store, error) { return p.open(place, false) }
 
-// Existing opens a place that is there.
+// Existing opens a place that must already exist.
 func (p Places) Existing(place string) (Store, error) { return p.open(place, true) }
 
 func (p Places) open(place string, existing bool) (Store, error) {
@@ -31,7 +31,7 @@ func (p Places) open(place string, existing bool) (Store, error) {
 	return Store{bucket, place}, err
 }
 
-// Backup opens PLACE/ID, or the newest one of PLACE.
+// Backup opens the backup named PLACE/ID, or the newest backup in PLACE.
 func (p Places) Backup(ctx context.Context, name string) (Backup, error) {
 	place, id := SplitName(name)
 	store, err := p.Existing(place)

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Remove deletes a backup, and the tables that only it had. The manifest is deleted without the lock, because in a
-// full place that may make the room which the lock needs.
+// Remove deletes a backup and the tables that no other backup uses. It deletes the manifest before it takes the lock, because a full
+// destination may need that space to store the lock.
 func (s Store) Remove(ctx context.Context, e Entry, progress Progress) error {
 	if err := s.delete(ctx, e.name()); err != nil {
 		return err
@@ -25,8 +25,8 @@ func (s Store) Remove(ctx context.Context, e Entry, progress Progress) error {
 
 func keepAll(Backup) bool { return true }
 
-// prune removes the oldest scheduled backups of the cluster, so that keep of them stay. This one is among them, whatever
-// clocks said of the others.
+// prune removes the cluster's oldest scheduled backups until keep of them remain. It always keeps b, even if clock skew makes other
+// backups look newer.
 func (b Backup) prune(ctx context.Context, keep int, progress Progress) error {
 	return b.Store.locked(ctx, b.Cluster(), progress, func(ctx context.Context) error {
 		return b.Store.sweep(ctx, b.Cluster(), func(other Backup) bool {
@@ -39,8 +39,8 @@ func (b Backup) prune(ctx context.Context, keep int, progress Progress) error {
 	})
 }
 
-// sweep asks of each backup, the newest first, whether it stays, and deletes the tables that none of those has.
-// Manifests go before tables, so what is listed is whole. The caller holds the lock.
+// sweep deletes the backups for which stays returns false, newest first, and then the tables that no remaining backup uses. Manifests
+// are deleted before tables, so every listed backup is complete. The caller holds the lock.
 func (s Store) sweep(ctx context.Context, cluster string, stays func(Backup) bool) error {
 	unused, err := s.below(ctx, tablesOf(cluster))
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Whole refuses a backup of which no cluster can be made.
+// Whole returns an error if a complete cluster cannot be restored from the backup.
 func (b Backup) Whole() error {
 	if b.GetKind() == nodev1.Manifest_KIND_GROUPS {
 		return fmt.Errorf("backup %s has only what skerry recover saved of some groups: name another one; see: skerry backup list %s", b.GetId(), b.Store.Place)
@@ -24,7 +24,7 @@ func (b Backup) Whole() error {
 	return nil
 }
 
-// Groups returns how many data groups the cluster had, and how many of them had streams.
+// Groups returns the number of data groups in the saved cluster, and how many of them owned streams.
 func (b Backup) Groups() (groups, ofStream int) {
 	streams := map[uint64]bool{}
 	for _, r := range b.GetMap().GetRanges() {
@@ -35,8 +35,8 @@ func (b Backup) Groups() (groups, ofStream int) {
 	return len(b.GetMap().GetGroups()) - 1, len(streams)
 }
 
-// Prepare makes the first map of a new cluster one whose groups wait for the backup. The old cluster's settings hold,
-// but for the replication factor.
+// Prepare changes the first map of a new cluster so that its groups wait to be filled from the backup. The new cluster inherits the
+// old cluster's settings, except for the replication factor.
 func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	cluster, old := first.GetCluster(), b.GetMap().GetCluster()
 	if needed := max(clusterv1.FeatureBackups.Format(), old.FormatOrFirst()); cluster.FormatOrFirst() < needed {
@@ -52,14 +52,14 @@ func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	return b.Whole()
 }
 
-// Advance asks for the next state of the restoration from a backup.
+// Advance returns the request that moves the restoration from backup id to the given state.
 func Advance(id string, to clusterv1.Restoration_State) *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{RequestId: requestID(), Action: &nodev1.OperateRequest_AdvanceRestoration{
 		AdvanceRestoration: &clusterv1.Restoration{BackupId: id, State: to},
 	}}
 }
 
-// Recording asks the directory to keep a record of the backup.
+// Recording returns the request that records the backup in the directory.
 func (b Backup) Recording() *nodev1.OperateRequest {
 	return recording(&clusterv1.BackupRecord{Id: b.GetId(), Place: b.Store.Place, TakenAt: b.GetTakenAt()})
 }
@@ -70,13 +70,13 @@ func recording(record *clusterv1.BackupRecord) *nodev1.OperateRequest {
 
 func requestID() []byte { return []byte(rand.Text()[:16]) }
 
-// Fill is Load for a cluster that was founded after Prepare, through its founders, by their ids.
+// Fill runs Load on a cluster that was bootstrapped after Prepare. founders has the clients of the initial nodes, by node id.
 func (b Backup) Fill(ctx context.Context, founders map[string]nodev1.NodeServiceClient, first *clusterv1.RangeMap, progress Progress) error {
 	if err := b.Load(ctx, func(id string) (Node, error) { return founders[id], nil }, first, progress); err != nil {
 		return err
 	}
 	return retry.Transient(ctx, stepPatience, func() (err error) {
-		for _, node := range founders { // one of them leads the directory
+		for _, node := range founders { // one of these nodes leads the directory
 			ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 			_, err = node.Operate(ctx, Advance(b.GetId(), clusterv1.Restoration_STATE_LOADED))
 			if cancel(); err == nil {

@@ -11,8 +11,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// OldestWaiting returns the oldest block of each queue of compaction, the highest levels first. These blocks identify
-// the backup's bucket even after they are compacted, because the result of a job has the time of its oldest source.
+// OldestWaiting returns the oldest block of each compaction queue, highest levels first. These blocks identify the backup's bucket
+// even after they are compacted, because the id of a job's result has the time of the job's oldest source.
 func (b Backup) OldestWaiting(ctx context.Context) ([]blockobject.Location, error) {
 	type sample struct {
 		level    uint32

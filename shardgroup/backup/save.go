@@ -19,31 +19,31 @@ import (
 )
 
 const (
-	// Cuts that a backup tries. Each finds the tables that those before have written.
+	// attempts is the number of cuts that a backup tries. Each attempt reuses the tables that earlier attempts wrote.
 	attempts = 5
-	// Nodes that are read from at a time.
+	// nodesAtOnce is the number of nodes that are read in parallel.
 	nodesAtOnce = 4
 	readTimeout = time.Minute
 )
 
-// Options say what to back up.
+// Options describes the backup to take.
 type Options struct {
 	Reach Reach
-	// Map returns the cluster's, which may be late.
+	// Map returns the cluster's map. The result may be slightly out of date.
 	Map  func(context.Context) (*clusterv1.RangeMap, error)
 	Kind nodev1.Manifest_Kind
-	// See Cut and nodev1.Manifest.
+	// Lost is documented at Cut.Lost, and Survivors at nodev1.Manifest.
 	Lost      []uint64
 	Survivors []*clusterv1.Node
 	Version   string
 	Progress  Progress
-	// A replica that cannot be read is left out, and Unreadable, which may be nil, is told. Force allows that also for the
-	// furthest replica of a lost group.
+	// Unreadable, if not nil, is called for each replica that is skipped because it cannot be read. The most advanced replica of a
+	// lost group is skipped only if Force is set.
 	Unreadable func(group uint64, err error)
 	Force      bool
 }
 
-// Take makes a backup. It is listed only after each of its tables was read back.
+// Take makes a backup. The backup appears in listings only after all of its tables have been read back.
 func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 	m, err := o.Map(ctx)
 	if err != nil {
@@ -67,18 +67,18 @@ func (s Store) Take(ctx context.Context, o Options) (b Backup, err error) {
 	return b, err
 }
 
-// writer is one backup under way.
+// writer holds the state of a backup in progress.
 type writer struct {
 	Options
 
 	mu sync.Mutex
-	// Tables that the store has, as far as is known.
+	// stored has the tables that are known to be in the store.
 	stored map[string]objects.Entry
-	// Replicas that earlier attempts could not read.
+	// unreadable has the replicas that earlier attempts could not read.
 	unreadable map[replicaName]unreadableReplica
-	// Compressed bytes of all attempts.
+	// written counts the compressed bytes that all attempts have written.
 	written uint64
-	// Of the attempt.
+	// The remaining fields are reset for each attempt.
 	blocks, all uint64
 	damaged     error
 }
@@ -124,7 +124,7 @@ func (w *writer) attempt(ctx context.Context, s Store) (Backup, error) {
 	return b, markFull(b.publish(ctx))
 }
 
-// copy fills in the marks of all parts, or their other tables. A node reads one group at a time.
+// copy saves the mark tables of all groups if marks is true, and their other tables otherwise. Each node reads one group at a time.
 func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error {
 	byNode := map[string][]*nodev1.BackupPart{}
 	for _, part := range b.GetParts() {
@@ -157,7 +157,7 @@ func (w *writer) copy(ctx context.Context, cut *Cut, b Backup, marks bool) error
 	return cmp.Or(stored, err, w.damaged)
 }
 
-// read gets all tables of a group, with the content of those that the store lacks.
+// read fetches the descriptions of all tables of a group, and the content of the tables that the store lacks.
 func (w *writer) read(ctx context.Context, request *nodev1.ReadTableRequest, take func(*nodev1.ReadTableResponse)) error {
 	for len(request.GetSpans()) > 0 {
 		var answer *nodev1.ReadTableResponse
@@ -178,8 +178,8 @@ func (w *writer) read(ctx context.Context, request *nodev1.ReadTableRequest, tak
 	return nil
 }
 
-// store writes a table if it has content, and reads it back in any case. The next attempt writes one anew that is
-// damaged, which mends older backups, too.
+// store writes a table if the response includes its content, and always reads the table back. If the table is damaged, the next
+// attempt rewrites it, which also repairs older backups that share it.
 func (w *writer) store(ctx context.Context, b Backup, answer *nodev1.ReadTableResponse) error {
 	t, content := answer.GetTable(), answer.GetContent()
 	if len(content) > 0 {

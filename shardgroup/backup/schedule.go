@@ -15,44 +15,44 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Both are shorter if the schedule is tighter.
+// Both intervals are shortened if backups are scheduled more often.
 const (
-	// backupRetry is the time after a failure until the next attempt.
+	// backupRetry is the delay between a failed backup and the next attempt.
 	backupRetry = 5 * time.Minute
-	// folderInterval is the time between checks of the folder for backups.
+	// folderInterval is the time between checks of the backup folder.
 	folderInterval = 10 * time.Second
 )
 
 // folderTimeout bounds the wait for a check of the folder.
 const folderTimeout = 20 * time.Second
 
-// Host is the node that runs a Schedule. A shardgroup.Node is one.
+// Host is the node that runs a Schedule. shardgroup.Node implements it.
 type Host interface {
 	Map() *clusterv1.Map
 	LeaderEpoch(groupID uint64) uint64
 	Service() nodev1.NodeServiceServer
 }
 
-// Schedule makes the backups that the cluster's settings ask for, while the node leads the directory. The map has the
-// time of the last backup, so the next leader goes on from there.
+// Schedule takes backups as the cluster's settings specify, while its node leads the directory. The map records the time of the last
+// backup, so a new leader continues the schedule.
 type Schedule struct {
 	places  Places
 	dataDir string
 	version string
 	log     *zap.Logger
 
-	// Run sets these.
+	// Run sets node and reach.
 	node  Host
 	reach Reach
 
-	// The time and the error of the last check of the folder.
+	// watched and folderError are the time and the error of the last folder check.
 	watched     time.Time
 	folderError atomic.Pointer[string]
-	// The result of a check that has timed out, and its place.
+	// overdue receives the result of a folder check that has timed out. overduePlace is the folder of that check.
 	overdue      chan error
 	overduePlace string
 
-	// The last attempt, and the last line about progress.
+	// tried is the time of the last backup attempt, and progressLogged the time of the last progress log line.
 	tried, told time.Time
 	triedPlace  string
 }
@@ -90,7 +90,7 @@ func (s *Schedule) Run(ctx context.Context, node Host, reach Reach) {
 	}
 }
 
-// watchFolder checks the folder on every node, so that doctor reports one that is not shared before the leader changes.
+// watchFolder checks the backup folder on every node, so that `skerry doctor` reports an unshared volume before the leader changes.
 func (s *Schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) {
 	if time.Since(s.watched) < min(cluster.GetSettings().BackupEveryOrDefault(), folderInterval) {
 		return
@@ -103,8 +103,8 @@ func (s *Schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) 
 	s.folderError.Store(&text)
 }
 
-// checkFolder runs the check in a goroutine that nobody waits for at a stop, because a call to a hung network volume
-// cannot be interrupted. While one check of a place hangs, no other begins.
+// checkFolder runs the check in a goroutine that shutdown does not wait for, because a call to a hung network volume cannot be
+// interrupted. While a check hangs, no further check of the same folder starts.
 func (s *Schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place := cluster.GetSettings().GetBackupTo()
 	hangs := fmt.Errorf("the folder %s has not answered for %s: check its volume", place, folderTimeout)
@@ -132,8 +132,8 @@ func (s *Schedule) FolderError() string {
 	return ""
 }
 
-// due goes by the schedule's own place: a backup to another one does not count. A restored cluster has inherited the
-// place, and leaves it alone while the original may still be in use.
+// due reports whether a scheduled backup should start now. Backups to other destinations do not count. A restored cluster inherits the
+// destination, but does not write to it while the original cluster may still be in use.
 func (s *Schedule) due(cluster *clusterv1.Cluster, now time.Time) bool {
 	place, every, last := cluster.GetSettings().GetBackupTo(), cluster.GetSettings().BackupEveryOrDefault(), cluster.GetBackup()
 	if place == "" || cluster.GetRestoration().Loading() || cluster.MayBeCopy() {
@@ -169,7 +169,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	blocks, _ := Sum(b.Tables())
 	s.log.Info("made a backup",
 		zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
-	// The record clears the last error. It follows pruning, so that the alert does not pause while pruning fails again.
+	// Recording the backup clears the last error. Record it after pruning, so that the alert keeps firing if pruning fails again.
 	err = b.prune(ctx, keep, s.progress)
 	s.record(ctx, b.Recording())
 	if err != nil {
@@ -178,12 +178,12 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 	return nil
 }
 
-// trimIfFull removes the backups beyond backup-keep if a backup has failed for lack of room. It returns that failure.
+// trimIfFull removes the backups beyond backup-keep if failure means that the destination is full. It always returns that failure.
 func (s *Schedule) trimIfFull(ctx context.Context, cluster *clusterv1.Cluster, failure error) error {
 	if !errors.Is(failure, ErrFull) {
 		return failure
 	}
-	store, err := s.places.Existing(cluster.GetSettings().GetBackupTo()) // unlike Create, this writes nothing
+	store, err := s.places.Existing(cluster.GetSettings().GetBackupTo()) // unlike Create, Existing writes nothing
 	if err == nil {
 		err = store.trim(ctx, cluster.GetClusterId(), int(cluster.GetSettings().BackupKeepOrDefault()), s.progress)
 	}
@@ -200,7 +200,8 @@ func (s *Schedule) progress(what string, blocks, of uint64) {
 	}
 }
 
-// record fails if another node leads by now. That one makes a backup of its own.
+// record stores the result of a backup in the directory. That fails if the leader has changed; the new leader then takes its own
+// backup.
 func (s *Schedule) record(ctx context.Context, request *nodev1.OperateRequest) {
 	if _, err := s.node.Service().Operate(ctx, request); err != nil {
 		s.log.Warn("the directory has no record of a backup", zap.Error(err))

@@ -1,5 +1,7 @@
-// Package backup copies the index of a running cluster into a folder or a bucket, and fills new groups from there.
-// It works through the nodes' API, so a command and a node's schedule do the same. See DESIGN.md.
+// Package backup copies the index of a running cluster into a folder or a bucket, and fills new groups from that copy. It uses only
+// the node API, so commands and scheduled backups share the same code. See DESIGN.md.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package backup
 
 import (
@@ -23,42 +25,42 @@ import (
 )
 
 const (
-	// format is that of manifests and tables.
+	// format is the version of the format of manifests and tables.
 	format   = 1
 	idLayout = "20060102T150405.000Z"
-	// Of a manifest, and of a table with or without compression.
+	// objectMax limits the size of a manifest, and of a table both before and after compression.
 	objectMax = 256 << 20
 )
 
-// errDamaged is wrapped by errors about what is missing or has changed in a backup.
+// errDamaged is wrapped by errors that report a missing or modified part of a backup.
 var errDamaged = errors.New("the backup is damaged")
 
-// Store is a place with backups, of any number of clusters:
+// Store is a folder or bucket that holds the backups of any number of clusters:
 //
 //	CLUSTER/backups/ID     a manifest; written last
 //	CLUSTER/tables/SHA256  shared by the cluster's backups
 //	CLUSTER/recent         the ids of the latest backups
-//	CLUSTER/locks/NAME     somebody writes or removes
+//	CLUSTER/locks/NAME     held while backups are written or removed
 //	CLUSTER/holder         the NAME of the latest lock
 type Store struct {
 	Bucket objects.Bucket
-	// Place is how users name it.
+	// Place is the folder or bucket as the user named it.
 	Place string
 }
 
-// Backup is one of a store.
+// Backup is one backup in a Store.
 type Backup struct {
 	*nodev1.Manifest
 	Store Store
 }
 
-// Cluster returns the id of the cluster that it is of.
+// Cluster returns the id of the cluster that was backed up.
 func (b Backup) Cluster() string { return b.GetMap().GetCluster().GetClusterId() }
 
-// Name is how users name it.
+// Name returns PLACE/ID, by which users refer to the backup.
 func (b Backup) Name() string { return strings.TrimSuffix(b.Store.Place, "/") + "/" + b.GetId() }
 
-// Tables returns all that it consists of.
+// Tables returns all tables of the backup, including the mark tables.
 func (b Backup) Tables() (all []*nodev1.Table) {
 	for _, part := range b.GetParts() {
 		all = append(append(all, part.GetMarks()...), part.GetTables()...)
@@ -66,7 +68,7 @@ func (b Backup) Tables() (all []*nodev1.Table) {
 	return all
 }
 
-// Sum adds tables up.
+// Sum returns the total number of blocks and bytes in the tables.
 func Sum(tables []*nodev1.Table) (blocks, bytes uint64) {
 	for _, t := range tables {
 		blocks, bytes = blocks+t.GetBlocks(), bytes+t.GetBytes()
@@ -94,7 +96,7 @@ func (e Entry) name() string { return e.Cluster + "/backups/" + e.ID }
 
 func tablesOf(cluster string) string { return cluster + "/tables/" }
 
-// below returns what is directly below a prefix, by the rest of its name.
+// below lists the entries directly below a prefix, keyed by the last element of their names.
 func (s Store) below(ctx context.Context, prefix string) (map[string]objects.Entry, error) {
 	found := map[string]objects.Entry{}
 	for entry, err := range s.Bucket.List(ctx, objects.ListOptions{Prefix: prefix, Delimited: true}) {
@@ -106,7 +108,7 @@ func (s Store) below(ctx context.Context, prefix string) (map[string]objects.Ent
 	return found, nil
 }
 
-// A manifest's first line has its format and the SHA-256 of the rest, which is JSON.
+// firstLine is the first line of a manifest: the format version and the SHA-256 of the JSON that follows.
 const firstLine = "skerry-backup %d %x"
 
 // Open reads a manifest.
@@ -154,7 +156,7 @@ var decompressor = sync.OnceValue(func() *zstd.Decoder {
 	return decoder
 })
 
-// read returns an encoded table that is as it was made.
+// read returns a table's encoded content, after decompressing it and verifying its checksum.
 func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
 	name := tablesOf(b.Cluster()) + t.GetName()
 	content, err := b.Store.Bucket.Get(ctx, name, objectMax)
@@ -174,7 +176,7 @@ func (b Backup) read(ctx context.Context, t *nodev1.Table) ([]byte, error) {
 // tablesAtOnce bounds the tables that are read or written at a time.
 const tablesAtOnce = 8
 
-// each calls a function with the items of each table, in order, and reads ahead.
+// each calls take with the items of each table, in order. It prefetches the following tables.
 func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nodev1.Table, []*raftlogv1.Saved) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -200,10 +202,10 @@ func (b Backup) each(ctx context.Context, tables []*nodev1.Table, take func(*nod
 	return nil
 }
 
-// Progress is told what is being done, and with how many of about how many blocks; one call at a time.
+// Progress receives the current activity, the number of blocks done, and the approximate total. It is never called concurrently.
 type Progress = func(what string, blocks, of uint64)
 
-// Verify reads all of the backup.
+// Verify reads every table of the backup and checks its checksum.
 func (b Backup) Verify(ctx context.Context, progress Progress) error {
 	all, _ := Sum(b.Tables())
 	read := uint64(0)

@@ -43,7 +43,7 @@ func newStore(t *testing.T) Store {
 	return Store{bucket, dir}
 }
 
-// publishAt writes a scheduled backup of a given second, with one table of its own.
+// publishAt writes a scheduled backup that was taken at the given second, with one table that no other backup shares.
 func publishAt(t *testing.T, s Store, cluster *clusterv1.Cluster, second int64) Backup {
 	t.Helper()
 	at := time.Unix(second, 0)
@@ -61,7 +61,7 @@ func publishAt(t *testing.T, s Store, cluster *clusterv1.Cluster, second int64) 
 	return b
 }
 
-// wantOnly requires that the cluster's folder holds these backups, whole, and no other manifest or table.
+// wantOnly checks that the cluster's folder holds exactly these backups, intact, and no other manifest or table.
 func wantOnly(t *testing.T, s Store, want ...Backup) {
 	t.Helper()
 	for _, b := range want {
@@ -73,7 +73,7 @@ func wantOnly(t *testing.T, s Store, want ...Backup) {
 	}
 }
 
-// staleListing lists a folder as it was at one moment, and everything else as it is.
+// staleListing is a bucket whose listing of one folder is frozen at an earlier moment. Other folders are listed normally.
 type staleListing struct {
 	objects.Bucket
 	folder  string
@@ -116,7 +116,7 @@ func TestLaggingListings(t *testing.T) {
 	wantNewest(fourth)
 	check(t, s.Remove(t.Context(), Entry{clusterA, second.GetId()}, quietly))
 	wantOnly(t, s, first, third, fourth)
-	check(t, fourth.prune(t.Context(), 3, quietly)) // the removed one is still listed, and must not count
+	check(t, fourth.prune(t.Context(), 3, quietly)) // the removed backup is still listed, and must not count
 	wantOnly(t, s, first, third, fourth)
 	for _, b := range []Backup{third, fourth} {
 		check(t, s.Remove(t.Context(), Entry{clusterA, b.GetId()}, quietly))
@@ -124,7 +124,7 @@ func TestLaggingListings(t *testing.T) {
 	wantNewest(first)
 }
 
-// slowHolder delays the writes of the holder object, so that writers who start together all find it free.
+// slowHolder delays writes of the holder object, so that writers that start together all find the lock free.
 type slowHolder struct {
 	objects.Bucket
 	delay time.Duration
@@ -137,7 +137,7 @@ func (b slowHolder) Put(ctx context.Context, name string, content []byte) error 
 	return b.Bucket.Put(ctx, name, content)
 }
 
-// The listing never shows a new lock, and keeps showing one that was released. Time is simulated.
+// The lock must exclude other writers even if the listing never shows a new lock and keeps showing a released lock. Time is simulated.
 func TestLockWithLaggingListings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		exact := newStore(t)
@@ -172,7 +172,7 @@ func TestNewestOfSeveralClusters(t *testing.T) {
 		return &clusterv1.Cluster{ClusterId: id, CreatedAt: time.Unix(created, 0).UnixNano(), Restoration: &clusterv1.Restoration{ClusterId: from, State: state}}
 	}
 	const loaded, done = clusterv1.Restoration_STATE_LOADED, clusterv1.Restoration_STATE_DONE
-	// Cluster A has a backup of second 10. The others have one each, of the second after their creation.
+	// Cluster A has a backup taken at second 10. Every other cluster has one backup, taken a second after its creation.
 	for name, test := range map[string]struct {
 		others []*clusterv1.Cluster
 		want   string
@@ -225,7 +225,7 @@ func TestTrimKeepsAWholeBackup(t *testing.T) {
 	wantOnly(t, s, second, third)
 }
 
-// fullUntilDelete takes no write until a manifest is deleted.
+// fullUntilDelete is a bucket that rejects all writes until a manifest is deleted.
 type fullUntilDelete struct {
 	objects.Bucket
 	room atomic.Bool

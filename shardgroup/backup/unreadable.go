@@ -18,15 +18,15 @@ type replicaName struct {
 	node  string
 }
 
-// unreadableReplica is one whose state a backup could not read.
+// unreadableReplica describes a replica whose state a backup could not read.
 type unreadableReplica struct {
-	// The entry that its state stood at.
+	// applied is the index of the last Raft entry that the replica had applied.
 	applied uint64
 	err     error
 }
 
-// readFailed describes a failed read of a pinned state. Nodes of all releases answer INTERNAL if their store has failed:
-// the next attempt then reads another replica.
+// readFailed wraps the error from reading a pinned state. Nodes of all releases return INTERNAL if their store has failed; in that
+// case the next attempt reads another replica.
 func (w *writer) readFailed(state *nodev1.PinnedGroup, err error) error {
 	var failed *nodeError
 	if errors.As(err, &failed) && status.Code(failed) == codes.Internal {
@@ -35,7 +35,7 @@ func (w *writer) readFailed(state *nodev1.PinnedGroup, err error) error {
 	return fmt.Errorf("%w: group %d: %w", errAgain, state.GetGroupId(), err)
 }
 
-// avoid keeps later attempts from a replica.
+// avoid makes later attempts skip a replica.
 func (w *writer) avoid(state *nodev1.PinnedGroup, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -48,7 +48,7 @@ func (w *writer) avoid(state *nodev1.PinnedGroup, err error) {
 	}
 }
 
-// checkLoss requires Force to do without an unreadable replica of a lost group, unless another replica is as far.
+// checkLoss fails if a lost group has an unreadable replica that is ahead of all its readable replicas, unless Force is set.
 func (w *writer) checkLoss(cut *Cut) error {
 	for _, state := range cut.unpinned {
 		if id := state.GetGroupId(); cut.States[id] == nil && id != clusterv1.DirectoryGroup {

@@ -1,14 +1,15 @@
-// Package delivery decides what a group's leader sends from the outboxes of its
-// streams to the groups of their tenants, and what it may forget then.
+// Package delivery decides which transfers a group's leader sends from its streams' outboxes to the tenants' groups, and which
+// delivered transfers it may then remove.
 //
 //	outbox ─► Plan ─► batches ─► (sent by the caller) ─► Delivered, Failed
 //	            ▲                                             │ accepted up to
 //	            │   acks ◄── Plan ◄───────────────────────────┘
 //	            └── rows go ◄── (proposed by the caller) ─► AckEnded
 //
-// It is level-triggered: what the outbox holds decides, and what is remembered
-// here only saves work. A loop that begins anew, as after a change of leader, sends
-// again what was accepted already; the destination knows it by its number.
+// The package is level-triggered: the outbox is the source of truth, and the state in memory only saves work. A new loop, for example
+// after a leader change, resends transfers that were already accepted. The destination recognizes them by their numbers.
 //
-// There are no goroutines, clocks or locks in it: a Loop belongs to one goroutine.
+// The package has no goroutines, clocks or locks. A Loop belongs to one goroutine.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package delivery

@@ -2,25 +2,26 @@ package delivery
 
 import "time"
 
-// gathering is what the loop remembers of a range that it sent to lately. The more ranges there are, the fewer
-// transfers each gets in a given time, and each batch costs its group a Raft entry. So a range that has had a batch
-// waits for the next one until enough transfers have gathered, or for a time that grows with the number of ranges.
-// A range that has had no batch lately does not wait.
+// gathering is the batching state of a range that recently received a batch.
+//
+// With more ranges, each range gets fewer transfers in a given time, yet every batch costs its group a Raft entry. After a batch, a
+// range therefore waits until enough transfers have accumulated, or for a time that grows with the number of ranges. A range that has
+// had no recent batch does not wait.
 type gathering struct {
-	// When the last batch was planned.
+	// since is when the last batch was planned.
 	since time.Time
-	// Transfers for the range that were found since then.
+	// found counts the transfers for the range that were found after the last batch.
 	found int
-	// The last batch failed or may have left transfers behind, so the next one does not wait.
+	// behind is set if the last batch failed or may have left transfers unsent. The next batch then does not wait.
 	behind bool
 }
 
-// gatherTime is how long a range waits between two batches at most.
+// gatherTime returns the longest time that a range waits between two batches.
 func (l *Loop) gatherTime() time.Duration {
 	return min(l.config.GatherEach*time.Duration(len(l.gathering)), l.config.GatherMax)
 }
 
-// gathered counts a new transfer for the range of its pair.
+// gathered counts a new transfer toward the next batch for the pair's range.
 func (p *planner) gathered(pair Pair) {
 	if len(p.gathering) == 0 {
 		return
@@ -31,7 +32,7 @@ func (p *planner) gathered(pair Pair) {
 	}
 }
 
-// gathers reports whether a range must wait for more transfers, and notes in the plan until when.
+// gathers reports whether a range must wait for more transfers. If so, it records the end of the wait in the plan.
 func (p *planner) gathers(key rangeKey) bool {
 	g := p.gathering[key]
 	if g == nil || g.behind || g.found >= p.config.GatherTransfers || !p.waitsUntil(g.since.Add(p.gatherTime())) {
@@ -41,7 +42,7 @@ func (p *planner) gathers(key rangeKey) bool {
 	return true
 }
 
-// startGathering notes the batches of a finished plan, and forgets the ranges that have had none for a while.
+// startGathering starts the wait of each range that has a batch in the finished plan, and forgets ranges without a recent batch.
 func (p *planner) startGathering() {
 	if p.config.GatherEach == 0 {
 		return

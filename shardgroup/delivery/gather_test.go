@@ -59,7 +59,7 @@ func TestGatheringDoesNotLimitThroughput(t *testing.T) {
 	b.want(names(b.exchange().Batches...))
 	b.outbox.issue(1, "ax", 5)
 	b.want(names(b.exchange().Batches...), "1/ax/2", "1/ax/3", "1/ax/4", "1/ax/5")
-	// The transfer that a full batch leaves behind does not wait.
+	// A transfer that did not fit into a full batch is sent without waiting.
 	b.outbox.issue(1, "ax", 6, 7, 8, 9, 10, 11, 12, 13, 14)
 	b.exchange()
 	b.want(names(b.exchange().Batches...), "1/ax/14")
@@ -73,7 +73,7 @@ func TestFailedBatchesAreRepeatedWithoutGathering(t *testing.T) {
 	b.want(names(b.exchange().Batches...), "1/ax/1")
 }
 
-// The same transfers make about as many batches for 32 groups as for 4.
+// The same transfers need about as many batches for 32 groups as for 4.
 func TestBatchesDoNotGrowWithGroups(t *testing.T) {
 	batches := func(groups int) (count int) {
 		b := newBench(t, func(c *delivery.Config) {

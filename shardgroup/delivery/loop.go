@@ -12,13 +12,13 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Pair names a chain of transfers: those of one stream to one tenant.
+// Pair identifies a chain, which is the sequence of transfers from one stream to one tenant.
 type Pair struct {
 	Stream uint32
 	Tenant string
 }
 
-// Mark is a place in a chain. Numbers begin anew in a new incarnation.
+// Mark is a position in a chain. Transfer numbers restart in each new incarnation of the stream.
 type Mark struct{ Incarnation, Number uint64 }
 
 // Compare orders marks.
@@ -26,8 +26,7 @@ func (m Mark) Compare(other Mark) int {
 	return cmp.Or(cmp.Compare(m.Incarnation, other.Incarnation), cmp.Compare(m.Number, other.Number))
 }
 
-// Position is that of a transfer in the order of its stream, in which they were made.
-// Number 0 is before all.
+// Position identifies a transfer within its stream, in order of creation. Number 0 comes before all transfers.
 type Position struct {
 	Stream uint32
 	Number uint64
@@ -36,66 +35,62 @@ type Position struct {
 
 func (p Position) pair() Pair { return Pair{p.Stream, p.Tenant} }
 
-// Row is a transfer that waits.
+// Row is a transfer that is waiting in the outbox.
 type Row struct {
 	Position
 	Incarnation uint64
 	*raftlogv1.Transfer
 }
 
-// Stream is what is known of a stream without looking at its transfers.
+// Stream summarizes the outbox of a stream, without its transfers.
 type Stream struct {
 	Stream      uint32
 	Incarnation uint64
-	// The last number given in this incarnation.
+	// Last is the last transfer number that was issued in this incarnation.
 	Last uint64
-	// There are transfers that wait.
+	// Waiting reports whether the stream has transfers in its outbox.
 	Waiting bool
 }
 
-// Outbox is one state of the outboxes of a group's streams, which is no older than
-// those that were planned for before.
+// Outbox is a snapshot of the outboxes of a group's streams. It must not be older than the snapshots passed to earlier plans.
 type Outbox interface {
 	Streams() iter.Seq2[Stream, error]
-	// After lists where transfers of a position's stream wait, behind the position, in
-	// their order.
+	// After lists, in order, the positions of the stream's waiting transfers that follow the given position.
 	After(Position) iter.Seq2[Position, error]
-	// Chain lists the transfers of a pair that wait, in the order of their numbers.
+	// Chain lists the waiting transfers of a pair, ordered by number.
 	Chain(Pair) iter.Seq2[Row, error]
-	// Load reads the blocks of a transfer. ErrBroken concerns this transfer alone.
+	// Load reads the blocks of a transfer. ErrBroken means that only this transfer is affected.
 	Load(Row) ([]*metastorev1.BlockMeta, error)
 }
 
 // Finder is an Outbox that can read single transfers. A loop then reads only the transfers that it sends.
 type Finder interface {
 	Outbox
-	// Find returns the transfer at a position, or nil if none waits there.
+	// Find returns the transfer at a position, or nil if the outbox has none there.
 	Find(Position) (*raftlogv1.Transfer, error)
 }
 
-// Route tells the group and range of a tenant's blocks of a shard; false if it is
-// not known.
+// Route returns the group and range that own a pair's tenant and shard. known is false if the owner is unknown.
 type Route func(Pair) (group uint64, ref *clusterv1.RangeRef, known bool)
 
-// Config bounds a loop.
+// Config holds the limits of a Loop.
 type Config struct {
-	// Of a batch. A single larger transfer travels alone.
+	// BatchBytes and BatchTransfers limit a batch. A transfer larger than BatchBytes is sent in a batch of its own.
 	BatchBytes, BatchTransfers int
-	// Batches on their way at the same time; half of them at most go to groups that
-	// failed before.
+	// Concurrency limits the batches in flight. At most half of them go to groups whose last batch failed.
 	Concurrency int
-	// Acks that are proposed together.
+	// Acks limits the acks that are proposed together.
 	Acks int
-	// Rows and pairs that one plan looks at, about.
+	// ScanRows is the approximate limit on the rows and pairs that one plan examines.
 	ScanRows int
-	// Pauses after failures, of a group and of a pair: doubled each time.
+	// These fields bound the backoff of a group and of a pair, which doubles with each failure.
 	BackoffMin, BackoffMax         time.Duration
 	PairBackoffMin, PairBackoffMax time.Duration
-	// After a batch, a range waits until GatherTransfers more transfers are there for it, but at most GatherEach for
-	// each range that the loop sends to, and never longer than GatherMax. Zero values turn this off, as in Defaults.
+	// After a batch, a range waits until it has GatherTransfers new transfers. The wait is limited to GatherEach times the number of
+	// ranges that the loop sends to, and to GatherMax. Zero values, as in Defaults, turn the wait off.
 	GatherTransfers       int
 	GatherEach, GatherMax time.Duration
-	// Random returns a number in [0, 1), which spreads the pauses.
+	// Random returns a number in [0, 1), which adds jitter to the backoff.
 	Random func() float64
 }
 
@@ -108,63 +103,63 @@ func Defaults() Config {
 	}
 }
 
-// Loop is the memory of one sender.
+// Loop holds the in-memory state of one sender.
 type Loop struct {
 	config Config
 	pairs  map[Pair]*chain
 	groups map[uint64]*destination
-	// Ranges that a batch is on its way to.
+	// busy has the ranges with a batch in flight.
 	busy     map[rangeKey]bool
 	inFlight int
-	probes   int // of those, to groups that failed before
+	probes   int // batches in flight to groups whose last batch failed
 	acking   bool
-	// Pairs that have transfers, or had when they were looked at last, in the order of
-	// their turns.
+	// queue has the pairs that had transfers when they were last examined, in the order in which they will be served.
 	queue []*chain
-	// left is memory that each plan reuses for the pairs that stay in the queue.
+	// left is a buffer that each plan reuses for the pairs that stay in the queue.
 	left [lacks][]*chain
-	// How far pairs were found, by stream.
+	// found records, by stream, how far the outbox has been scanned for new transfers.
 	found map[uint32]found
-	// Ranges that have had a batch lately.
+	// gathering has the ranges that recently received a batch.
 	gathering map[rangeKey]*gathering
 }
 
-// found is where in a stream the search for more begins.
+// found is the position in a stream at which the next scan for new transfers starts.
 type found struct {
 	Position
 	incarnation uint64
 }
 
-// rangeKey tells ranges of tenants apart. After a split, a map and a hint may name two with the same
-// beginning.
+// rangeKey identifies a tenant range. It includes the epoch because, after a split, the map and a hint may name different ranges with
+// the same start.
 type rangeKey struct{ group, lo, epoch uint64 }
 
 func keyOf(group uint64, ref *clusterv1.RangeRef) rangeKey {
 	return rangeKey{group, ref.GetLo(), ref.GetEpoch()}
 }
 
-// chain is what the loop remembers of a pair.
+// chain is the loop's state for one pair.
 type chain struct {
 	pair Pair
 	// point is where the pair's rows are stored at the destination.
 	point uint64
-	// As the destination said last.
+	// accepted is the highest mark that the destination has reported.
 	accepted Mark
-	// The last ack that was applied.
+	// acked is the last ack that was applied.
 	acked Mark
-	// The last transfer that was found in the outbox; nothing once it was forgotten there.
+	// last is the latest transfer found in the outbox. It is reset to zero when an ack removes that transfer.
 	last Mark
-	// The numbers of the transfers that were found in the incarnation of last, and are not known to be accepted.
+	// unsent has the numbers of the transfers that were found in last's incarnation and are not known to be accepted.
 	unsent []uint64
-	// One of its transfers is on its way.
+	// inFlight is set while a batch with one of the pair's transfers is in flight.
 	inFlight bool
-	// The destination refused a batch with it as invalid: it is sent alone.
+	// alone is set after the destination refused a batch containing this pair as invalid. The pair then gets its own batches.
 	alone bool
 	trouble
 	queued bool
 }
 
-// found notes a transfer that was found in the outbox. It may have been found before, if its stream went away and came back.
+// found records a transfer that was found in the outbox. The same transfer may be found again if its stream moved to another group and
+// back.
 func (c *chain) found(at Mark) {
 	if at.Compare(c.last) <= 0 || at.Incarnation != c.last.Incarnation {
 		c.unsent = c.unsent[:0]
@@ -178,20 +173,20 @@ func (c *chain) unacked(incarnation uint64) bool {
 	return current && c.accepted.Number > 0 && c.accepted.Number <= c.last.Number && c.accepted.Compare(c.acked) > 0
 }
 
-// destination is what the loop remembers of a group.
+// destination is the loop's state for one receiving group.
 type destination struct {
 	inFlight int
 	trouble
 }
 
-// trouble counts failures, and the pause that follows from them.
+// backoff counts consecutive failures and holds the earliest time of the next attempt.
 type trouble struct {
 	failures  int
 	notBefore time.Time
 	err       error
 }
 
-// New returns a loop that remembers nothing.
+// New returns a loop with empty state.
 func New(config Config) *Loop {
 	return &Loop{
 		config: config, pairs: map[Pair]*chain{}, groups: map[uint64]*destination{}, busy: map[rangeKey]bool{},
@@ -199,20 +194,20 @@ func New(config Config) *Loop {
 	}
 }
 
-// Batch is transfers to one range. It must come back, by Delivered or Failed.
+// Batch holds transfers for one range. The caller must report its outcome by calling Delivered or Failed.
 type Batch struct {
 	Group     uint64
 	Range     *clusterv1.RangeRef
 	Transfers []*raftlogv1.OutgoingTransfer
-	// When each of them was made: log time, Unix nanoseconds.
+	// MadeAt has the creation time of each transfer, as log time in Unix nanoseconds.
 	MadeAt []int64
 	Bytes  int
-	// How long its transfers may have been held back to fill it.
+	// Gathered is how long the transfers may have been delayed to fill the batch.
 	Gathered time.Duration
 	probe    bool
-	// Takes no other transfer.
+	// single is set if no further transfer may be added to the batch.
 	single bool
-	// chains has the chain of each transfer. The transfers of a chain are together.
+	// chains has the chain of each transfer. The transfers of one chain are adjacent.
 	chains []*chain
 }
 
@@ -240,42 +235,39 @@ func (b *Batch) sort() {
 	}
 }
 
-// Plan is what is to be done now.
+// Plan is the work that the caller should do now.
 type Plan struct {
 	Batches []*Batch
-	// To be proposed to the group itself; AckEnded must be called if there are any.
+	// Acks must be proposed to the sender's own group. If there are any, the caller must call AckEnded afterwards.
 	Acks []*raftlogv1.TransferAck
-	// When another plan may do more although nothing happened; zero if no pause is
-	// waited for.
+	// Again is when the earliest backoff or wait ends, so that a new plan may find work. It is zero if nothing is waiting.
 	Again time.Time
-	// The plan looked at as many rows as it may: another one goes on behind them.
+	// More is set if the plan reached Config.ScanRows. The next plan continues from there.
 	More bool
-	// There is nothing in the outboxes.
+	// Empty is set if the outboxes have no transfers.
 	Empty bool
-	// Transfers or acks were left for lack of room: the next plan should not wait for more to come.
+	// Crowded is set if transfers or acks did not fit into this plan. The caller should then plan again without waiting for more work.
 	Crowded bool
-	// Transfers were held back until more come for their ranges.
+	// Gathering is set if transfers were delayed until more accumulate for their ranges.
 	Gathering bool
 }
 
 var (
-	// ErrRoute is the failure of a batch whose range is another one now.
+	// ErrRoute means that a batch failed because its range has changed.
 	ErrRoute = errors.New("the range has changed")
-	// ErrInvalid is the failure of a batch that the destination will never take.
+	// ErrInvalid means that the destination will never accept the batch.
 	ErrInvalid = errors.New("the destination finds the transfers invalid")
-	// ErrGap is the trouble of a chain whose destination lacks a transfer that the
-	// outbox does not hold any more.
+	// ErrGap means that the destination lacks an earlier transfer of the chain, which the outbox no longer holds.
 	ErrGap = errors.New("the destination lacks transfers that it had accepted: was it rewound?")
-	// ErrIncarnation is the trouble of a chain whose destination has accepted
-	// transfers of a younger incarnation of the stream.
+	// ErrIncarnation means that the destination has accepted transfers from a newer incarnation of the stream.
 	ErrIncarnation = errors.New("the destination knows a younger incarnation of the stream")
-	// ErrBroken is the trouble of a chain whose blocks cannot be read.
+	// ErrBroken means that the blocks of a transfer cannot be read from the outbox.
 	ErrBroken = errors.New("the outbox is broken")
-	// ErrUnrouted is the trouble of a chain whose tenant's range is not known.
+	// ErrUnrouted means that the range of the chain's tenant is unknown.
 	ErrUnrouted = errors.New("no range is known for the tenant")
 )
 
-// chain returns the memory of a pair.
+// chain returns the state of a pair, and creates it if necessary.
 func (l *Loop) chain(pair Pair) *chain {
 	c := l.pairs[pair]
 	if c == nil {
@@ -294,7 +286,7 @@ func (l *Loop) group(id uint64) *destination {
 	return d
 }
 
-// fail notes a failure and the pause after it.
+// fail records a failure and computes the backoff, with jitter.
 func (l *Loop) fail(t *trouble, now time.Time, err error, shortest, longest time.Duration) {
 	pause := longest
 	if doubled := shortest << min(t.failures, 20); doubled > 0 {
@@ -305,10 +297,10 @@ func (l *Loop) fail(t *trouble, now time.Time, err error, shortest, longest time
 	t.notBefore = now.Add(pause/2 + time.Duration(l.config.Random()*float64(pause)/2))
 }
 
-// InFlight returns how many batches are on their way.
+// InFlight returns the number of batches in flight.
 func (l *Loop) InFlight() int { return l.inFlight }
 
-// Trouble returns why a pair's transfers wait, nil if nothing failed.
+// Trouble returns the error that delays a pair's transfers, or nil if nothing has failed.
 func (l *Loop) Trouble(pair Pair, group uint64) error {
 	if c := l.pairs[pair]; c != nil && c.err != nil {
 		return c.err

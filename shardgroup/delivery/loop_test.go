@@ -18,17 +18,17 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 )
 
-// outbox is transfers that wait, in order.
+// outbox is a fake outbox that holds waiting transfers in order.
 type outbox struct {
 	rows   []delivery.Row
 	issued map[delivery.Pair]uint64
-	bytes  int // of each block's metadata
+	bytes  int // size of each block's metadata
 	broken error
-	// How often all streams were set back.
+	// rewinds counts how often all streams were rewound.
 	rewinds uint64
-	// Rows that After told of.
+	// walked counts the rows that After has returned.
 	walked int
-	// Streams that are not here now.
+	// gone has the streams that have moved to another group.
 	gone map[uint32][]delivery.Row
 }
 
@@ -118,11 +118,10 @@ func (o *outbox) ack(acks []*raftlogv1.TransferAck) {
 	})
 }
 
-// tenants is groups that accept transfers; the tenant's first letter is the name of
-// its group.
+// tenants fakes the groups that accept transfers. The first letter of a tenant's name selects its group.
 type tenants struct {
 	accepted map[delivery.Pair]uint64
-	taken    []string // in order
+	taken    []string // accepted transfers, in order
 }
 
 func (d *tenants) accept(batch *delivery.Batch) []*raftlogv1.AcceptOutcome {
@@ -155,8 +154,7 @@ func names(batches ...*delivery.Batch) []string {
 	return all
 }
 
-// byLetter routes tenants to groups by their first letter; the second one is the
-// range in it.
+// byLetter routes a tenant by its name: the first letter selects the group, and the second letter the range.
 func byLetter(pair delivery.Pair) (uint64, *clusterv1.RangeRef, bool) {
 	if pair.Tenant == "lost" {
 		return 0, nil, false
@@ -198,7 +196,7 @@ func (b *bench) want(got []string, want ...string) {
 	}
 }
 
-// deliver has a batch accepted.
+// deliver makes the destination accept a batch.
 func (b *bench) deliver(batch *delivery.Batch) {
 	b.Helper()
 	if _, err := b.loop.Delivered(b.now, batch, b.dest.accept(batch)); err != nil {
@@ -238,7 +236,7 @@ func TestBatchesByDestination(t *testing.T) {
 	}
 	// The point of stream 2 comes before that of stream 1.
 	b.want(names(plan.Batches...), "2/ax/1", "2/ax/2", "1/ax/1", "1/ay/1", "1/bx/2", "1/bx/3", "1/bx/4")
-	// All are on their way; nothing is sent twice.
+	// All transfers are in flight, so a second plan sends nothing.
 	if again := b.plan(); len(again.Batches)+len(again.Acks) > 0 {
 		t.Fatalf("planned again: %v, %v", names(again.Batches...), again.Acks)
 	}
@@ -254,7 +252,7 @@ func TestBatchesByDestination(t *testing.T) {
 	if want := map[string]uint64{"2ax": 2, "1ax": 1, "1ay": 1, "1bx": 4}; !maps.Equal(acks, want) {
 		t.Fatalf("acks are %v", acks)
 	}
-	// Acks that failed are planned again, once at a time.
+	// Failed acks are planned again, but only one set of acks is in flight at a time.
 	if more := b.plan(); len(more.Acks) > 0 {
 		t.Fatal("acks while others are under way")
 	}
@@ -264,7 +262,7 @@ func TestBatchesByDestination(t *testing.T) {
 	}
 }
 
-// A sender rests after a plan unless it is crowded: else the rest would bound how much gets through.
+// A sender pauses after each plan unless the plan is Crowded. Without that exception the pause would limit the throughput.
 func TestCrowdedPlans(t *testing.T) {
 	for what, c := range map[string]struct {
 		bound           func(*delivery.Config)
@@ -294,7 +292,7 @@ func TestBatchesAreBoundedInBytes(t *testing.T) {
 	b.outbox.issue(1, "ax", 1, 2, 3)
 	plan := b.plan()
 	b.want(names(plan.Batches...), "1/ax/1", "1/ax/2")
-	// One that is too large for any batch travels alone.
+	// A transfer that exceeds the batch size is sent alone.
 	b = newBench(t, func(c *delivery.Config) { c.BatchBytes = 500 })
 	b.outbox.bytes = 1000
 	b.outbox.issue(1, "ax", 1, 2)
@@ -306,7 +304,7 @@ func TestBatchesAreBoundedInBytes(t *testing.T) {
 	b.drain()
 }
 
-// Groups that do not answer hold up nobody else, whatever their number.
+// Unresponsive groups do not delay healthy groups, however many groups are unresponsive.
 func TestSickGroupsHoldUpNobody(t *testing.T) {
 	b := newBench(t, nil)
 	for letter := 'a'; letter <= 'p'; letter++ {
@@ -336,11 +334,10 @@ func TestSickGroupsHoldUpNobody(t *testing.T) {
 	for _, batch := range waiting {
 		b.loop.Failed(b.now, batch, sick)
 	}
-	// From now on all of the sick ones take their time, always; the one that works
-	// is served at once.
+	// From now on every call to a failing group is slow. The healthy group must still be served at once.
 	waiting = nil
 	for x := uint64(2); x < 10; x++ {
-		b.now = b.now.Add(10 * time.Second) // longer than any pause
+		b.now = b.now.Add(10 * time.Second) // longer than any backoff
 		waiting = append(waiting, b.plan().Batches...)
 		b.outbox.issue(1, "zz", x)
 		plan := b.plan()
@@ -398,7 +395,7 @@ func TestPausesGrow(t *testing.T) {
 	}
 }
 
-// A range was split: what was refused goes to the two new ones.
+// After a range is split, the refused transfers go to the two new ranges.
 func TestRoutesChange(t *testing.T) {
 	b := newBench(t, nil)
 	whole := &clusterv1.RangeMap{
@@ -437,11 +434,11 @@ func TestRoutesChange(t *testing.T) {
 		{RangeId: 4, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Lo: 1 << 63, GroupId: 2, Epoch: 2},
 	}
 	hints.Learn(split)
-	hints.Learn([]*clusterv1.Range{{RangeId: 2, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: 2, Epoch: 1}}) // late
+	hints.Learn([]*clusterv1.Range{{RangeId: 2, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: 2, Epoch: 1}}) // an outdated hint
 	b.route = hints.Route(m)
 	b.now = b.now.Add(time.Second)
 	for want := range 2 {
-		plan = b.plan() // the first one finds out whether the group is well again
+		plan = b.plan() // the first batch probes whether the group has recovered
 		if len(plan.Batches) != 1 || plan.Batches[0].Range.GetEpoch() != 2 {
 			t.Fatalf("attempt %d: batches %v", want, plan.Batches)
 		}
@@ -459,8 +456,7 @@ func TestRoutesChange(t *testing.T) {
 	}
 }
 
-// A hint of the first part of a split, and the range before it, have the same beginning: what goes to
-// one does not travel with what goes to the other.
+// After a split, the hint for the lower part and the old range have the same start. Their transfers must not share a batch.
 func TestRangesWithOneBeginning(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1)
@@ -487,12 +483,12 @@ func TestUnknownRoutesWait(t *testing.T) {
 	}
 }
 
-// A destination that lacks what was sent before tells so, and gets it from there.
+// A destination that lacks earlier transfers reports its mark, and the loop resends from that mark.
 func TestGaps(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1, 2, 3)
 	first := b.plan().Batches[0]
-	// The destination has only taken the first one, for whatever reason.
+	// The destination has accepted only the first transfer.
 	outcomes := []*raftlogv1.AcceptOutcome{{Incarnation: 1, Accepted: 1}, {Incarnation: 1, Accepted: 1}, {Incarnation: 1, Accepted: 1}}
 	if accepted, err := b.loop.Delivered(b.now, first, outcomes); accepted != 1 || !errors.Is(err, delivery.ErrGap) {
 		t.Fatalf("%d accepted, %v", accepted, err)
@@ -505,7 +501,7 @@ func TestGaps(t *testing.T) {
 	plan := b.plan()
 	b.want(names(plan.Batches...), "1/ax/2", "1/ax/3")
 	b.deliver(plan.Batches[0])
-	// A gap before all that waits: nothing can close it, and nobody else waits for it.
+	// A gap before the first waiting transfer cannot be closed, and must not delay other pairs.
 	b = newBench(t, nil)
 	b.outbox.issue(1, "ax", 5)
 	b.outbox.rows[0].Previous = 4
@@ -522,7 +518,7 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// Nothing is forgotten because of what another incarnation accepted.
+// A mark from another incarnation must not cause an ack.
 func TestOtherIncarnations(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1)
@@ -541,7 +537,7 @@ func TestOtherIncarnations(t *testing.T) {
 	}
 }
 
-// The answer was lost: the same is sent again, harmlessly.
+// If a response is lost, the same transfers are sent again, which is harmless.
 func TestLostAnswers(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1, 2)
@@ -552,7 +548,7 @@ func TestLostAnswers(t *testing.T) {
 	b.now = b.now.Add(time.Second)
 	b.drain()
 	b.want(b.dest.taken, "1/ax/1", "1/ax/2", "1/ax/3")
-	// Half an answer is none.
+	// A response with too few outcomes counts as a failure.
 	b.outbox.issue(1, "ax", 4, 5)
 	batch = b.plan().Batches[0]
 	if _, err := b.loop.Delivered(b.now, batch, b.dest.accept(batch)[:1]); err == nil {
@@ -562,7 +558,7 @@ func TestLostAnswers(t *testing.T) {
 	b.drain()
 }
 
-// One transfer that the destination refuses does not hold up those beside it.
+// A transfer that the destination refuses does not block the other transfers of its batch.
 func TestInvalidTransfersAreSentAlone(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "axa", 1)
@@ -592,7 +588,7 @@ func TestInvalidTransfersAreSentAlone(t *testing.T) {
 	b.want(b.dest.taken, "1/axa/1", "1/axc/1", "1/axbad/1", "1/axbad/2")
 }
 
-// Two senders at once, as while leadership changes, do no harm.
+// Two concurrent senders, as during a leader change, do no harm.
 func TestTwoSenders(t *testing.T) {
 	b := newBench(t, func(c *delivery.Config) { c.BatchTransfers = 2 })
 	other := *b
@@ -611,7 +607,7 @@ func TestTwoSenders(t *testing.T) {
 		}
 		b.outbox.ack(one.Acks)
 		b.loop.AckEnded(one.Acks, nil)
-		for _, batch := range two.Batches { // later, of an older state
+		for _, batch := range two.Batches { // these batches were planned from an older snapshot, and arrive late
 			other.deliver(batch)
 		}
 		b.outbox.ack(two.Acks)
@@ -620,7 +616,7 @@ func TestTwoSenders(t *testing.T) {
 	b.want(b.dest.taken, "2/ax/1", "2/ax/2", "2/ax/3", "1/ax/1", "1/ax/2", "1/ax/3", "1/ax/4", "1/ax/5")
 }
 
-// A state that cannot be read leaves no batches behind that never end.
+// If the outbox cannot be read, the failed plan leaves no batches marked as in flight.
 func TestBrokenOutbox(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1)
@@ -632,7 +628,7 @@ func TestBrokenOutbox(t *testing.T) {
 	b.drain()
 }
 
-// Streams that have more than there is room for take turns.
+// Streams take turns when they have more transfers than fit into the batches.
 func TestStreamsTakeTurns(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*delivery.Config)
@@ -675,7 +671,7 @@ func TestStreamsTakeTurns(t *testing.T) {
 					served[batch.Transfers[0].GetStream()]++
 					b.deliver(batch)
 				}
-				issue() // as many as go out, and more
+				issue() // issue transfers faster than they are delivered
 			}
 			for stream := range uint32(streams) {
 				if served[stream] < rounds/streams/2 {
@@ -686,8 +682,8 @@ func TestStreamsTakeTurns(t *testing.T) {
 	}
 }
 
-// Groups that hang, more than may be tried at a time and for longer than a pause
-// lasts, are all tried: one that works again is served.
+// Every hanging group is retried, even if there are more such groups than retry slots and calls hang longer than the backoff. A group
+// that recovers is served again.
 func TestGroupsThatHangTakeTurns(t *testing.T) {
 	b := newBench(t, nil)
 	const groups = 14
@@ -700,7 +696,7 @@ func TestGroupsThatHangTakeTurns(t *testing.T) {
 	for round := range 20 {
 		plan := b.plan()
 		for _, batch := range plan.Batches {
-			if round >= 4 { // by then it is known of all
+			if round >= 4 { // by this round every group has failed once
 				tried[batch.Group]++
 			}
 		}
@@ -714,8 +710,8 @@ func TestGroupsThatHangTakeTurns(t *testing.T) {
 	}
 }
 
-// Pairs are found once, when their transfers are made, and none is forgotten: not those of
-// streams that leave with what waits and come back, nor those of streams that were set back.
+// Each pair is found once, when its transfers are created, and no pair is lost. That includes streams that move away with waiting
+// transfers and come back, and streams that are rewound.
 func TestEachPairIsFoundOnce(t *testing.T) {
 	for seed := range uint64(40) {
 		random := rand.New(rand.NewPCG(seed, 7))
@@ -756,7 +752,7 @@ func TestEachPairIsFoundOnce(t *testing.T) {
 			default:
 				plan := b.plan()
 				if plan.More {
-					cut++ // it has seen a row that it left
+					cut++ // the plan stopped at a row that it had already read
 				}
 				b.outbox.ack(plan.Acks)
 				b.loop.AckEnded(plan.Acks, nil)
@@ -784,12 +780,12 @@ func TestEachPairIsFoundOnce(t *testing.T) {
 	}
 }
 
-// A plan that fails halfway leaves all as it was.
+// A plan that fails halfway leaves the loop's state unchanged.
 func TestFailedPlanForgetsNothing(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1)
 	b.outbox.issue(1, "bx", 1)
-	b.drain() // both are known, and have nothing
+	b.drain() // both streams are now known, and have no waiting transfers
 	b.outbox.issue(1, "cx", 2)
 	b.outbox.issue(1, "dx", 2)
 	b.outbox.broken = errors.New("the disk is gone")
@@ -805,7 +801,7 @@ func TestFailedPlanForgetsNothing(t *testing.T) {
 	b.want(names(b.plan().Batches...), "1/cx/2", "1/dx/2")
 }
 
-// A stream that was set back begins with its first number again.
+// A rewound stream restarts at its first transfer number.
 func TestStreamIsSetBack(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1, 2, 3)
@@ -819,7 +815,7 @@ func TestStreamIsSetBack(t *testing.T) {
 	b.want(names(b.plan().Batches...), "1/ax/1")
 }
 
-// What was accepted of an earlier life of a stream is not acked in the next one.
+// Transfers accepted in an earlier incarnation of a stream are not acked in the next incarnation.
 func TestStreamIsSetBackBeforeTheAck(t *testing.T) {
 	b := newBench(t, nil)
 	b.outbox.issue(1, "ax", 1, 2, 3)

@@ -8,7 +8,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// ended takes a batch, and its pairs, off the way.
+// ended marks a batch and its pairs as no longer in flight.
 func (l *Loop) ended(batch *Batch) {
 	for _, c := range batch.chains {
 		c.inFlight = false
@@ -21,9 +21,8 @@ func (l *Loop) ended(batch *Batch) {
 	}
 }
 
-// Delivered takes the outcomes of a batch, one for each transfer, and returns how
-// many of them were accepted, by this batch or before. The error tells what is
-// wrong with chains that were not, or with the answer.
+// Delivered records the outcomes of a batch, one for each transfer. It returns how many of the transfers are now accepted, by this
+// batch or an earlier one. The error describes the first chain that was not accepted, or a malformed response.
 func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.AcceptOutcome) (int, error) {
 	if len(outcomes) != len(batch.Transfers) {
 		err := fmt.Errorf("%d outcomes of %d transfers", len(outcomes), len(batch.Transfers))
@@ -41,7 +40,7 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 		}
 		switch {
 		case i+1 < len(batch.chains) && batch.chains[i+1] == c:
-			// Only the last transfer of a chain counts, because those before it may have closed a gap.
+			// Only the outcome of a chain's last transfer counts, because the earlier transfers may have closed a gap.
 		case fault == nil:
 			c.trouble, c.alone = trouble{}, false
 		default:
@@ -54,13 +53,13 @@ func (l *Loop) Delivered(now time.Time, batch *Batch, outcomes []*raftlogv1.Acce
 	return accepted, first
 }
 
-// take remembers up to where a chain is accepted, nil if the transfer is.
+// take records how far the destination has accepted the chain. It returns nil if the given transfer is accepted.
 func (c *chain) take(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.AcceptOutcome) error {
 	told := Mark{outcome.GetIncarnation(), outcome.GetAccepted()}
 	if told.Incarnation > transfer.GetIncarnation() {
 		return ErrIncarnation
 	}
-	// An answer may be older than one that came before it. What was accepted stays so.
+	// Responses may arrive out of order, so the accepted mark only moves forward.
 	if told.Compare(c.accepted) > 0 {
 		c.accepted = told
 	}
@@ -70,13 +69,12 @@ func (c *chain) take(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.Ac
 	return nil
 }
 
-// Accepted tells whether an outcome means that a transfer, and all before it in its
-// chain, are with the destination.
+// Accepted reports whether an outcome means that the destination has the transfer and all earlier transfers of its chain.
 func Accepted(transfer *raftlogv1.OutgoingTransfer, outcome *raftlogv1.AcceptOutcome) bool {
 	return outcome.GetIncarnation() == transfer.GetIncarnation() && outcome.GetAccepted() >= transfer.GetNumber()
 }
 
-// Failed takes the failure of a batch, by which it may have been accepted, too.
+// Failed records that sending a batch failed. The destination may have accepted the batch nevertheless.
 func (l *Loop) Failed(now time.Time, batch *Batch, err error) {
 	l.ended(batch)
 	if g := l.gathering[batch.key()]; g != nil {
@@ -86,7 +84,7 @@ func (l *Loop) Failed(now time.Time, batch *Batch, err error) {
 	case errors.Is(err, ErrInvalid) && len(batch.Transfers) == 1:
 		l.fail(&batch.chains[0].trouble, now, err, l.config.PairBackoffMin, l.config.PairBackoffMax)
 	case errors.Is(err, ErrInvalid):
-		// One of them must not hold up the others.
+		// Send each chain separately, so that one invalid transfer does not block the others.
 		for _, c := range batch.chains {
 			c.alone = true
 		}
@@ -95,8 +93,7 @@ func (l *Loop) Failed(now time.Time, batch *Batch, err error) {
 	}
 }
 
-// AckEnded takes the end of acks that were planned; if they failed, they are
-// planned again.
+// AckEnded records the result of proposing a plan's acks. Failed acks are planned again.
 func (l *Loop) AckEnded(acks []*raftlogv1.TransferAck, err error) {
 	l.acking = false
 	if err != nil {

@@ -21,22 +21,22 @@ type planner struct {
 	open map[rangeKey]*Batch
 }
 
-// lack is what a pair was left for.
+// lack is the resource that a pair could not get in a plan.
 type lack int
 
 const (
 	nothing lack = iota
-	// Room in a batch, or for one.
+	// room means that the pair needs space in a batch, or a free slot for a new batch.
 	room
-	// Room for another attempt at a group that failed.
+	// attempt means that the pair needs a free slot for retrying a failed group.
 	attempt
 	lacks
 )
 
-// Plan decides on one state of the outboxes: what to send, and what to forget. Pairs
-// have their turn in the order in which they began to wait; those that the plan before
-// had no room for come first, and those that it looked at last. A batch that is planned
-// is on its way.
+// Plan decides, from one snapshot of the outboxes, which transfers to send and which to ack. The returned batches count as in flight.
+//
+// Pairs are served in the order in which they started to wait. Pairs that did not fit into the previous plan come first, and the other
+// pairs that it examined come last, so no stream starves.
 func (l *Loop) Plan(now time.Time, outbox Outbox, route Route) (Plan, error) {
 	p := &planner{Loop: l, now: now, outbox: outbox, route: route, open: map[rangeKey]*Batch{}}
 	found, err := p.discover()
@@ -61,8 +61,7 @@ func (l *Loop) Plan(now time.Time, outbox Outbox, route Route) (Plan, error) {
 	return p.plan, nil
 }
 
-// discover puts pairs into the queue that have transfers which were made since the plan
-// before. It reports whether it found all.
+// discover queues the pairs that have new transfers since the previous plan. It reports whether it scanned all new transfers.
 func (p *planner) discover() (bool, error) {
 	listed := make(map[uint32]bool, len(p.found))
 	for s, err := range p.outbox.Streams() {
@@ -88,19 +87,19 @@ func (p *planner) discover() (bool, error) {
 				at.Position = next
 			}
 		}
-		// Behind all that were made so far.
+		// The next scan starts after the last transfer issued so far.
 		at.Position = Position{Stream: s.Stream, Number: s.Last + 1}
 		p.found[s.Stream] = at
 	}
 	for stream := range p.found {
 		if !listed[stream] {
-			delete(p.found, stream) // it may come back
+			delete(p.found, stream) // if the stream moves back to this group, it must be scanned from the start
 		}
 	}
 	return true, nil
 }
 
-// wait puts a pair into the queue.
+// wait adds a pair to the queue, unless it is already queued.
 func (l *Loop) wait(pair Pair) *chain {
 	c := l.chain(pair)
 	if !c.queued {
@@ -110,7 +109,7 @@ func (l *Loop) wait(pair Pair) *chain {
 	return c
 }
 
-// serve looks at the pairs in the queue. It reports whether it saw all.
+// serve examines the queued pairs. It reports whether it reached the end of the queue.
 func (p *planner) serve() (bool, error) {
 	left := &p.left
 	var failed error
@@ -131,7 +130,7 @@ func (p *planner) serve() (bool, error) {
 			delete(p.pairs, c.pair)
 		}
 	}
-	// Groups that work come first: any number of those that failed may wait.
+	// Pairs of healthy groups are requeued first, because any number of pairs may be waiting for failed groups.
 	all := seen == len(p.queue)
 	p.plan.Crowded = p.plan.Crowded || len(left[room]) > 0 || len(p.plan.Acks) == p.config.Acks
 	p.queue = slices.Delete(p.queue, 0, seen)
@@ -143,9 +142,8 @@ func (p *planner) serve() (bool, error) {
 	return all, failed
 }
 
-// look decides about the transfers of a pair, and reports whether there are any. It
-// tells what those that were left lack, if none was sent: a pair that had its turn lets
-// others have theirs.
+// look plans the sends and acks of one pair, and reports whether the pair still has transfers. lacking is set only if none of the
+// transfers could be sent, so that a pair that was just served moves to the back of the queue.
 func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	pair := c.pair
 	waits := c.inFlight || p.pausing(&c.trouble)
@@ -154,7 +152,7 @@ func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	case c.last == (Mark{}):
 		return false, nothing, nil
 	case c.accepted.Incarnation == c.last.Incarnation && c.accepted.Number >= c.last.Number && p.found[pair.Stream].incarnation == c.last.Incarnation:
-		// Nothing is left to send, so nothing need be read.
+		// All transfers are accepted, so the outbox need not be read.
 		p.ack(pair, c.last)
 		return true, nothing, nil
 	}
@@ -162,7 +160,7 @@ func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 		p.ack(pair, c.accepted)
 	}
 	if c.accepted == (Mark{}) || c.failures == 0 && c.accepted.Compare(c.last) <= 0 || p.acking {
-		// The ack needed no read, and transfers that cannot be sent need none either.
+		// Avoid reading the outbox: the ack is already planned, and transfers that cannot be sent now need not be loaded.
 		if waits {
 			return true, nothing, nil
 		}
@@ -207,7 +205,8 @@ func (p *planner) lookAtChain(pair Pair, c *chain, waits bool) (waiting bool, la
 	return waiting, nothing, nil
 }
 
-// transfersOf lists a pair's waiting transfers. While all goes well it leaves out the accepted ones, whose ack needs no read.
+// transfersOf lists a pair's waiting transfers. Unless the pair has failed, it skips accepted transfers, which can be acked without a
+// read.
 func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
 	finder, finds := p.outbox.(Finder)
 	incarnation := p.found[pair.Stream].incarnation
@@ -220,7 +219,7 @@ func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
 			at := Position{pair.Stream, number, pair.Tenant}
 			transfer, err := finder.Find(at)
 			if transfer == nil && err == nil {
-				continue // another relay has delivered it
+				continue // another relay has already delivered this transfer
 			}
 			if !yield(Row{at, incarnation, transfer}, err) {
 				return
@@ -229,7 +228,7 @@ func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
 	}
 }
 
-// accepted puts a row that was accepted into the acks, and reports whether it was.
+// accepted reports whether the destination has accepted a row, and if so adds the row to the plan's acks.
 func (p *planner) accepted(c *chain, row Row) bool {
 	if c.accepted.Incarnation != row.Incarnation || c.accepted.Number < row.Number {
 		return false
@@ -238,7 +237,7 @@ func (p *planner) accepted(c *chain, row Row) bool {
 	return true
 }
 
-// ack has a pair's transfers forgotten up to one, if there is room for that.
+// ack plans the removal of a pair's transfers up to a mark, if the plan has room for another ack.
 func (p *planner) ack(pair Pair, upTo Mark) {
 	acks := p.plan.Acks
 	switch last := len(acks) - 1; {
@@ -250,8 +249,8 @@ func (p *planner) ack(pair Pair, upTo Mark) {
 	}
 }
 
-// send puts a row into a batch: the one that the row before it is in, if there is
-// one. It returns nil if the row has to wait, and what for unless it is for time.
+// send adds a row to a batch. The batch argument holds the chain's previous row, or is nil. If the row must wait, send returns a nil
+// batch and the missing resource, which is `nothing` if the row only waits for a backoff or delay to end.
 func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	group, ref, known := p.route(row.pair())
 	if !known {
@@ -298,10 +297,10 @@ func (p *planner) send(c *chain, row Row, batch *Batch) (*Batch, lack, error) {
 	return batch, nothing, nil
 }
 
-// pausing tells whether a failure is too recent.
+// pausing reports whether a backoff is still in effect.
 func (p *planner) pausing(t *trouble) bool { return p.waitsUntil(t.notBefore) }
 
-// waitsUntil reports whether a time is in the future, and if so asks for another plan by then.
+// waitsUntil reports whether end is in the future, and if so requests another plan by that time.
 func (p *planner) waitsUntil(end time.Time) bool {
 	if !end.After(p.now) {
 		return false
@@ -312,8 +311,8 @@ func (p *planner) waitsUntil(end time.Time) bool {
 	return true
 }
 
-// roomFor tells whether a batch to a range may be sent now, and what it lacks if
-// not: nothing but time if the range gathers transfers, or its group pauses or is being tried.
+// roomFor reports whether a batch may be sent to a range now, and otherwise which resource is missing. The resource is `nothing` if
+// the range is gathering transfers, or if its group is in backoff or already has a retry in flight.
 func (p *planner) roomFor(key rangeKey) (bool, lack) {
 	full := p.inFlight >= p.config.Concurrency || p.busy[key]
 	d := p.groups[key.group]
@@ -341,7 +340,7 @@ func (p *planner) start(key rangeKey, batch *Batch) {
 	p.plan.Batches = append(p.plan.Batches, batch)
 }
 
-// forget drops the memory of groups that nothing is known of.
+// forget drops the state of groups that have neither failures nor batches in flight.
 func (l *Loop) forget() {
 	for id, d := range l.groups {
 		if d.failures == 0 && d.inFlight == 0 {

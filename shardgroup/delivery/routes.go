@@ -6,14 +6,13 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// hintsMax bounds what is kept beside a map.
+// hintsMax limits the number of hints that are kept.
 const hintsMax = 1024
 
-// Hints are ranges that groups told of, as far as they are younger than the map.
-// The zero value has none.
+// Hints holds ranges that groups reported in refusals and that are newer than the map. The zero value is empty.
 type Hints struct{ ranges []*clusterv1.Range }
 
-// Learn takes ranges that a refusal told of.
+// Learn adds the ranges that a refusal reported.
 func (h *Hints) Learn(ranges []*clusterv1.Range) {
 	for _, r := range ranges {
 		if r == nil || r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
@@ -34,8 +33,8 @@ func (h *Hints) Learn(ranges []*clusterv1.Range) {
 	}
 }
 
-// Route returns the routes of a map and the hints that are younger; hints that the
-// map has caught up with are forgotten. The route is for one goroutine, which must not change the ranges that it returns.
+// Route returns a Route that combines the map with the newer hints, and drops the hints that the map has caught up with. The Route
+// must be used by one goroutine only, which must not modify the returned ranges.
 func (h *Hints) Route(m *clusterv1.Map) Route {
 	h.ranges = slices.DeleteFunc(h.ranges, func(r *clusterv1.Range) bool {
 		known := m.Lookup(r.GetKeyspace(), r.GetLo())

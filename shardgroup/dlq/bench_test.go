@@ -24,7 +24,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// bench is a recovery over a folder, with a cluster that remembers what was added.
+// bench runs a Recovery on a bucket in a local folder, with a fake cluster that records the added blocks.
 type bench struct {
 	*testing.T
 	root     string
@@ -36,7 +36,7 @@ type bench struct {
 	stop     func()
 }
 
-// now is when tests begin.
+// now is the simulated time at which tests start.
 var now = time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 
 const delay = 15 * time.Minute
@@ -58,7 +58,7 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
-// start runs a recovery that leads groups.
+// start runs a recovery that leads the given groups.
 func (b *bench) start(led ...uint64) {
 	b.Helper()
 	recovery, err := dlq.New(b.bucket, b.cluster, b.options, zaptest.NewLogger(b), b.registry)
@@ -80,13 +80,13 @@ func (b *bench) start(led ...uint64) {
 	b.Cleanup(b.stop)
 }
 
-// put stores an object, as old as its content says.
+// put stores an object by writing its file directly.
 func (b *bench) put(name string, content []byte) string {
 	b.Helper()
-	file := filepath.Join(b.root, filepath.FromSlash(name)) // without a sync of each
+	file := filepath.Join(b.root, filepath.FromSlash(name)) // bypass the bucket, which would fsync every file
 	err := os.MkdirAll(filepath.Dir(file), 0o755)
 	if err == nil {
-		// Whole or not at all; the folder does not list what is not complete.
+		// Write the file atomically. The bucket does not list the temporary name.
 		partial := filepath.Join(filepath.Dir(file), ".skerry-new")
 		err = errors.Join(os.WriteFile(partial, content, 0o644), os.Rename(partial, file))
 	}
@@ -102,7 +102,7 @@ func (b *bench) exists(name string) bool {
 	return err == nil
 }
 
-// names lists what is below a prefix.
+// names lists the object names below a prefix.
 func (b *bench) names(prefix string) []string {
 	b.Helper()
 	var names []string
@@ -148,7 +148,7 @@ func encode(t testing.TB, block *metastorev1.BlockMeta) []byte {
 	return encoded
 }
 
-// segment is a block of a stream, made some time ago.
+// segment returns a segment of the given shard and age.
 func segment(serial int, shard uint32, age time.Duration) *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{
 		FormatVersion: 1, Id: id(serial, age), Shard: shard, Size: 100, StringTable: []string{"", "writer", "acme", "shop"}, CreatedBy: 1,
@@ -174,20 +174,20 @@ func id(serial int, age time.Duration) string {
 	return id.String()
 }
 
-// groups is a cluster in which streams go to groups 2 and 3 by their shard, odd and
-// even, and tenants to group 4, or another one if the tenant says so: "t-7".
+// groups is a fake cluster. Streams belong to groups 2 and 3, by odd and even shard. Tenants belong to group 4, unless the tenant's
+// name selects another group, as in "t-7".
 type groups struct {
 	mu     sync.Mutex
 	added  map[string]int
 	blocks map[string]*metastorev1.BlockMeta
 	order  []string
 	tries  map[string]int
-	// Called before each add.
+	// fault is called before each add, and can inject an error.
 	fault func(ctx context.Context, block *metastorev1.BlockMeta) error
 	full  error
-	// Another metastore has the queue.
+	// others is set while another metastore owns the queue.
 	others bool
-	// Shards by point.
+	// moved is keyed by the points of streams, so that Owner can map a point back to its shard.
 	moved map[uint64]uint64
 }
 
@@ -261,14 +261,14 @@ func (g *groups) tried(block *metastorev1.BlockMeta) int {
 	return g.tries[block.GetId()]
 }
 
-// faulty is a bucket that fails as it is told.
+// faulty is a bucket with injected failures.
 type faulty struct {
 	objects.Bucket
 	mu sync.Mutex
-	// Called before each operation.
+	// fault is called before each operation, and can inject an error.
 	fault func(ctx context.Context, operation, name string) error
 	calls map[string]int
-	// When objects were written, if not at the time of their ULID.
+	// times overrides the write time of objects, which defaults to the time in their ULID.
 	times map[string]time.Time
 }
 
@@ -335,7 +335,7 @@ func (f *faulty) Attributes(ctx context.Context, name string) (objects.Attribute
 	return a, err
 }
 
-// List yields what a folder lists, with times that belong to the tests' now.
+// List lists the folder, with modification times on the tests' simulated clock.
 func (f *faulty) List(ctx context.Context, o objects.ListOptions) iter.Seq2[objects.Entry, error] {
 	return func(yield func(objects.Entry, error) bool) {
 		if err := f.before(ctx, "list", o.Prefix); err != nil {
@@ -353,7 +353,7 @@ func (f *faulty) List(ctx context.Context, o objects.ListOptions) iter.Seq2[obje
 	}
 }
 
-// modified is the time of the ULID in a name, unless a test says otherwise.
+// modified returns an object's write time: the time in its ULID, unless the test has overridden it.
 func (f *faulty) modified(name string) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -368,13 +368,13 @@ func (f *faulty) modified(name string) time.Time {
 	return now
 }
 
-// attempts reads the metric.
+// attempts returns the number of recovery attempts with the given status.
 func (b *bench) attempts(status string) int {
 	b.Helper()
 	return int(b.metric("pyroscope_metastore_dlq_recovery_attempts_total", status))
 }
 
-// metric reads a metric, of one label if it has any.
+// metric returns the value of a metric. If the metric has a label, label selects the series.
 func (b *bench) metric(name, label string) float64 {
 	b.Helper()
 	families, err := b.registry.Gather()

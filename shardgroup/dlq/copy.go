@@ -10,11 +10,11 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// errNoCopy means that there is no good second copy, and will not be.
+// errNoCopy means that the block's object has no valid copy of the metadata. Retrying will not help.
 var errNoCopy = errors.New("the object has no good copy of the metadata")
 
-// secondCopy reads the metadata of an entry's block from the footer of its object,
-// and encodes it: errNoCopy, or a failure that may pass.
+// secondCopy reads a block's metadata from the footer of its object, and returns it both decoded and encoded. The error is errNoCopy,
+// or else a failure that may be temporary.
 func secondCopy(ctx context.Context, bucket objects.Bucket, k blockobject.Location) (*metastorev1.BlockMeta, []byte, error) {
 	for _, name := range objectsOf(k) {
 		block, err := blockobject.Read(ctx, smallFooters{bucket}, name)
@@ -24,7 +24,7 @@ func secondCopy(ctx context.Context, bucket objects.Bucket, k blockobject.Locati
 		case err != nil:
 			return nil, nil, fmt.Errorf("read the footer of %s: %w", name, err)
 		}
-		// The object itself says what it is called.
+		// The metadata in the footer must describe this very object.
 		if check(block) != nil || objectOf(block) != name {
 			continue
 		}
@@ -37,7 +37,7 @@ func secondCopy(ctx context.Context, bucket objects.Bucket, k blockobject.Locati
 	return nil, nil, errNoCopy
 }
 
-// smallFooters reads no metadata that is larger than can be indexed.
+// smallFooters is a bucket that refuses to read footers larger than the limit for block metadata.
 type smallFooters struct{ objects.Bucket }
 
 func (s smallFooters) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {

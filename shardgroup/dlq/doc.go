@@ -1,5 +1,4 @@
-// Package dlq recovers dead letters: metadata that a segment-writer could not add
-// and left in the object store instead.
+// Package dlq recovers dead letters: block metadata that a segment-writer could not add, and left in the object store instead.
 //
 //	dlq/<shard>/<tenant or "anonymous">/<ULID>/meta.pb
 //
@@ -8,7 +7,8 @@
 //	                                                 │        └ failed: later, slower each time
 //	                                                 └ bad: dlq-rejected/…, then delete
 //
-// It is level-triggered: the object store is what counts, and all that is kept in
-// memory saves work only. Any number of processes may recover the same entries:
-// adding a block again changes nothing.
+// The package is level-triggered: the object store is the source of truth, and the state in memory only saves work. Any number of
+// processes may recover the same entries, because adding a block twice changes nothing.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package dlq

@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// outcome is how an attempt at an entry ended: the label of the metric. Those of
-// Pyroscope have its names.
+// outcome is the result of an attempt to recover an entry, and the value of the metric's status label. Outcomes that Pyroscope also
+// has use Pyroscope's names.
 type outcome string
 
 const (
@@ -30,33 +30,32 @@ const (
 	metastoreError outcome = "metastore_error"
 	canceled       outcome = "canceled"
 	leadership     outcome = "leadership_change"
-	// Its block's object does not exist, and it is so old that the block may have
-	// been compacted and deleted meanwhile.
+	// objectMissing means that the block's object does not exist, and that the entry is old enough for the block to have been
+	// compacted and deleted.
 	objectMissing outcome = "object_missing"
-	// It is larger than metadata may be, and stays where it is.
+	// tooLarge means that the entry exceeds the size limit for metadata. The entry stays in the queue.
 	tooLarge outcome = "too_large"
-	// Adding its block has stopped a replica before.
+	// quarantined means that adding the entry's block has stopped a replica before.
 	quarantined outcome = "quarantined"
 )
 
-// outcomes are all there are.
+// outcomes lists every outcome.
 var outcomes = []outcome{
 	success, stray, notFound, empty, readError, unmarshalError, invalid, metastoreError, canceled, leadership, objectMissing, tooLarge, quarantined,
 }
 
-// stops tells whether the sweep ends with it.
+// stops reports whether the outcome ends the sweep.
 func (o outcome) stops() bool { return o == canceled || o == leadership }
 
-// rejects tells whether the entry was moved aside.
+// rejects reports whether the outcome moves the entry to the rejected folder.
 func (o outcome) rejects() bool {
 	return o == unmarshalError || o == invalid || o == objectMissing || o == quarantined
 }
 
-// recover takes one entry to its end. An error means that the entry is still there,
-// and says why.
+// recover processes one entry. An error means that the entry is still in the queue.
 func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error) {
 	if s.recovery.leftAlone() {
-		// A sweep through a backlog lasts long enough for the bucket to get another owner.
+		// Check for every entry, because the bucket's owner may change during a long sweep.
 		return leadership, fmt.Errorf("%w: the bucket is no longer this cluster's", ErrMoved)
 	}
 	block, content, o, err := s.read(e, k)
@@ -72,7 +71,7 @@ func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error
 	}
 	switch err := s.add(k, block, content); {
 	case err == nil:
-		// If it stays it is met again, after a pause, and adding it then changes nothing.
+		// If the deletion fails, a later sweep adds the block again, which changes nothing.
 		if err := s.remove(e.Name); err != nil {
 			s.recovery.metrics.deletesFailed.Inc()
 			return success, fmt.Errorf("it was added, but cannot be deleted: %w", err)
@@ -87,8 +86,8 @@ func (s *sweep) recover(e objects.Entry, k blockobject.Location) (outcome, error
 	}
 }
 
-// read returns the block to be added, also as it is encoded, or how the entry ended
-// without one.
+// read returns the entry's block, both decoded and encoded. If there is no block to add, it deletes or rejects the entry where
+// appropriate, and returns the outcome.
 func (s *sweep) read(e objects.Entry, k blockobject.Location) (*metastorev1.BlockMeta, []byte, outcome, error) {
 	block, content, bad, err := s.readEntry(e, k)
 	if bad == "" {
@@ -103,8 +102,8 @@ func (s *sweep) read(e objects.Entry, k blockobject.Location) (*metastorev1.Bloc
 	return nil, nil, bad, s.moveAside(e.Name, content, bad, err)
 }
 
-// readEntry returns a block, or what is wrong and why. Of what is to be moved aside
-// it returns the content.
+// readEntry returns the entry's block, or else an outcome and an error. For an entry that must be rejected, it also returns the
+// content.
 func (s *sweep) readEntry(e objects.Entry, k blockobject.Location) (*metastorev1.BlockMeta, []byte, outcome, error) {
 	s.access <- struct{}{}
 	defer func() { <-s.access }()
@@ -127,7 +126,7 @@ func (s *sweep) readEntry(e objects.Entry, k blockobject.Location) (*metastorev1
 	}
 	block, bad, fault := decode(content)
 	if bad != "" || cutShort(block, k) {
-		// The object's footer is a second copy, written before.
+		// Fall back to the copy in the object's footer, which was written before the entry.
 		copied, encoded, err := secondCopy(reading, r.bucket, k)
 		switch {
 		case err == nil:
@@ -150,7 +149,7 @@ func (s *sweep) readEntry(e objects.Entry, k blockobject.Location) (*metastorev1
 	return block, content, "", nil
 }
 
-// failed tells a failure from the end of the sweep.
+// failed returns o and err, unless the real cause of the error is that the leadership or the sweep has ended.
 func (s *sweep) failed(o outcome, err error) (outcome, error) {
 	switch {
 	case s.lane.ctx.Err() != nil:
@@ -161,7 +160,7 @@ func (s *sweep) failed(o outcome, err error) (outcome, error) {
 	return o, err
 }
 
-// decode tells what is wrong with an entry's content, if anything is.
+// decode parses and validates an entry's content. bad is empty if the content is valid.
 func decode(content []byte) (block *metastorev1.BlockMeta, bad outcome, fault error) {
 	if len(content) == 0 {
 		return nil, empty, errors.New("it is empty")
@@ -176,8 +175,8 @@ func decode(content []byte) (block *metastorev1.BlockMeta, bad outcome, fault er
 	return block, "", nil
 }
 
-// cutShort tells whether an entry may be the beginning of what was written. Metadata
-// that ends behind its ID is metadata, too, but of no tenant and shard.
+// cutShort reports whether an entry may be truncated. Metadata that is cut off after the ID still decodes, but its tenant and shard
+// then differ from those in the entry's key.
 func cutShort(block *metastorev1.BlockMeta, k blockobject.Location) bool {
 	id, err := ulid.Parse(block.GetId())
 	return err == nil && id == k.ID && blockobject.DeadLetterOf(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), id) != k
@@ -190,16 +189,17 @@ func check(block *metastorev1.BlockMeta) error {
 	return metastorev1.CheckLimits(block)
 }
 
-// phantom tells whether the block may have been indexed, compacted and deleted by
-// now, so that nobody remembers it.
+// phantom reports whether the block is old enough to have been indexed, compacted, deleted and forgotten. That can happen if an add
+// succeeded but its writer got no response. The index remembers a compacted block for only a day after its tombstone is gone, and
+// before data format 8 not at all.
 func (s *sweep) phantom(e objects.Entry, block *metastorev1.BlockMeta) bool {
 	past := s.recovery.options.Now().Add(-s.recovery.options.TombstoneDelay)
 	id, err := metastorev1.ParseID(block.GetId())
 	return err != nil || ulid.Time(id.Time()).Before(past) || !e.Modified.IsZero() && e.Modified.Before(past)
 }
 
-// objectExists returns nil if a block's object does, or objects.ErrNotFound. An
-// object of which nobody knows the name counts as one that exists.
+// objectExists returns nil if the block's object exists, and objects.ErrNotFound if not. An object whose name is invalid in the store
+// cannot be checked, and counts as existing.
 func (s *sweep) objectExists(ctx context.Context, block *metastorev1.BlockMeta) error {
 	_, err := s.recovery.bucket.Attributes(ctx, objectOf(block))
 	if errors.Is(err, objects.ErrName) {
@@ -208,8 +208,8 @@ func (s *sweep) objectExists(ctx context.Context, block *metastorev1.BlockMeta) 
 	return err
 }
 
-// add hands a block to its group. Entries in the folder of another tenant or shard
-// go to the group that they belong to: what it says does not end the sweep.
+// add adds a block to the group that owns it. An entry in the folder of the wrong tenant or shard may belong to another group.
+// ErrMoved from that other group does not end the sweep.
 func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, content []byte) error {
 	if !s.owns(home(k.Shard, k.Directory)) {
 		return fmt.Errorf("%w: the range has another owner", ErrMoved)
@@ -223,10 +223,10 @@ func (s *sweep) add(k blockobject.Location, block *metastorev1.BlockMeta, conten
 	return err
 }
 
-// lastWords is how long changes of objects may go on when the leadership has ended.
+// finishGrace is how long writes and deletions of objects may continue after the leadership has ended.
 const lastWords = time.Second
 
-// finishing returns a context for what is right whoever leads now.
+// finishing returns a context that outlives the leadership by finishGrace, for changes that are correct under any leader.
 func (s *sweep) finishing() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.lane.ctx), s.recovery.options.Timeout)
 	unwatch := context.AfterFunc(s.lane.ctx, func() { time.AfterFunc(lastWords, cancel) })
@@ -242,7 +242,7 @@ func (s *sweep) remove(name string) error {
 	return remove(ctx, s.recovery.bucket, name)
 }
 
-// moveAside puts an entry where no sweep looks.
+// moveAside moves an entry to the rejected folder, which sweeps ignore.
 func (s *sweep) moveAside(name string, content []byte, why outcome, fault error) error {
 	s.access <- struct{}{}
 	defer func() { <-s.access }()
@@ -262,9 +262,11 @@ func (s *sweep) moveAside(name string, content []byte, why outcome, fault error)
 	return nil
 }
 
-// move puts an entry elsewhere, and only then deletes it. Meanwhile somebody may have
-// moved it the other way: operators into the queue, sweeps out of it. Then the two
-// deletions leave nothing; so each looks afterwards, and who deleted last sees that.
+// move copies an entry to a new key, and then deletes the old key.
+//
+// Another process may move the same entry the opposite way at the same time: operators move entries into the queue, and sweeps move
+// them out. The two deletions would then remove both copies. Each mover therefore checks its target afterwards and rewrites it if it
+// is missing.
 func move(ctx context.Context, bucket objects.Bucket, from, to string, content []byte) error {
 	if err := bucket.Put(ctx, to, content); err != nil {
 		return err
@@ -275,7 +277,7 @@ func move(ctx context.Context, bucket objects.Bucket, from, to string, content [
 	if _, err := bucket.Attributes(ctx, to); err == nil {
 		return nil
 	}
-	// One that was recovered meanwhile is recovered again, which changes nothing.
+	// If the entry is missing because it was recovered meanwhile, it will be recovered again, which changes nothing.
 	return bucket.Put(ctx, to, content)
 }
 

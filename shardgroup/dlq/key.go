@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// Prefix is what the keys of dead letters begin with.
+	// Prefix is the key prefix of dead letters.
 	Prefix = blockobject.DeadLetterPrefix
-	// RejectedPrefix takes its place in the keys of those that were moved aside.
+	// RejectedPrefix replaces Prefix in the keys of rejected entries.
 	RejectedPrefix = "dlq-rejected/"
 )
 
-// parseAside parses the key of an entry that was moved aside.
+// parseAside parses the key of a rejected entry.
 func parseAside(name string) (blockobject.Location, bool) {
 	rest, ok := strings.CutPrefix(name, RejectedPrefix)
 	if !ok {
@@ -27,7 +27,7 @@ func parseAside(name string) (blockobject.Location, bool) {
 	return blockobject.ParseDeadLetter(Prefix + rest)
 }
 
-// parseEither parses the key of an entry, in the queue or aside.
+// parseEither parses the key of a queued or rejected entry.
 func parseEither(name string) (blockobject.Location, bool) {
 	if k, ok := blockobject.ParseDeadLetter(name); ok {
 		return k, true
@@ -35,14 +35,13 @@ func parseEither(name string) (blockobject.Location, bool) {
 	return parseAside(name)
 }
 
-// rejected is the key of an entry that was moved aside, restored the other way
-// round. Both are for keys of the right prefix.
+// rejected converts a queued entry's key to its rejected key, and restored converts back. Both expect a key with the right prefix.
 func rejected(name string) string { return RejectedPrefix + strings.TrimPrefix(name, Prefix) }
 func restored(name string) string { return Prefix + strings.TrimPrefix(name, RejectedPrefix) }
 
-// home is the point whose owner looks after a folder of entries. Those of
-// "anonymous" are nearly all segments, so their stream's owner does. Where an
-// entry belongs, its content tells.
+// home returns the point whose owner sweeps a folder of entries. Nearly all entries under "anonymous" are segments, so the owner of
+// the stream sweeps that folder. An entry's content decides which group gets the block, so a tenant that is really named "anonymous"
+// works too.
 func home(shard uint32, directory string) (clusterv1.Keyspace, uint64) {
 	if directory == blockobject.AnonymousDirectory {
 		directory = ""
@@ -50,7 +49,7 @@ func home(shard uint32, directory string) (clusterv1.Keyspace, uint64) {
 	return clusterv1.BlockPoint(directory, shard)
 }
 
-// shardOf reads a shard as blockobject does: what is no number goes with shard 0.
+// shardOf parses a shard's folder name as blockobject does: a name that is not a number counts as shard 0.
 func shardOf(name string) uint32 {
 	number, err := strconv.ParseUint(name, 10, 32)
 	if err != nil {
@@ -59,18 +58,18 @@ func shardOf(name string) uint32 {
 	return uint32(number)
 }
 
-// objectsOf lists where the block of an entry may be.
+// objectsOf lists the possible names of the object of an entry's block.
 func objectsOf(k blockobject.Location) []string {
 	k.Kind = blockobject.Block
 	names := []string{k.Name()}
-	if k.Directory == blockobject.AnonymousDirectory { // no tenant, or one of that name
+	if k.Directory == blockobject.AnonymousDirectory { // either a segment, or a tenant named "anonymous"
 		k.Kind = blockobject.Segment
 		names = []string{k.Name(), names[0]}
 	}
 	return names
 }
 
-// objectOf names a block's object. The block must be valid.
+// objectOf returns the name of a block's object. The block must be valid.
 func objectOf(block *metastorev1.BlockMeta) string {
 	id, _ := ulid.Parse(block.GetId())
 	return blockobject.Of(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), id).Name()

@@ -8,38 +8,36 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// lane recovers the entries of one group while the process leads it. Lanes do not
-// wait for each other.
+// lane recovers the entries of one group while this process leads the group. Lanes run independently of each other.
 type lane struct {
 	recovery *Recovery
 	group    uint64
-	// Of the leadership.
+	// ctx ends when the leadership ends.
 	ctx      context.Context
 	troubles *troubles
-	// The folder that the last sweep came to, if there were more than one may take.
-	// Of the goroutine that plans.
+	// cursor is the last folder of the previous sweep if that sweep reached Options.Folders. Only the planning goroutine uses it.
 	cursor string
 
 	running sync.WaitGroup
 	mu      sync.Mutex
 	closed  bool
 	busy    bool
-	// It is to be swept at the next occasion; if it is busy, once more.
+	// due is set if the lane needs a sweep as soon as possible. A busy lane is swept again after its current sweep.
 	due   bool
 	last  Result
 	stuck time.Time
-	// When the oldest entry was written, as far as the running sweep has seen.
+	// oldest is the write time of the oldest entry seen so far, including by the running sweep.
 	oldest time.Time
 }
 
-// Result is what a sweep of a group came to.
+// Result is the result of one sweep of a group.
 type Result struct {
 	Started, Ended time.Time
-	// Entries that were met, are indexed now, were moved aside, and are still there.
+	// These fields count the entries that were seen, added to the index, rejected, and left in the queue.
 	Met, Recovered, Rejected, Pending uint64
-	// When the oldest of those still there was written; zero for none.
+	// Oldest is the write time of the oldest entry left in the queue, or zero if none is left.
 	Oldest time.Time
-	// The last failure; nil for none.
+	// Err is the last failure, or nil.
 	Err error
 }
 
@@ -51,8 +49,7 @@ func newLane(ctx context.Context, r *Recovery, group uint64) *lane {
 	}
 }
 
-// ready tells whether the lane is to be swept, and can be. What is asked for from
-// here on counts for the next sweep.
+// ready reports whether the lane is due and idle, and if so clears due. Later requests then cause another sweep.
 func (l *lane) ready() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,16 +60,15 @@ func (l *lane) ready() bool {
 	return true
 }
 
-// interval makes a lane due that is idle: sweeps of one do not overlap.
+// interval is called once per interval, and marks an idle lane as due. Sweeps of one lane never overlap.
 func (l *lane) interval() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.due = l.due || !l.busy
 }
 
-// start sweeps folders in a goroutine of its own; whole, if there are no others but
-// those that full tells of. It is called for lanes that are idle, by the goroutine
-// that plans.
+// start sweeps folders in a new goroutine. full means that the lane has more folders than one sweep may take. whole means that the
+// listing of folders succeeded. Only the planning goroutine calls start, and only for idle lanes.
 func (l *lane) start(folders []string, full, whole bool, workers int, bytes int64) {
 	whole = whole && !full && l.cursor == ""
 	l.cursor = ""
@@ -84,7 +80,7 @@ func (l *lane) start(folders []string, full, whole bool, workers int, bytes int6
 	switch {
 	case l.closed || l.busy:
 	case len(folders) == 0 && !whole:
-		// There may be entries in what was not listed: what is known of them holds.
+		// The folders that were not listed may have entries, so keep the previous result.
 	case len(folders) == 0:
 		now := l.recovery.options.Now()
 		l.settle(Result{Started: now, Ended: now}, whole)
@@ -98,7 +94,7 @@ func (l *lane) start(folders []string, full, whole bool, workers int, bytes int6
 	}
 }
 
-// ended takes the result of a sweep.
+// ended records the result of a sweep.
 func (l *lane) ended(s *sweep, whole bool) {
 	result := "complete"
 	switch {
@@ -126,8 +122,8 @@ func (l *lane) ended(s *sweep, whole bool) {
 	l.settle(s.result, whole && result == "complete")
 }
 
-// keep takes over what was known before of entries that a sweep did not meet, since it
-// could not list them: they are not gone.
+// keep carries over the pending entries of the previous result. A sweep whose listing failed did not see these entries, but they are
+// still there.
 func (r *Result) keep(before Result) {
 	known := before.Pending - min(before.Pending, r.Recovered+r.Rejected)
 	if known > 0 && (r.Oldest.IsZero() || before.Oldest.Before(r.Oldest)) {
@@ -136,8 +132,7 @@ func (r *Result) keep(before Result) {
 	r.Pending = max(r.Pending, known)
 }
 
-// settle takes a result; whole, if the sweep met all entries of the group. The lane
-// is locked.
+// settle stores a result. whole means that the sweep saw all entries of the group. The caller holds l.mu.
 func (l *lane) settle(result Result, whole bool) {
 	l.troubles.swept(whole)
 	switch {
@@ -149,8 +144,8 @@ func (l *lane) settle(result Result, whole bool) {
 	l.last, l.oldest = result, result.Oldest
 }
 
-// forgive lets all entries be tried at once, also those that a sweep under way has
-// passed.
+// resetBackoff clears the backoff of all entries, and requests a new sweep to cover the entries that a running sweep has already
+// skipped.
 func (l *lane) forgive() {
 	l.troubles.forgive()
 	l.mu.Lock()
@@ -158,13 +153,13 @@ func (l *lane) forgive() {
 	l.due = true
 }
 
-// owns tells whether the lane's group owns a point, as the map says now.
+// owns reports whether the lane's group owns a point in the current map.
 func (l *lane) owns(keyspace clusterv1.Keyspace, point uint64) bool {
 	group, known := l.recovery.cluster.Owner(keyspace, point)
 	return known && group == l.group
 }
 
-// see notes when an entry was written, while a sweep runs.
+// see records an entry's write time during a sweep.
 func (l *lane) see(written time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,15 +168,15 @@ func (l *lane) see(written time.Time) {
 	}
 }
 
-// state returns the last result, since when as many entries are left, the oldest
-// entry, and whether a sweep is under way.
+// state returns the last result, the time since which the backlog has not shrunk, the write time of the oldest entry, and whether a
+// sweep is running.
 func (l *lane) state() (last Result, stuck, oldest time.Time, busy bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.last, l.stuck, l.oldest, l.busy
 }
 
-// close waits for what is under way; nothing begins any more.
+// close waits for the running sweep, and prevents new sweeps.
 func (l *lane) close() {
 	l.mu.Lock()
 	l.closed = true

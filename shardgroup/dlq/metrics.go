@@ -7,8 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are a process's. Those with the prefix pyroscope_metastore_ are what
-// Pyroscope's dashboards query.
+// metrics holds the recovery metrics of a process. Pyroscope's dashboards query the metrics with the prefix pyroscope_metastore_.
 type metrics struct {
 	registerer prometheus.Registerer
 	collectors []prometheus.Collector
@@ -80,7 +79,7 @@ func (m *metrics) unregister() {
 	}
 }
 
-// Pending counts the entries that the last sweeps have left.
+// Pending returns the number of entries that the last sweeps left in the queue.
 func (r *Recovery) Pending() uint64 {
 	var n uint64
 	for _, l := range r.all() {

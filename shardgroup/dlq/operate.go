@@ -12,22 +12,21 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// ErrKey is wrapped where a key is not that of an entry.
+// ErrKey is wrapped by errors about a key that does not name a dead letter.
 var ErrKey = errors.New("not the key of a dead letter")
 
 const (
 	// PageMax bounds the entries that one call of Retry or Purge changes.
 	PageMax = 500
-	// Of those, at a time.
+	// operating is the number of entries that such a call changes in parallel.
 	operating = 16
 )
 
-// Folders lets operators look into the queue and change it. It needs no recovery,
-// and may be used on any process.
+// Folders lets operators inspect and change the queue. It does not need a Recovery, so any process can use it.
 type Folders struct{ Bucket objects.Bucket }
 
-// List returns entries, or those that were moved aside, behind a key and in order,
-// and the key to go on behind if there are more than limit.
+// List returns the queued entries, or the rejected entries if aside is true, whose keys sort after the given key. If there are more
+// than limit, next is the key to pass as after in the next call.
 func (f Folders) List(ctx context.Context, aside bool, after string, limit int) (entries []objects.Entry, next string, err error) {
 	prefix, parse := Prefix, blockobject.ParseDeadLetter
 	if aside {
@@ -48,21 +47,20 @@ func (f Folders) List(ctx context.Context, aside bool, after string, limit int) 
 	return entries, "", nil
 }
 
-// Shown is an entry, and what a recovery would make of it.
+// Shown is an entry together with the result of checking it as a recovery would.
 type Shown struct {
 	objects.Entry
 	Content []byte
-	// Why it cannot be indexed; nil if it can.
+	// Fault is the reason why the entry cannot be indexed, or nil.
 	Fault error
-	// The block's object and its size, -1 if there is none.
+	// Object is the name of the block's object. ObjectBytes is its size, or -1 if the object does not exist.
 	Object      string
 	ObjectBytes int64
-	// The metadata in the object's footer, as it is encoded there; nil without a good
-	// one.
+	// Footer is the encoded metadata from the object's footer, or nil if there is no valid footer.
 	Footer []byte
 }
 
-// Show reads an entry of either kind. Errors: ErrKey, objects.ErrNotFound.
+// Show reads a queued or rejected entry. Its errors include ErrKey and objects.ErrNotFound.
 func (f Folders) Show(ctx context.Context, name string) (*Shown, error) {
 	k, ok := parseEither(name)
 	if !ok {
@@ -95,24 +93,24 @@ func (f Folders) Show(ctx context.Context, name string) (*Shown, error) {
 	return shown, nil
 }
 
-// Fault is an entry that nothing was done about.
+// Fault is an entry that could not be changed, with the error.
 type Fault struct {
 	Key string
 	Err error
 }
 
-// Done is what one call has done.
+// Done is the result of one call of Retry or Purge.
 type Done struct {
 	Entries uint64
 	Bytes   int64
-	// The key to go on behind, if there is more.
+	// Next is the key to pass as after in the next call, if more entries remain.
 	Next   string
 	Faults []Fault
 }
 
-// Retry moves rejected entries back into the queue: those of the keys, or, without
-// any, all behind a key, PageMax at a time. Keys in the queue are left as they are.
-// Only a key that is named ends its block's quarantine, also if its entry was purged.
+// Retry moves the rejected entries with the given keys back into the queue. Without keys, it moves up to PageMax entries that sort
+// after the key after. Entries that are already queued are left unchanged. A block's quarantine ends only if its key is named
+// explicitly, which works even if the entry was purged.
 func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun bool) (Done, error) {
 	return f.change(ctx, keys, after, func(name string) (int64, error) {
 		if strings.HasPrefix(name, Prefix) {
@@ -140,8 +138,7 @@ func (f Folders) Retry(ctx context.Context, keys []string, after string, dryRun 
 	})
 }
 
-// Purge deletes rejected entries, as Retry moves them. Keys in the queue are
-// refused.
+// Purge deletes rejected entries, which it selects in the same way as Retry. It refuses the keys of queued entries.
 func (f Folders) Purge(ctx context.Context, keys []string, after string, dryRun bool) (Done, error) {
 	return f.change(ctx, keys, after, func(name string) (int64, error) {
 		if strings.HasPrefix(name, Prefix) {
@@ -155,7 +152,7 @@ func (f Folders) Purge(ctx context.Context, keys []string, after string, dryRun 
 	})
 }
 
-// errInQueue means that there is nothing to do.
+// errInQueue means that an entry is already queued, so Retry has nothing to do.
 var errInQueue = errors.New("it is in the queue")
 
 func (f Folders) size(ctx context.Context, name string) (int64, error) {

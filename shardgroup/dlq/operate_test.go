@@ -89,7 +89,7 @@ func TestRetryAndPurge(t *testing.T) {
 	queued := b.letter(segment(9999, 2, time.Minute))
 	b.put("dlq-rejected/notes.txt", []byte("mine"))
 
-	// One by one, and what there is not.
+	// Retry entries by key, including a key that does not exist.
 	missing := aside(letterName(segment(8888, 1, 0)))
 	done, err := f.Retry(t.Context(), []string{keys[0], queued, missing}, "", false)
 	if err != nil || done.Entries != 1 || done.Bytes != 7 || len(done.Faults) != 1 || done.Faults[0].Key != missing {
@@ -98,7 +98,7 @@ func TestRetryAndPurge(t *testing.T) {
 	if back := "dlq/" + strings.TrimPrefix(keys[0], "dlq-rejected/"); !b.exists(back) || b.exists(keys[0]) {
 		t.Error("it was not moved back")
 	}
-	// All, by pages.
+	// Retry all entries, page by page.
 	for _, dry := range []bool{true, false} {
 		var total uint64
 		calls := 0
@@ -120,7 +120,7 @@ func TestRetryAndPurge(t *testing.T) {
 		t.Errorf("%d in the queue", got)
 	}
 
-	// Purging spares the queue, and what is no entry.
+	// Purge deletes neither queued entries nor objects that are not dead letters.
 	rejected := b.put(aside(queued), []byte("bad"))
 	if done, err := f.Purge(t.Context(), []string{queued}, "", false); err != nil || len(done.Faults) != 1 || !b.exists(queued) {
 		t.Errorf("%+v, %v", done, err)
@@ -148,7 +148,7 @@ func TestQuarantineEndsAfterAPurge(t *testing.T) {
 	if done, err := folders.Purge(t.Context(), keys, "", false); done.Entries != 1 || err != nil {
 		t.Fatalf("purge: %+v, %v", done, err)
 	}
-	// A dry run leaves the quarantine, and after the retry there is nothing left to do.
+	// A dry run does not end the quarantine. After the real retry there is nothing left to do.
 	for i, want := range []uint64{1, 1, 0} {
 		if done, err := folders.Retry(t.Context(), keys, "", i == 0); done.Entries != want || err != nil {
 			t.Errorf("retry %d: %+v, %v", i, done, err)

@@ -8,7 +8,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// The bucket gets another owner while the first entries of a backlog are added. Only those in flight are still taken.
+// The bucket gets another owner while the first entries of a backlog are being added. Only the entries in flight are completed.
 func TestSweepEndsWhenTheOwnerChanges(t *testing.T) {
 	const backlog = 300
 	b := newBench(t)

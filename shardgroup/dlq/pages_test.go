@@ -36,7 +36,7 @@ func (s slowPages) Page(ctx context.Context, options objects.ListOptions, token 
 	return page, "", nil
 }
 
-// listedBy is a bucket whose lists come from another one.
+// listedBy is a bucket whose listings are served by another bucket.
 type listedBy struct {
 	objects.Bucket
 	lister objects.Bucket
@@ -46,7 +46,8 @@ func (b listedBy) List(ctx context.Context, options objects.ListOptions) iter.Se
 	return b.lister.List(ctx, options)
 }
 
-// The empty pages take twice the timeout together. If a busy machine delays one that long, the next sweep tries again.
+// Empty pages count as progress, even though together they take twice the listing timeout. If a busy machine delays a single page
+// beyond the timeout, the next sweep tries again.
 func TestEmptyPagesAreNoStall(t *testing.T) {
 	b := newBench(t)
 	b.options.ListTimeout, b.options.Interval = 500*time.Millisecond, 50*time.Millisecond

@@ -15,19 +15,18 @@ import (
 // planning is how many shards are listed at a time.
 const planning = 8
 
-// plan says which folders each lane goes through. It costs a list of the shards and
-// one of each shard's tenants: a single one while the queue is empty.
+// plan assigns folders to lanes. It needs one listing of the shards, and one listing of the tenants of each shard. An empty queue
+// therefore costs a single listing.
 type plan struct {
 	recovery *Recovery
 	lanes    map[uint64]*lane
 	found
-	// Shards to be listed together, and what failed before.
+	// batch has the shards that will be listed in parallel. errs has the errors of earlier listings.
 	batch  []string
 	faults []error
 }
 
-// found is folders by lane, in order, and the lanes that have more of them than one
-// sweep takes.
+// found holds the sorted folders of each lane, and marks the lanes that have more folders than one sweep may take.
 type found struct {
 	folders map[*lane][]string
 	full    map[*lane]bool
@@ -45,7 +44,7 @@ func (f found) add(l *lane, folder string) {
 	}
 }
 
-// make lists as far as it can: a shard that cannot be listed holds up no other.
+// make lists all shards. A shard that cannot be listed does not block the others.
 func (p *plan) make(ctx context.Context) error {
 	err := p.recovery.walk(ctx, objects.ListOptions{Prefix: Prefix, Delimited: true}, func(shard objects.Entry) {
 		if !shard.Prefix {
@@ -88,7 +87,7 @@ func (p *plan) list(ctx context.Context) {
 	p.batch = p.batch[:0]
 }
 
-// shard finds out whose the folders below one shard's are.
+// shard lists the tenant folders of one shard, and assigns each folder to its lane.
 func (p *plan) shard(ctx context.Context, folder string, found found) error {
 	shard := shardOf(strings.TrimSuffix(strings.TrimPrefix(folder, Prefix), "/"))
 	return p.recovery.walk(ctx, objects.ListOptions{Prefix: folder, Delimited: true}, func(tenant objects.Entry) {
@@ -100,8 +99,8 @@ func (p *plan) shard(ctx context.Context, folder string, found found) error {
 	})
 }
 
-// lane returns the lane that looks after a folder, nil if it is another process's
-// or is not swept now.
+// lane returns the lane that is responsible for a folder. It returns nil if another process is responsible, or if the lane is not
+// being swept now.
 func (p *plan) lane(shard uint32, directory string) *lane {
 	group, known := p.recovery.cluster.Owner(home(shard, directory))
 	if !known {
@@ -110,20 +109,20 @@ func (p *plan) lane(shard uint32, directory string) *lane {
 	return p.lanes[group]
 }
 
-// stray counts what is no entry and lies where only folders belong. One process
-// does.
+// stray counts an object that was found where only folders belong. Only the process that owns the shard counts it.
 func (p *plan) stray(shard uint32) {
 	if p.lane(shard, blockobject.AnonymousDirectory) != nil {
 		p.recovery.metrics.attempts.WithLabelValues(string(stray)).Inc()
 	}
 }
 
-// listPage is what object stores list in one call.
+// listPage is the number of names that object stores return per list call.
 const listPage = 1000
 
 var errListStalled = errors.New("the list does not go on")
 
-// walk lists, without a bound of its whole time, but with one until the next name or page.
+// walk calls each for every listed name. The timeout applies to the wait for the next name or page, not to the whole listing. Pauses
+// due to throttling extend the timeout.
 func (r *Recovery) walk(ctx context.Context, options objects.ListOptions, each func(objects.Entry)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

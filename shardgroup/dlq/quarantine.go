@@ -13,8 +13,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// A block whose add has stopped a replica is in quarantine: neither its dead letter nor a rebuild adds it again. The record is
-// in the bucket, because the bucket outlives the group, the cluster, and any backup from before the failure.
+// errQuarantined is the reason for rejecting a block whose add has stopped a replica. Neither its dead letter nor a rebuild adds such
+// a block again. The quarantine record is in the bucket, because the bucket outlives the group and the cluster, and a restored backup
+// may be older than the failure.
 
 var errQuarantined = errors.New("adding the block has stopped a replica; once the cause is fixed, name this key to skerry dlq retry")
 
@@ -22,8 +23,8 @@ func quarantineKey(id ulid.ULID) string {
 	return blockobject.QuarantinePrefix + id.String() + "/reason.txt"
 }
 
-// Quarantine records that adding a block has stopped a replica. It also leaves the block as a rejected entry, which operators
-// see, and retry to end the quarantine. It may be repeated.
+// Quarantine records that adding a block has stopped a replica. It also stores the block as a rejected entry, so that operators can
+// see it, and can retry it to end the quarantine. Quarantine is idempotent.
 func (f Folders) Quarantine(ctx context.Context, block *metastorev1.BlockMeta, reason string) error {
 	id, err := ulid.Parse(block.GetId())
 	if err != nil {
@@ -40,10 +41,11 @@ func (f Folders) Quarantine(ctx context.Context, block *metastorev1.BlockMeta, r
 	if err := f.Bucket.Put(ctx, rejected(letter.Name()), content); !errors.Is(err, objects.ErrName) {
 		return err
 	}
-	return nil // the tenant's name fits no key, so no writer can have left a dead letter either
+	return nil // the tenant's name is not valid in a key, so no writer can have left a dead letter either
 }
 
-// endQuarantine reports whether the block of a rejected entry's key was in quarantine. The entry need not exist.
+// endQuarantine ends the quarantine of the block that a rejected key names, and reports whether the block was in quarantine. The
+// rejected entry itself need not exist.
 func (f Folders) endQuarantine(ctx context.Context, name string, dryRun bool) (bool, error) {
 	k, _ := parseAside(name) // the caller has checked the key
 	_, err := f.Bucket.Attributes(ctx, quarantineKey(k.ID))

@@ -18,8 +18,8 @@ import (
 var (
 	// ErrInvalid is wrapped by Cluster.Add for a block that can never be added.
 	ErrInvalid = errors.New("invalid metadata")
-	// ErrMoved is wrapped by Cluster.Add if the block's group has another leader or
-	// the point another owner: who that is recovers the entry.
+	// ErrMoved is wrapped by Cluster.Add if the block's group has another leader, or its point has another owner. That leader or owner
+	// then recovers the entry.
 	ErrMoved = errors.New("another node is responsible")
 )
 
@@ -28,61 +28,58 @@ var (
 type Cluster interface {
 	// Owner returns the group that owns a point; false if no map is known yet.
 	Owner(keyspace clusterv1.Keyspace, point uint64) (group uint64, known bool)
-	// Add adds a block, given also as it is encoded, to the group that owns it, and
-	// returns once it is durable. Adding one again is no error.
+	// Add adds a block to the group that owns it, and returns once the block is durable. encoded is the same block in wire format.
+	// Adding a block twice is not an error.
 	Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error
-	// Room returns why no blocks can be taken now; nil if they can.
+	// Room returns an error if the node cannot accept blocks now.
 	Room() error
 }
 
-// Sharer is implemented by a Cluster whose bucket may be another metastore's, too.
+// Sharer is implemented by a Cluster that may share its bucket with another metastore.
 type Sharer interface {
-	// TakenOver reports whether the entries are the cluster's. That can change at any time.
+	// TakenOver reports whether the dead letters belong to this cluster. The result can change at any time.
 	TakenOver() bool
 }
 
-// Options are the settings of a recovery. The zero value of every field but
-// Interval and TombstoneDelay is replaced by its default.
+// Options holds the settings of a Recovery. Zero values select the defaults, except for Interval and TombstoneDelay.
 type Options struct {
-	// Time between two sweeps. Must be positive.
+	// Interval is the time between two sweeps. It must be positive.
 	Interval time.Duration
-	// An older entry's block may have been indexed, compacted and forgotten
-	// meanwhile: it is added only if its object exists.
+	// TombstoneDelay is the age after which an entry's block may already have been indexed, compacted and forgotten. An older entry is
+	// added only if its object exists.
 	TombstoneDelay time.Duration
-	// Operations on objects that the process has under way at a time, shared evenly by
-	// the groups that have entries. Four times as many entries may wait for being
-	// added. Default 256.
+	// Workers limits the process's concurrent object operations, and is shared evenly among the groups that have entries. Four times
+	// as many entries may be waiting to be added. The default is 256.
 	Workers int
-	// Bytes of metadata in memory, shared likewise. A larger entry is worked on
-	// alone. Default 128 MiB.
+	// Bytes limits the metadata in memory, and is shared like Workers. An entry larger than its group's share is processed alone. The
+	// default is 128 MiB.
 	Bytes int64
-	// Bounds of reading an object, adding a block, and of changing an object, with
-	// what the object store repeats by itself. Default 30 s.
+	// Timeout limits each read of an object, add of a block and change of an object, including the object store client's own retries.
+	// The default is 30 s.
 	Timeout time.Duration
-	// Bounds the time until a list returns the next name or page. Default 45 s.
+	// ListTimeout limits the wait for the next name or page of a listing. The default is 45 s.
 	ListTimeout time.Duration
-	// An entry that fails waits for that long, twice as long each time. Default one
+	// BackoffMin and BackoffMax bound the delay before a failed entry is retried, which doubles with each failure. The defaults are 1
 	// and 40 intervals.
 	BackoffMin, BackoffMax time.Duration
-	// Folders that one sweep of a group goes through; the next one goes on. Default
-	// 4,096.
+	// Folders limits the folders in one sweep of a group. The next sweep continues with the rest. The default is 4,096.
 	Folders int
-	// Default time.Now.
+	// Now is the clock. The default is time.Now.
 	Now func() time.Time
 }
 
 const (
 	defaultWorkers = 256
 	defaultBytes   = 128 << 20
-	// Bounds of one group's share of the workers.
+	// These constants bound one group's share of the workers.
 	groupWorkersMin, groupWorkersMax = 4, 64
-	// Entries of a group that are taken up, for each of its workers: adding waits for a
-	// disk, and the more wait together, the fewer syncs there are.
+	// entriesPerWorker is the number of entries in progress for each worker. Adds wait for the disk, and more concurrent adds share
+	// each fsync.
 	entriesPerWorker = 4
 	defaultFolders   = 4096
-	// Entries whose failures a group remembers.
+	// backoffsMax limits the number of failed entries that are tracked for each group.
 	troublesMax = 10_000
-	// Between two lists at least, however often somebody asks.
+	// listPause is the minimum time between two listings, however often sweeps are requested.
 	listPause = 500 * time.Millisecond
 )
 
@@ -126,7 +123,7 @@ type Recovery struct {
 
 	mu    sync.Mutex
 	lanes map[uint64]*lane
-	// Of the last list.
+	// listedAt is the time of the last successful listing, and listErr the error of the last attempt.
 	listedAt time.Time
 	listErr  error
 }
@@ -144,17 +141,17 @@ func New(bucket objects.Bucket, cluster Cluster, options Options, log *zap.Logge
 	return r, r.metrics.register(registerer)
 }
 
-// Close takes the metrics back. Run and all Leads must have returned.
+// Close unregisters the metrics. Run and all calls of Lead must have returned.
 func (r *Recovery) Close() { r.metrics.unregister() }
 
-// Lead recovers the entries of a group until the context ends: it is that of the
-// group's leadership. It returns when nothing is under way any more.
+// Lead recovers the entries of a group until ctx ends, which must happen when the leadership ends. Lead returns after all its work has
+// stopped.
 func (r *Recovery) Lead(ctx context.Context, group uint64) {
 	l := newLane(ctx, r, group)
 	r.mu.Lock()
 	r.lanes[group] = l
 	r.mu.Unlock()
-	// While nobody led the group, writers had reason to leave entries.
+	// Sweep at once, because writers probably left entries while the group had no leader.
 	r.Kick()
 	<-ctx.Done()
 	r.mu.Lock()
@@ -165,7 +162,7 @@ func (r *Recovery) Lead(ctx context.Context, group uint64) {
 	l.close()
 }
 
-// Kick asks for a sweep now of the lanes that are due.
+// Kick requests an immediate sweep of the lanes that are due.
 func (r *Recovery) Kick() {
 	select {
 	case r.kick <- struct{}{}:
@@ -173,8 +170,8 @@ func (r *Recovery) Kick() {
 	}
 }
 
-// Sweep asks for a sweep now that tries all entries, also those that failed a
-// moment ago. It returns the number of groups that are swept.
+// Sweep requests an immediate sweep of all entries, including entries that are in backoff. It returns the number of groups that will
+// be swept.
 func (r *Recovery) Sweep() int {
 	lanes := r.all()
 	for _, l := range lanes {
@@ -184,8 +181,7 @@ func (r *Recovery) Sweep() int {
 	return len(lanes)
 }
 
-// Run lists the queue once in an interval, and hands what is there to the lanes,
-// until the context ends.
+// Run lists the queue once per interval and distributes the folders to the lanes, until the context ends.
 func (r *Recovery) Run(ctx context.Context) {
 	timer := time.NewTimer(r.options.Interval)
 	defer timer.Stop()
@@ -215,7 +211,7 @@ func (r *Recovery) leftAlone() bool {
 	return shares && !c.TakenOver()
 }
 
-// sweep lists once and starts the lanes that are due.
+// sweep lists the queue once, and starts the lanes that are due.
 func (r *Recovery) sweep(ctx context.Context) {
 	if r.leftAlone() {
 		r.metrics.sweeps.WithLabelValues("left_alone").Inc()

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Programs have a Cluster of their own, with what the first release demands of it: it must do.
+// Other programs may implement Cluster with only the methods of the first release, so these methods must remain sufficient.
 var _ dlq.Cluster = interface {
 	Owner(keyspace clusterv1.Keyspace, point uint64) (group uint64, known bool)
 	Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error
@@ -60,7 +60,7 @@ func TestOutcomes(t *testing.T) {
 	type end struct{ kept, aside, added bool }
 	for name, c := range map[string]struct {
 		block   *metastorev1.BlockMeta
-		content []byte // instead of the block
+		content []byte // if set, the entry has this content instead of the encoded block
 		prepare func(*bench)
 		status  string
 		end     end
@@ -84,7 +84,7 @@ func TestOutcomes(t *testing.T) {
 			b.cluster.fault = func(context.Context, *metastorev1.BlockMeta) error { return fmt.Errorf("%w: no", dlq.ErrMoved) }
 		}, "leadership_change", end{kept: true}},
 		"read error":           {good, nil, onGet(good, io.ErrUnexpectedEOF), "read_error", end{kept: true}},
-		"vanished":             {good, nil, onGet(good, objects.ErrNotFound), "not_found", end{kept: true}}, // by another's hand; here it stays
+		"vanished":             {good, nil, onGet(good, objects.ErrNotFound), "not_found", end{kept: true}}, // as if another process had deleted the entry
 		"too large":            {good, nil, onGet(good, objects.ErrTooLarge), "too_large", end{kept: true}},
 		"old, with its object": {old, nil, func(b *bench) { b.object(old) }, "success", end{added: true}},
 		"old, without":         {old, nil, nothing, "object_missing", end{aside: true}},
@@ -182,7 +182,7 @@ func onGet(block *metastorev1.BlockMeta, err error) func(*bench) {
 	}
 }
 
-// What is no entry is neither read nor deleted, and holds up nothing.
+// Objects that are not dead letters are neither read nor deleted, and do not block the recovery.
 func TestStrays(t *testing.T) {
 	b := newBench(t)
 	strays := []string{
@@ -194,7 +194,7 @@ func TestStrays(t *testing.T) {
 	}
 	good := segment(7, 1, time.Minute)
 	b.letter(good)
-	// Shards that are no number are looked after with shard 0.
+	// A shard folder whose name is not a number is swept together with shard 0.
 	strange := segment(8, 5, time.Minute)
 	b.put("dlq/abc/anonymous/"+strange.GetId()+"/meta.pb", encode(t, strange))
 	b.start(2, 3)
@@ -210,7 +210,7 @@ func TestStrays(t *testing.T) {
 	}
 }
 
-// An object that does not come holds up neither its own group nor another.
+// An object whose read hangs blocks neither its own group nor other groups.
 func TestSlowObjectsHoldUpNobody(t *testing.T) {
 	b := newBench(t)
 	b.options.Timeout = 300 * time.Millisecond
@@ -244,7 +244,7 @@ func TestSlowObjectsHoldUpNobody(t *testing.T) {
 	b.await("the slow one", func() bool { return b.cluster.has(slow) })
 }
 
-// Entries that fail are left alone for longer and longer, and forgiven on demand.
+// Failed entries are retried with growing backoff, and Sweep resets the backoff.
 func TestFailuresWait(t *testing.T) {
 	b := newBench(t)
 	b.options.BackoffMin, b.options.BackoffMax = time.Hour, 2*time.Hour
@@ -290,7 +290,7 @@ func TestFailuresWait(t *testing.T) {
 	}
 }
 
-// Entries that cannot be deleted are not added again and again.
+// An entry that cannot be deleted is not added again in every sweep.
 func TestDeletesThatFail(t *testing.T) {
 	b := newBench(t)
 	b.options.BackoffMin, b.options.BackoffMax = time.Hour, time.Hour
@@ -323,7 +323,7 @@ func TestDeletesThatFail(t *testing.T) {
 	b.await("it to go", func() bool { return !b.exists(letterName(stays)) })
 }
 
-// A group that is led elsewhere is left alone; others are not.
+// Losing the leadership of one group stops the sweep of that group only.
 func TestLeadershipEndsOneGroup(t *testing.T) {
 	b := newBench(t)
 	b.options.Workers = 4
@@ -336,7 +336,7 @@ func TestLeadershipEndsOneGroup(t *testing.T) {
 	for i := range 400 {
 		b.letter(segment(i, uint32(1+i%2), time.Minute))
 	}
-	b.options.Interval = time.Hour // one sweep, when the groups are led
+	b.options.Interval = time.Hour // only one sweep runs, when leadership starts
 	b.start(2, 3)
 	b.await("the other group", func() bool { return b.attempts("success") == 200 })
 	b.await("the end of the sweep", func() bool { return b.metric("skerry_dlq_sweeps_total", "stopped") > 0 })
@@ -348,9 +348,7 @@ func TestLeadershipEndsOneGroup(t *testing.T) {
 	}
 }
 
-// What lies in the folder of another tenant goes where it belongs, and does not end
-// the sweep if that does not take it.
-// The beginning of metadata may be metadata. The object knows better.
+// An entry that is truncated at a field boundary still decodes. The recovery must use the object's footer instead.
 func TestEntryCutBehindAField(t *testing.T) {
 	b := newBench(t)
 	whole := segment(1, 1, time.Minute)
@@ -392,7 +390,7 @@ func TestMisfiledEntries(t *testing.T) {
 	}
 }
 
-// Leads end when their context does, in the middle of a sweep.
+// Lead returns when its context ends, even in the middle of a sweep.
 func TestLeadEnds(t *testing.T) {
 	b := newBench(t)
 	for i := range 50 {
@@ -412,7 +410,7 @@ func TestLeadEnds(t *testing.T) {
 	}
 }
 
-// An idle queue costs one list; a busy one does not list what others look after.
+// An empty queue costs one listing. With a backlog, a process does not list the folders that other processes are responsible for.
 func TestWhatListsCost(t *testing.T) {
 	b := newBench(t)
 	b.options.Interval = time.Hour
@@ -439,7 +437,7 @@ func TestWhatListsCost(t *testing.T) {
 	}
 }
 
-// A folder that cannot be listed holds up no other.
+// A folder that cannot be listed does not block other folders.
 func TestListsThatFail(t *testing.T) {
 	b := newBench(t)
 	b.options.ListTimeout = 100 * time.Millisecond
@@ -469,14 +467,14 @@ func TestListsThatFail(t *testing.T) {
 	b.await("all", func() bool { return b.attempts("success") == 5 })
 }
 
-// What cannot be listed is not gone: alerts on it must go on.
+// Entries that cannot be listed still count as pending, so that their alerts keep firing.
 func TestListsThatFailEndNoAlert(t *testing.T) {
 	b := newBench(t)
 	b.cluster.fault = func(context.Context, *metastorev1.BlockMeta) error { return errors.New("overloaded") }
 	b.letter(segment(1, 1, time.Minute))
 	b.start(2)
 	b.await("a sweep", func() bool { return b.metric("skerry_dlq_pending_entries", "") == 1 })
-	// First the folder's list, which ends a sweep, then that of all folders, too.
+	// First only the listing of one folder fails, and then the listing of all folders.
 	for _, failing := range []struct{ lists, result string }{{"anonymous/", "failed"}, {"", "list_failed"}} {
 		b.bucket.set(func(_ context.Context, operation, name string) error {
 			if operation == "list" && strings.HasSuffix(name, failing.lists) {
@@ -502,7 +500,7 @@ func TestListsThatFailEndNoAlert(t *testing.T) {
 	})
 }
 
-// More folders than one sweep takes are gone through one part after the other.
+// If there are more folders than one sweep may take, successive sweeps cover all of them.
 func TestManyFolders(t *testing.T) {
 	b := newBench(t)
 	b.options.Folders = 3
@@ -535,8 +533,7 @@ func TestNoRoom(t *testing.T) {
 	b.await("recovery", func() bool { return b.cluster.has(good) })
 }
 
-// As long as another metastore has the queue nothing is read, and what is there stays; then
-// it is recovered, without anybody asking.
+// While another metastore owns the queue, no entry is read or deleted. After the takeover, recovery starts by itself.
 func TestQueueOfAnother(t *testing.T) {
 	b := newBench(t)
 	b.cluster.others = true
@@ -554,7 +551,7 @@ func TestQueueOfAnother(t *testing.T) {
 	b.await("recovery", func() bool { return b.cluster.has(good) && len(b.names(dlq.Prefix)) == 0 })
 }
 
-// Memory is bounded by the bytes of entries, and a large one is not left behind.
+// The total size of the entries in progress is bounded, and an entry larger than the bound is still recovered.
 func TestBytesAreBounded(t *testing.T) {
 	b := newBench(t)
 	b.options.Bytes = 4000
@@ -582,8 +579,7 @@ func TestBytesAreBounded(t *testing.T) {
 	}
 }
 
-// Whatever fails and whoever leads, each good entry is added and goes, and none is
-// lost on the way.
+// Despite random failures and leader changes, every valid entry is added and then deleted, and no entry is lost.
 func TestNothingIsLost(t *testing.T) {
 	slowtest.Skip(t)
 	b := newBench(t)
@@ -638,7 +634,7 @@ func TestNothingIsLost(t *testing.T) {
 	}
 }
 
-// Who asks for a sweep while one is under way gets another.
+// A sweep that is requested during a running sweep starts after that sweep.
 func TestSweepsAskedForFollow(t *testing.T) {
 	b := newBench(t)
 	b.options.Interval = time.Hour
@@ -656,7 +652,7 @@ func TestSweepsAskedForFollow(t *testing.T) {
 	b.start(2, 3)
 	b.await("a sweep", waiting.Load)
 	b.letter(passed)
-	b.recovery.Sweep() // begins none, since the group is busy
+	b.recovery.Sweep() // starts no sweep yet, because the group is busy
 	b.await("the other group to be swept", func() bool { return b.bucket.count("list") >= 5 })
 	close(release)
 	b.await("another one", func() bool { return b.cluster.has(passed) })

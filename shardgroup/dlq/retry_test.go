@@ -8,8 +8,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/dlq"
 )
 
-// An entry that is moved back may be rejected again before the move is over. Whoever
-// deletes last must not delete the only one.
+// A sweep may reject an entry again while Retry is still moving it back. The two deletions must not remove both copies.
 func TestRetryBesideASweep(t *testing.T) {
 	bad := segment(1, 1, 0)
 	queued := letterName(bad)

@@ -14,8 +14,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )
 
-// A real object store, with pages, and with placeholders where folders are: a single
-// one must not stop recovery.
+// Recovery works on the S3 API, with paged listings and with placeholder objects for folders.
 func TestRecoveryFromS3(t *testing.T) {
 	server := objectstest.StartS3(t)
 	b := newBench(t)
@@ -60,8 +59,8 @@ func TestRecoveryFromS3(t *testing.T) {
 	}
 }
 
-// An ingress that is being redeployed answers 404 for everything: no letter is judged by
-// that, however old it is or damaged.
+// An ingress that is being redeployed returns 404 for every request. Such responses must not cause any dead letter to be rejected,
+// even an old or damaged one.
 func TestProxiesJudgeNoLetters(t *testing.T) {
 	server := objectstest.StartS3(t)
 	b := newBench(t)

@@ -6,26 +6,24 @@ import (
 	"time"
 )
 
-// Status tells how a recovery fares.
+// Status describes the state of a Recovery.
 type Status struct {
-	// When the queue was last listed to its end, and why it could not be since.
+	// ListedAt is when the queue was last listed completely. ListErr is set if a later listing failed.
 	ListedAt time.Time
 	ListErr  error
-	// By group.
+	// Groups is sorted by group id.
 	Groups []GroupStatus
-	// Entries that wait after a failure, the next to be tried first; not all, if
-	// Truncated.
+	// Failures lists the entries in backoff, ordered by retry time. Truncated is set if the list is incomplete.
 	Failures  []Failure
 	Truncated bool
 }
 
-// GroupStatus is of a group that the process leads.
+// GroupStatus is the status of a group that this process leads.
 type GroupStatus struct {
 	Group uint64
-	// Of the last sweep that has ended.
+	// Result is that of the last finished sweep.
 	Result
-	// Since when each sweep has left as many entries as before, or more; zero if they
-	// get fewer.
+	// StuckSince is the time since which no sweep has reduced the number of pending entries. It is zero while that number is falling.
 	StuckSince time.Time
 	Sweeping   bool
 }
@@ -41,7 +39,7 @@ type Failure struct {
 // FailuresMax bounds the failures that a status lists.
 const FailuresMax = 100
 
-// Status returns what the recovery knows, without asking the object store.
+// Status returns the state in memory, without calling the object store.
 func (r *Recovery) Status() Status {
 	var status Status
 	r.mu.Lock()

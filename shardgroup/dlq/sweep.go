@@ -14,27 +14,27 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// rejectionsLogged bounds what one sweep says about single entries.
+// rejectionsLogged limits the number of rejected entries that one sweep logs individually.
 const rejectionsLogged = 10
 
-// sweep goes once through folders of a lane.
+// sweep is one pass over the folders of a lane.
 type sweep struct {
 	*lane
 	ctx    context.Context
 	stop   context.CancelCauseFunc
 	log    *zap.Logger
-	slots  chan struct{} // of entries
-	access chan struct{} // of operations on objects
+	slots  chan struct{} // limits the entries in progress
+	access chan struct{} // limits concurrent object operations
 	budget *budget
-	// Lists the blocks in quarantine, once, before the first add.
+	// quarantine lists the quarantined blocks. The listing runs once per sweep, before the first add.
 	quarantine func() (map[string]bool, error)
 
 	working sync.WaitGroup
 	mu      sync.Mutex
 	result  Result
-	// Why the sweep did not go on.
+	// cause is the reason why the sweep stopped early.
 	cause error
-	// The last failure of an entry, which does not end the sweep.
+	// entryErr is the last error of a single entry. Such errors do not stop the sweep.
 	entryErr error
 	rejected int
 }
@@ -49,7 +49,7 @@ func newSweep(l *lane, workers int, bytes int64) *sweep {
 	return s
 }
 
-// run goes through the folders. One that cannot be listed holds up no other.
+// run sweeps the folders. A folder that cannot be listed does not block the others.
 func (s *sweep) run(folders []string) {
 	defer s.stop(nil)
 	for _, folder := range folders {
@@ -66,10 +66,10 @@ func (s *sweep) run(folders []string) {
 	s.working.Wait()
 }
 
-// stopped tells whether the sweep ended early.
+// stopped reports whether the sweep ended early.
 func (s *sweep) stopped() bool { return s.cause != nil || s.lane.ctx.Err() != nil }
 
-// meet takes an entry up, once there is a place for it.
+// meet starts to recover an entry, after waiting for a free slot and for memory.
 func (s *sweep) meet(e objects.Entry) {
 	k, ok := blockobject.ParseDeadLetter(e.Name)
 	if !ok {
@@ -110,7 +110,7 @@ func (s *sweep) meet(e objects.Entry) {
 	})
 }
 
-// took notes how an entry ended. With an error it is still there.
+// took records the outcome of an entry. An error means that the entry is still in the queue.
 func (s *sweep) took(e objects.Entry, written time.Time, o outcome, err error) {
 	s.count(o)
 	switch {
@@ -143,7 +143,7 @@ func (s *sweep) took(e objects.Entry, written time.Time, o outcome, err error) {
 	}
 }
 
-// left notes an entry that stays.
+// left counts an entry that stays in the queue.
 func (s *sweep) left(written time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,7 +157,7 @@ func (s *sweep) count(o outcome) {
 	s.recovery.metrics.attempts.WithLabelValues(string(o)).Inc()
 }
 
-// tell logs what was done, if anything was.
+// logResult logs the result of the sweep, unless the sweep had nothing to do.
 func (s *sweep) tell(result string) {
 	if s.cause != nil {
 		s.log.Info("left the rest of the dead letters to whom they belong", zap.Error(s.cause))
@@ -179,7 +179,7 @@ func (s *sweep) tell(result string) {
 	s.log.Info("recovered dead letters", fields...)
 }
 
-// budget shares bytes. What is larger than all of it waits for all of it.
+// budget is a semaphore for bytes. A request larger than the whole budget waits until the whole budget is free.
 type budget struct {
 	mu    sync.Mutex
 	size  int64
@@ -191,7 +191,7 @@ func newBudget(bytes int64) *budget {
 	return &budget{size: bytes, free: bytes, freed: make(chan struct{}, 1)}
 }
 
-// take is called by one goroutine at a time.
+// take waits until the bytes are available. Only one goroutine may call it at a time.
 func (b *budget) take(ctx context.Context, bytes int64) (weight int64, ok bool) {
 	weight = min(max(bytes, 1), b.size)
 	for {

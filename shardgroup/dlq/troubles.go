@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// troubles remembers which entries of a group failed, so that sweeps do not spend
-// their time on them. It is bounded: beyond, entries are tried in each sweep.
+// backoffs tracks the failed entries of a group, so that sweeps can skip them for a while. It holds at most backoffsMax entries.
+// Further failed entries are retried in every sweep.
 type troubles struct {
 	shortest, longest time.Duration
 	now               func() time.Time
@@ -17,12 +17,12 @@ type troubles struct {
 	rows  map[string]*trouble
 }
 
-// trouble is of one entry.
+// backoff is the retry state of one entry.
 type trouble struct {
 	failures  uint32
 	notBefore time.Time
 	err       string
-	// The last sweep that met it.
+	// met is the number of the last sweep that saw the entry.
 	met uint64
 }
 
@@ -30,7 +30,7 @@ func newTroubles(shortest, longest time.Duration, now func() time.Time) *trouble
 	return &troubles{shortest: shortest, longest: longest, now: now, rows: map[string]*trouble{}}
 }
 
-// waits tells whether an entry is to be left alone for now.
+// waits reports whether an entry is still in backoff.
 func (t *troubles) waits(name string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,8 +42,7 @@ func (t *troubles) waits(name string) bool {
 	return t.now().Before(row.notBefore)
 }
 
-// failed notes a failure. Pauses are spread: what failed together is not tried
-// together for ever.
+// failed records a failure. The backoff has jitter, so that entries that failed together are not always retried together.
 func (t *troubles) failed(name string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -61,7 +60,7 @@ func (t *troubles) failed(name string, err error) {
 	}
 	row.failures++
 	row.err = shorten(err.Error())
-	// The first pause ends before the next sweep does.
+	// The factor stays below 1, so that the first backoff ends before the next sweep.
 	row.notBefore = t.now().Add(time.Duration((0.5 + rand.Float64()/2.1) * float64(pause)))
 }
 
@@ -72,7 +71,8 @@ func (t *troubles) ended(name string) {
 	delete(t.rows, name)
 }
 
-// swept forgets entries that a whole sweep has not met: others saw to them.
+// swept is called after each sweep. After a complete sweep it forgets the entries that were not seen, because another process has
+// handled them.
 func (t *troubles) swept(whole bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,7 +86,7 @@ func (t *troubles) swept(whole bool) {
 	t.sweep++
 }
 
-// forgive lets all entries be tried at once.
+// resetBackoff makes all entries eligible for an immediate retry.
 func (t *troubles) forgive() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,7 +95,7 @@ func (t *troubles) forgive() {
 	}
 }
 
-// each tells all rows, in no order.
+// each calls visit for every tracked entry, in no particular order.
 func (t *troubles) each(tell func(name string, row trouble)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,7 +104,7 @@ func (t *troubles) each(tell func(name string, row trouble)) {
 	}
 }
 
-// errorBytesMax bounds the errors that are kept: others word some of them.
+// errorBytesMax limits the length of stored errors, because some of their text comes from other systems.
 const errorBytesMax = 300
 
 func shorten(text string) string {

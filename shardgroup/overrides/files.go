@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
-// Paths returns the files of a list with commas between them. A file that has the whole
-// list as its name is the only one.
+// Paths splits a comma-separated list of files. If a file exists whose name is the whole list, Paths returns only that file.
 func Paths(list string) []string {
 	if _, err := os.Stat(list); err == nil || !strings.Contains(list, ",") {
 		return []string{list}
@@ -24,7 +23,7 @@ func Paths(list string) []string {
 	return paths
 }
 
-// Load returns what the files of a list say together, as a node would read them.
+// Load reads and merges a comma-separated list of files in the same way as a node.
 func Load(list string) (*Overrides, error) {
 	paths := Paths(list)
 	contents, err := readAll(paths)
@@ -45,8 +44,8 @@ func readAll(paths []string) (contents [][]byte, err error) {
 	return contents, nil
 }
 
-// parseAll fails if any file is of no use: it may be the one with the longer periods.
-// Faults begin with their file.
+// parseAll parses and merges the files. It fails if any file is unusable, because that file may have set longer retention periods.
+// Each message in Faults is prefixed with the path of its file.
 func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 	for i, path := range paths {
 		said, err := Parse(contents[i])
@@ -65,7 +64,8 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 	return all, nil
 }
 
-// overlay lets a later file win, limit by limit. A doubt stays, whichever file raised it.
+// overlay merges a later file into o. The later file wins for each limit that it sets. A tenant that is in Doubts in either file stays
+// in Doubts.
 func (o *Overrides) overlay(later *Overrides) {
 	maps.Copy(o.Periods, later.Periods)
 	maps.Copy(o.Doubts, later.Doubts)

@@ -8,7 +8,7 @@ import (
 //go:embed limits.txt
 var limitNames string
 
-// known are the names that a tenant's limits may have.
+// known is the set of valid names of per-tenant limits.
 var known = func() map[string]bool {
 	names := map[string]bool{}
 	for line := range strings.Lines(limitNames) {
@@ -19,5 +19,5 @@ var known = func() map[string]bool {
 	return names
 }()
 
-// OfPyroscope tells whether Pyroscope has a limit of this name.
+// OfPyroscope reports whether Pyroscope has a limit with this name.
 func OfPyroscope(name string) bool { return known[name] && !strings.HasPrefix(name, "skerry_") }

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// Pyroscope refuses requests whose tenant has a longer name, or other characters than these and ASCII letters and digits.
+// Pyroscope refuses tenant names that are longer than nameBytesMax, or that contain anything but ASCII letters, digits and
+// namePunctuation.
 const (
 	nameBytesMax    = 150
 	namePunctuation = "!-_.*'()"
@@ -19,7 +20,7 @@ func allowedInName(r rune) bool {
 	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune(namePunctuation, r)
 }
 
-// whyImpossible explains why no tenant of Pyroscope can have a name. It is empty for a valid name.
+// whyImpossible explains why a name is not a valid Pyroscope tenant name. It returns "" for a valid name.
 func whyImpossible(name string) string {
 	for _, r := range name {
 		if !allowedInName(r) {
@@ -37,7 +38,7 @@ func whyImpossible(name string) string {
 	return ""
 }
 
-// describeRune names a character in words where an editor would not show the difference.
+// describeRune describes a character, using words for characters that are invisible or easily confused in an editor.
 func describeRune(r rune) string {
 	switch {
 	case r == ' ':
@@ -54,8 +55,8 @@ func describeRune(r rune) string {
 	return fmt.Sprintf("%q", r)
 }
 
-// probablyMeant returns the valid names that an impossible one may stand for, sorted. A wrong guess only keeps data
-// longer, so it guesses generously: the name may be a list, or one name with stray characters.
+// probablyMeant returns the valid tenant names that an invalid name may stand for, sorted. The name may be a list, or one name with
+// stray characters. The function guesses generously, because a wrong guess only keeps data longer.
 func probablyMeant(name string) []string {
 	if whyImpossible(name) == "" {
 		return nil
@@ -73,13 +74,13 @@ func probablyMeant(name string) []string {
 	return slices.Compact(guesses)
 }
 
-// Cyrillic and Greek letters that look like the Latin letters at the same positions.
+// lookalikes has Cyrillic and Greek letters that resemble the letters at the same positions in latin.
 var (
 	lookalikes = []rune("аеіјорсѕухАВЕКМНОРСТХοΑΒΕΖΗΙΚΜΝΟΡΤΥΧ")
 	latin      = []rune("aeijopcsyxABEKMHOPCTXoABEZHIKMNOPTYX")
 )
 
-// toASCII replaces a character by the one that it looks like, and drops accents and invisible characters.
+// toASCII replaces a character with the ASCII character that it resembles, and drops accents and invisible characters.
 func toASCII(r rune) rune {
 	switch {
 	case unicode.In(r, unicode.Mn, unicode.Cf):
@@ -93,8 +94,8 @@ func toASCII(r rune) rune {
 	return r
 }
 
-// checkName reports a name that no tenant can have, and holds back retention for the tenants that were probably meant.
-// The limits still apply to the name as it is written, since other clients than Pyroscope may use it.
+// checkName reports an invalid tenant name, and suspends retention for the tenants that were probably meant. The limits still apply to
+// the name as written, because clients other than Pyroscope may use that name.
 func (r *reader) checkName(e entry) {
 	why := whyImpossible(e.name)
 	if why == "" {
@@ -108,7 +109,7 @@ func (r *reader) checkName(e entry) {
 	r.doubt(e.line, text, meant...)
 }
 
-// disguisedLimit reports whether a key is the name of a limit after white space that YAML does not take for indentation.
+// disguisedLimit reports whether a key is a limit's name with extra white space that YAML does not treat as indentation.
 func disguisedLimit(name string) bool { return !known[name] && known[strings.TrimSpace(name)] }
 
 func disguisedLimitText(name string) string {

@@ -1,5 +1,5 @@
-// Package overrides follows a runtime overrides file, in Pyroscope's format, and
-// tells what it says about retention, adaptive placement and reads:
+// Package overrides watches a runtime overrides file in Pyroscope's format, and provides its per-tenant limits for retention, adaptive
+// placement and reads:
 //
 //	overrides:
 //	  tenant-a:
@@ -7,11 +7,11 @@
 //	    adaptive_placement_max_dataset_shards: 64
 //	    skerry_max_reads: 8
 //
-// Everything else in the file is for others. The file is read again and again, and
-// what counts for retention is what it says then. Deletions are for ever, so nothing
-// expires that may not be meant to: nothing at all while the file is missing or
-// cannot be read, and nothing of a tenant about whom it is wrong. Other
-// limits go on with what the file said when it was last right.
+// All other settings in the file are ignored. The file is reloaded periodically, and retention always uses its current content.
+// Deletions cannot be undone, so errors suspend retention: for all tenants while the file is missing or unreadable, and for a single
+// tenant while that tenant's entry has an error. The other limits keep their last valid values.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package overrides
 
 import (
@@ -30,17 +30,16 @@ import (
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
-// Interval is the time between two looks at the file.
+// Interval is the time between two reloads of the file.
 const Interval = 10 * time.Second
 
-// Some hundred thousand tenants.
+// maxBytes limits the size of a file. It is enough for several hundred thousand tenants.
 const maxBytes = 32 << 20
 
-// ErrUnknown means that the file cannot be read, so nobody knows what it says.
+// ErrUnknown means that the file cannot be read or parsed, so the overrides are unknown.
 var ErrUnknown = errors.New("the overrides file cannot be used")
 
-// File is an overrides file that is followed. All methods may be called
-// concurrently.
+// File is an overrides file that is reloaded periodically. All methods may be called concurrently.
 type File struct {
 	paths      []string
 	log        *zap.Logger
@@ -49,17 +48,17 @@ type File struct {
 	successful, successAt, inDoubt prometheus.Gauge
 
 	mu sync.Mutex
-	// What was last read, nil if it could not be, and why it is of no use.
+	// seen is the content that was last read, or nil if the read failed. failed is the reason why the file is unusable, if it is.
 	seen   [][]byte
 	failed error
-	// What the file said when it was last of use; nil if it never was.
+	// parsed is the last usable content of the file, or nil if the file has never been usable.
 	said *Overrides
-	// When retention periods became what they are.
+	// since is when the retention periods last changed.
 	since time.Time
 }
 
-// Open reads a file, or several (see Paths), for the first time. A fault is logged, and
-// not for ever: see Periods. Close gives the metrics back.
+// Open reads one or more files (see Paths) for the first time. An unusable file does not make Open fail: the error is logged, and
+// Periods returns it until the file is fixed. Close unregisters the metrics.
 func Open(path string, log *zap.Logger, registerer prometheus.Registerer) (*File, error) {
 	f := &File{
 		paths: Paths(path), log: log.With(zap.String("file", path)), registerer: registerer,
@@ -96,7 +95,7 @@ func (f *File) Close() {
 	}
 }
 
-// Run reads the file each time that a tick comes, until the context ends.
+// Run reloads the file on every tick, until the context ends.
 func (f *File) Run(ctx context.Context, ticks <-chan time.Time) {
 	for {
 		select {
@@ -108,9 +107,8 @@ func (f *File) Run(ctx context.Context, ticks <-chan time.Time) {
 	}
 }
 
-// Periods returns the retention periods of tenants that have one of their own, 0
-// for ever. It fails with ErrUnknown while the file cannot be used. The map is not
-// changed any more.
+// Periods returns the per-tenant retention periods, where 0 means forever. It fails with ErrUnknown while the file is unusable. The
+// returned map is never modified.
 func (f *File) Periods() (map[string]time.Duration, error) {
 	said, err := f.Now()
 	if err != nil {
@@ -119,7 +117,7 @@ func (f *File) Periods() (map[string]time.Duration, error) {
 	return said.Periods, nil
 }
 
-// Now returns all that the file says about retention, as Periods does.
+// Now returns the current content of the file. Like Periods, it fails with ErrUnknown while the file is unusable.
 func (f *File) Now() (*Overrides, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -129,9 +127,8 @@ func (f *File) Now() (*Overrides, error) {
 	return f.said, nil
 }
 
-// Placement returns the limits of adaptive placement of tenants that have some of
-// their own, as the file said when it was last right. It fails with ErrUnknown if it
-// never was.
+// Placement returns the per-tenant limits of adaptive placement from the last usable content of the file. It fails with ErrUnknown if
+// the file has never been usable.
 func (f *File) Placement() (map[string]adaptive.Override, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,7 +138,7 @@ func (f *File) Placement() (map[string]adaptive.Override, error) {
 	return f.said.Placement, nil
 }
 
-// Reads returns a tenant's own limits of reads, as the file said when it was last right.
+// Reads returns a tenant's read limits from the last usable content of the file.
 func (f *File) Reads(tenant string) ReadLimits {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -151,7 +148,7 @@ func (f *File) Reads(tenant string) ReadLimits {
 	return f.said.Reads[tenant]
 }
 
-// Since tells how long retention periods have been what they are.
+// Since returns when the retention periods last changed.
 func (f *File) Since() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -179,7 +176,7 @@ func (f *File) Reload() {
 	f.successAt.SetToCurrentTime()
 }
 
-// take keeps and logs what a new content says.
+// take stores and logs the result of parsing new content.
 func (f *File) take(said *Overrides, err error) {
 	before, failed := f.said, f.failed
 	if f.failed = err; err != nil {
@@ -208,7 +205,7 @@ func (f *File) take(said *Overrides, err error) {
 		zap.Strings("first_faults", said.Faults), zap.Int("tenants_of_which_nothing_expires", len(said.Doubts)))
 }
 
-// keepLimits leaves tenants with a wrong limit the ones that they had.
+// keepLimits restores the previous placement and read limits of tenants whose new limits have an error.
 func (o *Overrides) keepLimits(before *Overrides) {
 	for tenant := range o.mistaken {
 		if own, had := before.Placement[tenant]; had {

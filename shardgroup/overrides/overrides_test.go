@@ -47,7 +47,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// Of files that nobody can take apart by tenants nothing is used.
+// A file whose errors cannot be attributed to particular tenants is rejected as a whole.
 func TestParseNothing(t *testing.T) {
 	for content, want := range map[string]string{
 		"":           "is empty",
@@ -77,8 +77,7 @@ func TestParseNothing(t *testing.T) {
 	}
 }
 
-// What is wrong about one tenant puts its period in doubt, and touches no other. Tenant z is
-// in each file, and right.
+// An error about one tenant suspends retention for that tenant only. Every file also has a valid tenant z.
 func TestParseDoubts(t *testing.T) {
 	for content, want := range map[string]map[string]string{
 		"a: {retention-period: 90d}":                             {"a": `line 2: tenant "a" has the unknown limit "retention-period"`},
@@ -100,7 +99,7 @@ func TestParseDoubts(t *testing.T) {
 		"a: {retention_period: 1d}\n  a: {retention_period: 2d}": {"a": `line 3: tenant "a" stands there for a second time, first in line 2`},
 		"a: {retention_period: 1d, retention_period: 2d}":        {"a": `"retention_period" of tenant "a" stands there for a second time`},
 		"a: &a\n    retention_period: 1d\n    <<: {no: *a}":      {"a": `unknown limit "no"`},
-		// Wrong indentation.
+		// The next cases have wrong indentation.
 		"a:\n    symbolizer: 1\n  \u00a0\u00a0retention_period: 90d":         {"a": `line 4: "\u00a0\u00a0retention_period" has white space`},
 		"b: {}\n\u00a0\u00a0a:\n    retention_period: 90d":                   {"a": "has limits of a tenant", "\u00a0\u00a0a": "has limits of a tenant"},
 		"a:\n  retention_period: 90d":                                        {"a": "line 3: retention_period stands beside the tenants", "retention_period": "indent it"},
@@ -129,7 +128,7 @@ func TestParseDoubts(t *testing.T) {
 	}
 }
 
-// A name that no tenant of Pyroscope can have is a fault. It holds back the tenants that were probably meant, and no others.
+// An invalid tenant name is an error. It suspends retention only for the tenants that were probably meant.
 func TestImpossibleNames(t *testing.T) {
 	for _, test := range []struct{ key, cause, meant string }{
 		{"“acme”", "a curly quote (U+201C)", "acme"},
@@ -162,7 +161,7 @@ func TestImpossibleNames(t *testing.T) {
 	}
 }
 
-// However much is wrong, what is said of it stays short; tenants that are right have their period.
+// The report stays short however many errors the file has, and valid tenants keep their periods.
 func TestManyFaults(t *testing.T) {
 	var content strings.Builder
 	content.WriteString("overrides:\n")
@@ -178,7 +177,7 @@ func TestManyFaults(t *testing.T) {
 	}
 }
 
-// Aliases of aliases: a few lines that stand for endless ones.
+// Nested aliases can expand a few lines into a huge number of keys. The parser must bound that work.
 func TestAliasesAreBounded(t *testing.T) {
 	content := "a0: &a0 {x0: 1}\n"
 	for i := range 40 {
@@ -197,7 +196,7 @@ func TestAliasesAreBounded(t *testing.T) {
 	}
 }
 
-// Pyroscope's names of the limits.
+// The placement limits are read under Pyroscope's names.
 func TestParsePlacement(t *testing.T) {
 	said, err := overrides.Parse([]byte(`overrides:
   all:
@@ -230,7 +229,7 @@ func TestParsePlacement(t *testing.T) {
 	}
 }
 
-// A wrong limit leaves a tenant those that it had, its retention and other tenants alone.
+// After an invalid placement limit, the tenant keeps its previous limits. Its retention and other tenants are unaffected.
 func TestWrongPlacement(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	replace(t, path, "overrides: {a: {adaptive_placement_max_dataset_shards: 64}}")
@@ -267,7 +266,7 @@ func TestWrongPlacement(t *testing.T) {
 	}
 }
 
-// Limits of reads are a tenant's own, and stay what they were while the file is wrong.
+// Read limits are per tenant, and keep their previous values while the file has errors.
 func TestLimitsOfReads(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	replace(t, path, "overrides: {a: {skerry_max_reads: 8, skerry_max_answer_bytes: 1048576, skerry_query_timeout: 5s}, b: {retention_period: 1d}}")
@@ -333,7 +332,7 @@ func TestFileIsFollowed(t *testing.T) {
 		{"overrides: {a: {retention_period: 1d}}", map[string]time.Duration{"a": day}, true, 0},
 		{"overrides: {a: {retention_period: 1x}}", map[string]time.Duration{"a": 0}, false, 1},
 		{"overrides: {a: {retention_period: 1x}}", map[string]time.Duration{"a": 0}, false, 0},
-		// Nobody knows what a file would say that cannot be read, or is not there.
+		// While the file is unreadable or missing, the periods are unknown.
 		{"overrides: {a: {retention_period: 1x}", nil, false, 1},
 		{"overrides: {a: {retention_period: 1x}", nil, false, 0},
 		{"-", nil, false, 1},
@@ -348,7 +347,7 @@ func TestFileIsFollowed(t *testing.T) {
 			replace(t, path, step.content)
 		}
 		ticks <- time.Time{}
-		ticks <- time.Time{} // the one before was worked off
+		ticks <- time.Time{} // once this send returns, the previous tick has been processed
 		lines += step.lines
 		if got, err := file.Periods(); (err == nil) != (step.want != nil) || !maps.Equal(got, step.want) {
 			t.Errorf("%s: got %v, %v", step.content, got, err)
@@ -404,7 +403,7 @@ func gauges(t *testing.T, registry *prometheus.Registry) (right bool, at float64
 	return right, at
 }
 
-// replace changes a file at once: it may be read meanwhile.
+// replace replaces a file atomically, because the file may be read concurrently.
 func replace(t *testing.T, path, content string) {
 	t.Helper()
 	err := os.WriteFile(path+".new", []byte(content), 0o600)
@@ -416,7 +415,7 @@ func replace(t *testing.T, path, content string) {
 	}
 }
 
-// One that cannot be opened leaves the metrics of another alone.
+// A failed Open does not unregister the metrics of a File that is already open.
 func TestOpenedTwice(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	path := filepath.Join(t.TempDir(), "overrides.yaml")

@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// The page of all settings names the limits that are read, and no others. A limit is
-// read if a list of values, which none may have, is a fault.
+// The settings page must list exactly the limits that Skerry reads. The test treats a limit as read if giving it a list of values,
+// which is never valid, causes an error.
 func TestSettingsPageNamesTheLimits(t *testing.T) {
 	names, err := os.ReadFile("limits.txt")
 	if err != nil {

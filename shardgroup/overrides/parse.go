@@ -15,47 +15,45 @@ import (
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
-// Overrides are what a file says, by tenant. They are not changed any more.
+// Overrides is the parsed content of a file, by tenant. It is immutable once it has been returned.
 type Overrides struct {
-	// Retention periods, 0 for ever, of tenants that have one of their own, and of
-	// those whose period is in doubt: theirs is 0.
+	// Periods has the per-tenant retention periods, where 0 means forever. Tenants in Doubts have the period 0.
 	Periods map[string]time.Duration
-	// Why the period of a tenant is in doubt: what may have been meant is not what the
-	// file says, so nothing of the tenant may expire.
+	// Doubts has the tenants whose retention period is uncertain because of an error in the file, with that error. No data of these
+	// tenants may expire.
 	Doubts map[string]string
-	// Limits of adaptive placement, of tenants that have some of their own.
+	// Placement has the per-tenant limits of adaptive placement.
 	Placement map[string]adaptive.Override
-	// Limits of reads, of tenants that have some of their own.
+	// Reads has the per-tenant read limits.
 	Reads map[string]ReadLimits
-	// What is wrong in the file, with its lines: the first ones, and how many there are.
+	// Faults has the first errors in the file, with line numbers. FaultCount is the total number of errors.
 	Faults     []string
 	FaultCount int
-	// The same for the same periods; 0 for none.
+	// Digest is a checksum of Periods. It is 0 if Periods is empty.
 	Digest uint64
 
-	// Tenants with a limit that is wrong, other than their period.
+	// mistaken has the tenants with an error in a limit other than the retention period.
 	mistaken map[string]bool
 }
 
-// ReadLimits bound what the questions of one tenant may take of a node. What is nil is as
-// for all tenants.
+// ReadLimits limits the resources that one tenant's queries may use on a node. A nil field means that the default applies.
 type ReadLimits struct {
-	// Questions at a time that a replica of a group answers, with those that wait.
+	// AtATime limits the concurrent queries on one replica, including queued queries.
 	AtATime *uint64
-	// Bytes of an answer, of each group.
+	// AnswerBytes limits the size of the response from each group.
 	AnswerBytes *uint64
-	// How long a question may work in a group's store.
+	// Time limits how long a query may run in a group's store.
 	Time *time.Duration
 }
 
-// Faults that are told one by one.
+// faultsMax limits the number of errors that are reported individually.
 const faultsMax = 10
 
-// Parse returns what a file's content says. It fails if nobody can tell of which
-// tenants it speaks; what is wrong about one tenant is among the faults.
+// Parse parses the content of a file. It fails if an error cannot be attributed to particular tenants. Errors that affect only some
+// tenants are reported in Overrides.Faults.
 func Parse(content []byte) (*Overrides, error) {
 	if len(bytes.TrimSpace(content)) == 0 {
-		// Most likely it is being written. Taken at its word it would shorten periods.
+		// An empty file is probably still being written. Accepting it would shorten retention periods.
 		return nil, errors.New("the file is empty: write `overrides: {}` if no tenant has overrides")
 	}
 	document, err := decode(content)
@@ -79,7 +77,7 @@ func Parse(content []byte) (*Overrides, error) {
 	return r.said, nil
 }
 
-// digest is a sum, for which the order does not matter.
+// digest returns a checksum of the periods that does not depend on the iteration order.
 func digest(periods map[string]time.Duration) (sum uint64) {
 	for tenant, period := range periods {
 		h := fnv.New64a()
@@ -89,7 +87,7 @@ func digest(periods map[string]time.Duration) (sum uint64) {
 	return sum
 }
 
-// explain names causes of which the parser speaks in its own terms. Its errors quote the file.
+// explain translates common errors of the YAML parser into advice. It truncates the parser's errors, because they quote the file.
 func explain(content []byte, err error) error {
 	if before, _, found := bytes.Cut(bytes.ToValidUTF8(content, []byte{0}), []byte{0}); found && strings.Contains(err.Error(), "UTF-8") {
 		return fmt.Errorf("line %d is not in UTF-8: save the file in that encoding", bytes.Count(before, []byte("\n"))+1)
@@ -102,7 +100,7 @@ func explain(content []byte, err error) error {
 
 var indentedByTabs = regexp.MustCompile(`(?m)^ *\t`)
 
-// decode returns the only document of a file; nil if there is none.
+// decode returns the file's single YAML document, or nil if there is none.
 func decode(content []byte) (*yaml.Node, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	var document, more yaml.Node
@@ -139,7 +137,7 @@ func (r *reader) document(document *yaml.Node) error {
 		case disguisedLimit(e.name):
 			return fmt.Errorf("line %d: %s", e.line, disguisedLimitText(e.name))
 		case e.name != "overrides":
-			// Of others, or tenants that were not indented.
+			// The key is either another component's setting, or a tenant that was not indented.
 			r.strays(e)
 		case e.again != 0:
 			return fmt.Errorf("line %d: `overrides` stands there for a second time: write all tenants below one", e.again)
@@ -151,7 +149,7 @@ func (r *reader) document(document *yaml.Node) error {
 	case section == nil:
 		return errors.New("the file has no `overrides`: write `overrides: {}` if no tenant has any")
 	case empty(section):
-		// As in a file that is being written.
+		// The file may still be being written.
 		return errors.New("`overrides` is followed by nothing: write `overrides: {}` if no tenant has any")
 	case section.Kind != yaml.MappingNode:
 		return fmt.Errorf("line %d: `overrides` is followed by no tenants: write each as a key, as in `overrides: {TENANT: {retention_period: 31d}}`", section.Line)
@@ -159,16 +157,16 @@ func (r *reader) document(document *yaml.Node) error {
 	return r.tenants(r.entries(section))
 }
 
-// tenants reads the section of overrides.
+// tenants reads the `overrides` section.
 func (r *reader) tenants(entries []entry) error {
-	// The tenant above, and whether it has no limits below it: they may stand beside it.
+	// above is the previous tenant. bare is set if that tenant has no limits, which may mean that they were not indented.
 	above, bare := "", false
 	for i, e := range entries {
 		switch {
 		case known[e.name] && i == 0:
 			return fmt.Errorf("line %d: %s stands there for no tenant: write it below one", e.line, e.name)
 		case known[e.name]:
-			// It was not indented, and belongs to the tenant above.
+			// The limit was not indented, and belongs to the previous tenant.
 			r.doubt(e.line, fmt.Sprintf("%s stands beside the tenants: indent it, below the tenant that it is for", e.name), e.name, above)
 			continue
 		case disguisedLimit(e.name):
@@ -193,7 +191,7 @@ func (r *reader) tenants(entries []entry) error {
 	return nil
 }
 
-// tenant reads the limits of one.
+// tenant reads the limits of one tenant.
 func (r *reader) tenant(tenant string, entries []entry) {
 	limits := map[string]*yaml.Node{}
 	for _, e := range entries {
@@ -227,9 +225,8 @@ func (r *reader) tenant(tenant string, entries []entry) {
 	}
 }
 
-// strays looks for tenants that stand somewhere else than right below overrides: by
-// the default period their data would go. What has an anchor is there for others to
-// refer to.
+// strays looks for tenants that are not directly below `overrides`, and suspends their retention. Otherwise the default period would
+// delete their data. Mappings with an anchor are skipped, because they are templates for aliases.
 func (r *reader) strays(e entry) {
 	if e.value.Kind != yaml.MappingNode || e.value.Anchor != "" {
 		return

@@ -7,26 +7,25 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// entriesMax bounds the keys that are looked at, for an alias repeats what it names.
+// entriesMax limits the number of keys that are visited, because aliases can expand a small file enormously.
 const entriesMax = 4 << 20
 
-// reader gathers what a file says.
+// reader collects the overrides of one file.
 type reader struct {
 	said *Overrides
-	left int // entries that may still be looked at
+	left int // number of keys that may still be visited
 }
 
-// entry is a key and its value, which is no alias.
+// entry is a key and its value, with aliases resolved.
 type entry struct {
 	name  string
 	line  int
 	value *yaml.Node
-	// Line in which the key stands for a second time.
+	// again is the line of a duplicate of the key, or 0.
 	again int
 }
 
-// entries lists the keys of a mapping, in the order of the file, and behind them
-// those that it merges in (<<) and does not have itself.
+// entries lists the keys of a mapping in file order, followed by the merged keys (<<) that the mapping does not set itself.
 func (r *reader) entries(mapping *yaml.Node) []entry {
 	var entries []entry
 	r.merge(mapping, map[string]int{}, map[*yaml.Node]bool{}, &entries)
@@ -34,7 +33,7 @@ func (r *reader) entries(mapping *yaml.Node) []entry {
 }
 
 func (r *reader) merge(mapping *yaml.Node, at map[string]int, merged map[*yaml.Node]bool, entries *[]entry) {
-	// Each once: a mapping may refer to itself.
+	// Merge each mapping only once, because a mapping may refer to itself.
 	if mapping == nil || mapping.Kind != yaml.MappingNode || merged[mapping] {
 		return
 	}
@@ -69,7 +68,7 @@ func (r *reader) merge(mapping *yaml.Node, at map[string]int, merged map[*yaml.N
 	}
 }
 
-// keyName returns the text of a key. YAML also takes a list for a key, which people write to give tenants the same limits.
+// keyName returns the text of a key. YAML also allows a list as a key, which people write to give several tenants the same limits.
 func (r *reader) keyName(key *yaml.Node) string {
 	if key.Kind == yaml.ScalarNode {
 		return key.Value
@@ -90,7 +89,7 @@ func resolve(node *yaml.Node) *yaml.Node {
 	return node
 }
 
-// fault notes what is wrong in a line.
+// fault records an error in a line.
 func (r *reader) fault(line int, text string) string {
 	text = fmt.Sprintf("line %d: %s", line, text)
 	if r.said.FaultCount++; len(r.said.Faults) < faultsMax {
@@ -99,7 +98,7 @@ func (r *reader) fault(line int, text string) string {
 	return text
 }
 
-// doubt notes what is wrong in a line, and that the period of tenants is in doubt for it.
+// suspendRetention records an error in a line, and adds the given tenants to Doubts so that none of their data expires.
 func (r *reader) doubt(line int, text string, tenants ...string) {
 	text = r.fault(line, text)
 	for _, tenant := range tenants {

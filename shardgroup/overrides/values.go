@@ -11,11 +11,10 @@ import (
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
 
-// periodMin is the shortest retention period that somebody can have meant: 3m are
-// three minutes.
+// periodMin is the shortest plausible retention period. It catches mistakes such as "3m", which means three minutes, not months.
 const periodMin = time.Hour
 
-// values reads limits of one tenant. One that is not there, or is wrong, is nil.
+// values parses the limits of one tenant. Its methods return nil for a limit that is missing or invalid.
 type values struct {
 	tenant string
 	faults []fault
@@ -78,7 +77,7 @@ func (v *values) balancing(node *yaml.Node) *adaptive.Balancing {
 	return nil
 }
 
-// scalar tells whether there is a single value.
+// scalar reports whether a node is a single value, and records an error if it is empty or has several values.
 func (v *values) scalar(node *yaml.Node, name, advice string) bool {
 	switch {
 	case node == nil:

@@ -11,16 +11,16 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// The objects' names are a contract.
+// Pyroscope's distributors read the objects by these names, so the names must not change.
 const (
 	rulesName = "adaptive_placement/placement_rules.binpb"
 	statsName = "adaptive_placement/placement_stats.binpb"
-	// Far above what the bounds of rates and rules allow.
+	// maxObjectBytes is far above the size that the limits on rates and rules allow.
 	maxObjectBytes = 256 << 20
 	readTimeout    = 30 * time.Second
 )
 
-// read decodes an object; one that is missing or damaged is empty.
+// read reads and decodes an object. A missing or damaged object is treated as empty.
 func (m *Manager) read(ctx context.Context, name string, decode func([]byte) error, reset func()) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -40,10 +40,12 @@ func (m *Manager) read(ctx context.Context, name string, decode func([]byte) err
 	return nil
 }
 
-// write replaces both objects; if one fails the other is still tried. Before each
-// the directory is asked whether this is still the only manager. Since a successor leaves the
-// objects alone for as long as a write may take, theirs never mix, unless the process is
-// stopped, or the store slow, between a write's begin and its effect.
+// write replaces both objects, and still tries the second if the first fails. Before each write it checks with the directory that this
+// is still the only manager.
+//
+// A successor waits for PutTimeout before its first write, so the writes of two managers do not interleave. The exceptions are a
+// process that is suspended between check and write, and a store that carries out a request after its timeout. An old object then
+// stays for one interval, and readers ignore it because its created_at is older.
 func (m *Manager) write(ctx context.Context, p *published) error {
 	err := errors.Join(m.put(ctx, "rules", rulesName, p.rules.MarshalVT), m.put(ctx, "stats", statsName, p.stats.MarshalVT))
 	if err == nil {
@@ -57,7 +59,7 @@ func (m *Manager) write(ctx context.Context, p *published) error {
 func (m *Manager) put(ctx context.Context, what, name string, encode func() ([]byte, error)) error {
 	content, err := encode()
 	if err == nil {
-		// The question counts, too: the answer is as old as it.
+		// The timeout includes the leadership check, because the check's result is only as fresh as the start of the check.
 		attempt, cancel := context.WithTimeout(ctx, m.options.PutTimeout)
 		defer cancel()
 		if err = m.cluster.Leads(attempt); err == nil {

@@ -17,38 +17,39 @@ import (
 )
 
 const (
-	// Counters of a process, and of one tenant of them: some 30 MB, without names.
+	// maxCounters and maxTenantCounters limit the counters of a process and of one tenant. They take about 30 MB, without names.
 	maxCounters       = 100_000
 	maxTenantCounters = maxCounters / 4
-	// Bytes of one counter's names, and of all. Pyroscope's own are shorter than 1 KiB.
+	// These constants limit the size of the names of one counter and of all counters. Pyroscope's own names are shorter than 1 KiB.
 	maxNameBytes, maxNamesBytes = 2 << 10, 32 << 20
-	// A counter that nothing came to for that long is forgotten; sooner if there
-	// are too many.
+	// A counter is dropped after it has been idle for forgetAfter, or already after giveWayAfter if there is no room for a new
+	// counter.
 	forgetAfter, giveWayAfter = 15 * time.Minute, time.Minute
-	// Full, the idle ones are looked for no more often.
+	// sweepPause is the minimum time between two searches for idle counters while the table is full.
 	sweepPause = 10 * time.Second
-	// Older segments say nothing about now: somebody restores them, or a clock is wrong.
+	// oldAfter is the age beyond which a segment is not counted. Such a segment is being restored or comes from a wrong clock, and
+	// says nothing about the current load.
 	oldAfter = 5 * time.Minute
-	// Counters of one page, and bytes of them as far as one has not more.
+	// pageCounters and pageBytes limit one page. The last counter of a page may exceed the byte limit.
 	pageCounters, pageBytes = 10_000, 2 << 20
 )
 
-// Counters count what a process adds newly. Methods may be called concurrently; nil
-// counts nothing.
+// Counters counts the bytes of the new blocks that this process adds. Its methods may be called concurrently. A nil *Counters counts
+// nothing.
 type Counters struct {
 	process string
 	began   time.Time
 	now     func() time.Time
 	metrics *Metrics
-	// Bounds; tests have smaller ones.
+	// max and maxTenant are fields so that tests can lower the limits.
 	max, maxTenant int
 
 	mu       sync.Mutex
 	counters map[adaptive.Key]*counter
-	// By number.
+	// order has the counters, sorted by number.
 	order   []*counter
 	tenants map[string]int
-	names   int // bytes
+	names   int // total size of all names, in bytes
 	numbers uint64
 	swept   time.Time
 }
@@ -60,7 +61,7 @@ type counter struct {
 	touched time.Time
 }
 
-// NewCounters counts for a process; its id must be new with each start.
+// NewCounters returns the counters of a process. The process id must be different after each start.
 func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counters {
 	return &Counters{
 		process: process, began: now(), now: now, metrics: metrics, max: maxCounters, maxTenant: maxTenantCounters,
@@ -68,8 +69,8 @@ func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counte
 	}
 }
 
-// Sample is what counts of a block. It holds no more of it: blocks wait in queues that
-// are bounded in what is encoded.
+// Sample holds the names and sizes that are counted for a block. It does not keep the decoded block, because the queues in which adds
+// wait account only for the encoded size.
 type Sample struct {
 	shard    uint32
 	owner    string
@@ -81,8 +82,8 @@ type sampled struct {
 	bytes        uint64
 }
 
-// Sample returns what counts of a block once it was added newly, nil for nothing.
-// Segments count only: compacted blocks come from no distributor.
+// Sample returns the data to count if the block turns out to be new, or nil if there is none. Only segments are counted, because
+// compacted blocks do not come from distributors.
 func (c *Counters) Sample(block *metastorev1.BlockMeta) *Sample {
 	if c == nil || block.GetCompactionLevel() != 0 || block.GetShard() == 0 {
 		return nil
@@ -95,7 +96,7 @@ func (c *Counters) Sample(block *metastorev1.BlockMeta) *Sample {
 	s := &Sample{shard: block.GetShard(), owner: block.StringAt(block.GetCreatedBy()), datasets: make([]sampled, 0, len(block.GetDatasets()))}
 	for _, dataset := range block.GetDatasets() {
 		tenant := block.StringAt(dataset.GetTenant())
-		// Indexes of a tenant's datasets are no datasets.
+		// Skip the entries that are a tenant's dataset index rather than a real dataset.
 		if tenant != "" && dataset.GetFormat() == 0 && dataset.GetSize() != 0 {
 			s.datasets = append(s.datasets, sampled{tenant, block.StringAt(dataset.GetName()), dataset.GetSize()})
 		}
@@ -103,7 +104,7 @@ func (c *Counters) Sample(block *metastorev1.BlockMeta) *Sample {
 	return s
 }
 
-// Count takes a sample of a block that was added newly; nil is none.
+// Count adds the sample of a newly added block. A nil sample is ignored. Counting takes 100 to 300 ns per dataset (BenchmarkCount).
 func (c *Counters) Count(s *Sample) {
 	if c == nil || s == nil {
 		return
@@ -124,7 +125,7 @@ func (c *Counters) Count(s *Sample) {
 	}
 }
 
-// grown does not wrap around.
+// grown adds two numbers, and saturates instead of overflowing.
 func grown(sum, more uint64) uint64 {
 	if more > math.MaxUint64-sum {
 		return math.MaxUint64
@@ -132,7 +133,7 @@ func grown(sum, more uint64) uint64 {
 	return sum + more
 }
 
-// begin makes a counter, or returns nil if there is no room.
+// begin creates a counter, or returns nil if there is no room.
 func (c *Counters) begin(key adaptive.Key, now time.Time) *counter {
 	if nameBytes(key) > maxNameBytes {
 		return nil
@@ -143,7 +144,7 @@ func (c *Counters) begin(key adaptive.Key, now time.Time) *counter {
 	if !c.room(key) {
 		return nil
 	}
-	// They may be a part of all that a block says.
+	// Clone the names, because they may be substrings that keep the block's whole metadata in memory.
 	key.Tenant, key.Dataset, key.Owner = strings.Clone(key.Tenant), strings.Clone(key.Dataset), strings.Clone(key.Owner)
 	c.numbers++
 	c.names += nameBytes(key)
@@ -159,7 +160,7 @@ func (c *Counters) room(key adaptive.Key) bool {
 	return len(c.order) < c.max && c.tenants[key.Tenant] < c.maxTenant && c.names+nameBytes(key) <= maxNamesBytes
 }
 
-// sweep forgets counters that nothing came to for some time.
+// sweep drops the counters that have been idle for longer than idle.
 func (c *Counters) sweep(now time.Time, idle time.Duration) {
 	c.swept = now
 	c.order = slices.DeleteFunc(c.order, func(old *counter) bool {
@@ -175,7 +176,7 @@ func (c *Counters) sweep(now time.Time, idle time.Duration) {
 	})
 }
 
-// Page answers a manager. The first page forgets what nothing comes to any more.
+// Page returns one page of counters to the manager. A request for the first page also drops idle counters.
 func (c *Counters) Page(request *nodev1.PlacementSamplesRequest) *nodev1.PlacementSamplesResponse {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -55,7 +55,7 @@ func text(page *nodev1.PlacementSamplesResponse) string {
 	return strings.Join(lines, "; ")
 }
 
-// series returns what metrics show, by name and labels.
+// series returns the values of all metrics, by name and labels.
 func series(t testing.TB, metrics *Metrics) map[string]float64 {
 	registry := prometheus.NewPedanticRegistry()
 	for _, collector := range metrics.Collectors() {
@@ -82,7 +82,7 @@ func series(t testing.TB, metrics *Metrics) map[string]float64 {
 	return all
 }
 
-// Which datasets of an added block count as samples.
+// The test checks which datasets of an added block are counted.
 func TestCountersCount(t *testing.T) {
 	c, clock := newTestCounters("p")
 	c.add(segment(clock.t, 1, "w1", "a/x=10", "a/y=1", "b/x=5", "a/x=3"))
@@ -108,7 +108,7 @@ func TestCountersCount(t *testing.T) {
 	if got := text(c.Page(&nodev1.PlacementSamplesRequest{})); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	// A size that is a lie does not make the counter fall.
+	// An absurdly large size must not make the counter wrap around.
 	c.add(segment(clock.t, 1, "w1", fmt.Sprint("a/x=", uint64(math.MaxUint64))))
 	if got := c.Page(&nodev1.PlacementSamplesRequest{Limit: 1}).Counters[0].Bytes; got != math.MaxUint64 {
 		t.Errorf("got %d", got)
@@ -149,8 +149,8 @@ func TestCountersPages(t *testing.T) {
 	}
 }
 
-// Endless names take no memory without end, and do not keep services out for ever; a
-// counter that comes back is another one.
+// An unlimited number of names neither exhausts memory nor locks out new services forever. A counter that is dropped and created again
+// gets a new number.
 func TestCountersAreBounded(t *testing.T) {
 	c, clock := newTestCounters("p")
 	c.max, c.maxTenant = 8, 3
@@ -189,7 +189,7 @@ func TestCountersAreBounded(t *testing.T) {
 	}
 }
 
-// Long names are bounded together, too.
+// The total size of the counters' names is bounded too.
 func TestCountersBoundNames(t *testing.T) {
 	c, clock := newTestCounters("p")
 	c.names = maxNamesBytes - 10
@@ -200,7 +200,7 @@ func TestCountersBoundNames(t *testing.T) {
 	}
 }
 
-// Adds are many: what is counted again takes no memory.
+// Counting is on the hot path of adds, so updating an existing counter must not allocate.
 func TestCountingAllocatesNothing(t *testing.T) {
 	c, clock := newTestCounters("p")
 	block := segment(clock.t, 1, "w", "a/x=1", "a/y=1", "b/z=1")

@@ -12,7 +12,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// published is what one update made. It is not changed any more.
+// published is the immutable result of one update.
 type published struct {
 	created   planner.Time
 	stats     adaptive.Built
@@ -26,7 +26,7 @@ type published struct {
 	rows []row
 }
 
-// row is one dataset of the rules, with its place in the statistics, -1 for none.
+// row is one dataset of the rules. stats is the dataset's index in the statistics, or -1 if it has none.
 type row struct {
 	tenant, name string
 	rule         *adaptiveplacement.DatasetPlacement
@@ -37,7 +37,7 @@ func (r row) compare(tenant, name string) int {
 	return cmp.Or(strings.Compare(r.tenant, tenant), strings.Compare(r.name, name))
 }
 
-// sorted returns all datasets in order of tenants and names.
+// sorted returns all datasets, sorted by tenant and name.
 func (p *published) sorted() []row {
 	p.once.Do(func() {
 		for _, rule := range p.rules.GetDatasets() {
@@ -57,8 +57,7 @@ func (p *published) find(tenant, name string) (int, bool) {
 	return slices.BinarySearchFunc(p.rows, name, func(r row, name string) int { return r.compare(tenant, name) })
 }
 
-// skewed counts datasets that round-robin is better for, going by their true
-// deviations.
+// skewed counts the datasets whose load is so uneven, by the true standard deviation, that round-robin would suit them better.
 func (p *published) skewed() int {
 	n := 0
 	for _, r := range p.sorted() {
@@ -76,14 +75,14 @@ func (p *published) skewed() int {
 	return n
 }
 
-// Bounds of a page.
+// These constants limit one page of Describe.
 const (
 	describeDefault = 100
 	describeMax     = 1000
 	describeBytes   = 4 << 20
 )
 
-// Describe tells what the last update made, page by page.
+// Describe returns one page of the result of the last update.
 func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.DescribePlacementResponse {
 	m.mu.Lock()
 	p, wrote, fault, idle := m.published, m.wrote, m.fault, m.idle
@@ -127,7 +126,7 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 	return response
 }
 
-// behind returns where a page begins.
+// pageStart returns the index of the first row of the requested page.
 func (p *published) behind(rows []row, request *nodev1.DescribePlacementRequest) int {
 	if request.GetAfterTenant() == "" && request.GetAfterDataset() == "" {
 		return 0

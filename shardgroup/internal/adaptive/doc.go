@@ -1,12 +1,11 @@
-// Package adaptive does what Pyroscope's adaptive placement needs around
-// planner/adaptive: nodes count what they add (Counters); one of them, which leads
-// the directory, gathers that, makes rules of it and writes them into the bucket
+// Package adaptive connects planner/adaptive to the cluster, to implement Pyroscope's adaptive placement. Every node counts the bytes
+// that it adds (Counters). The directory's leader collects the counts, computes rules from them, and writes the rules to the bucket
 // (Manager).
 //
 //	added blocks ─► Counters of each node ─┐
 //	                                       ├─► Manager ─► planner/adaptive ─► bucket ─► distributors
 //	what is in the bucket ─────────────────┘  (begins with it)
 //
-// Counters only grow, and are those of one process: whoever asks keeps what it saw
-// last, so an answer that is lost or repeated neither loses nor doubles anything.
+// Counters only grow, and belong to one process. The manager remembers the last values that it saw, so a lost or repeated response
+// neither loses nor doubles any bytes.
 package adaptive

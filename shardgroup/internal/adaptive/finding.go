@@ -7,11 +7,10 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// overdueAfter is how long rules may not have been written before somebody should look.
+// overdueAfter is the minimum time without a write of the rules before Finding reports a problem.
 const overdueAfter = 5 * time.Minute
 
-// Finding tells operators that rules have not been written for too long; nil if
-// they have.
+// Finding returns a warning if the rules have not been written for too long, and nil otherwise.
 func (m *Manager) Finding() *nodev1.Finding {
 	m.mu.Lock()
 	last, fault, idle := max(m.wrote, m.since), m.fault, m.idle

@@ -14,33 +14,32 @@ import (
 
 const (
 	gatherTimeout = 5 * time.Second
-	// Nodes that are asked at a time. Each answer may have several megabytes.
+	// gatherAtOnce limits the nodes that are queried in parallel, because each response may be several megabytes.
 	gatherAtOnce = 8
-	// Pages of one node: its bounds allow no more.
+	// maxPages is more pages than a node can return within the limits on its counters.
 	maxPages = 2 * (maxCounters/pageCounters + (maxNamesBytes+64*maxCounters)/pageBytes)
 )
 
-// gathered is how far the counters of each process were read. It is not safe for
-// concurrent use.
+// gathered remembers the last counter values read from each process. It is not safe for concurrent use.
 type gathered struct {
 	cluster Cluster
 	clock   func() planner.Time
-	// When nodes were first asked; 0 if they were not.
+	// first is when the nodes were first queried, or 0 before that.
 	first     planner.Time
 	processes map[string]*counted
 }
 
-// counted is one process as it was last read.
+// counted holds the last values read from one process.
 type counted struct {
 	at    planner.Time
-	bytes map[uint64]uint64 // by number of the counter
+	bytes map[uint64]uint64 // by counter number
 }
 
 func newGathered(cluster Cluster, clock func() planner.Time) *gathered {
 	return &gathered{cluster: cluster, clock: clock, processes: map[string]*counted{}}
 }
 
-// answer is all that one node told.
+// answer is the complete response of one node, with all pages.
 type answer struct {
 	process     string
 	at          planner.Time
@@ -50,8 +49,8 @@ type answer struct {
 
 type addSample func(by string, key adaptive.Key, bytes uint64, from, to planner.Time)
 
-// ask adds what is new in all nodes. It returns how many answered, how many did not,
-// and why.
+// ask queries all nodes, and calls add for each counter that has grown. It returns the number of nodes that responded, the number that
+// failed, and their errors.
 func (g *gathered) ask(ctx context.Context, patience time.Duration, add addSample) (answered, failed int, err error) {
 	if g.first == 0 {
 		g.first = g.clock()
@@ -113,8 +112,8 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 	return answer{}, fmt.Errorf("it has more than %d pages", maxPages)
 }
 
-// take adds what a node's counters have grown by. Of a process that is asked for the
-// first time only what it can have counted since others were asked is new.
+// take calls add with the growth of each of a node's counters. For a process seen for the first time, the values count as growth only
+// if the process started after the manager's first query. Otherwise they are only a baseline.
 func (g *gathered) take(a answer, add addSample) {
 	before := g.processes[a.process]
 	if before == nil {
@@ -134,7 +133,7 @@ func (g *gathered) take(a answer, add addSample) {
 	g.processes[a.process] = now
 }
 
-// forget drops processes that have not answered for some time.
+// forget drops the processes that have not responded within the given time.
 func (g *gathered) forget(after time.Duration) {
 	now := g.clock()
 	for process, c := range g.processes {

@@ -17,44 +17,41 @@ import (
 
 // Cluster is what a manager needs of the node that it runs on.
 type Cluster interface {
-	// Nodes returns the ids of the nodes that may count.
+	// Nodes returns the ids of the nodes that may have counters.
 	Nodes() []string
-	// Samples asks one of them.
+	// Samples fetches one page of counters from a node.
 	Samples(ctx context.Context, node string, request *nodev1.PlacementSamplesRequest) (*nodev1.PlacementSamplesResponse, error)
-	// Leads returns nil if, at some moment since the call began, nobody else
-	// had become manager yet.
+	// Leads returns nil if this node was still the manager at some moment during the call.
 	Leads(ctx context.Context) error
-	// Overrides returns what tenants have of their own. An error means that
-	// nobody knows, and that no rules must be made.
+	// Overrides returns the per-tenant limits. An error means that the limits are unknown, so no rules may be computed.
 	Overrides() (map[string]adaptive.Override, error)
 }
 
-// Sharer is implemented by a Cluster whose bucket may be another metastore's, too.
+// Sharer is implemented by a Cluster that may share its bucket with another metastore.
 type Sharer interface {
-	// TakenOver tells whether the objects are the cluster's; before, the other one writes
-	// them.
+	// TakenOver reports whether the placement objects belong to this cluster. Until then, the other metastore writes them.
 	TakenOver() bool
 }
 
-// Manager makes rules, again and again, as long as it is the cluster's only one.
+// Manager periodically computes and writes the placement rules, as long as it is the cluster's only manager.
 type Manager struct {
 	options Options
 	cluster Cluster
 	node    string
 	log     *zap.Logger
 	metrics *Metrics
-	// A clock that never goes back, and when the manager began.
+	// clock is a monotonic clock. since is the time at which the manager started.
 	clock func() planner.Time
 	since planner.Time
 
-	// Of the goroutine of Run.
+	// Only the goroutine of Run uses the following fields.
 	gathered *gathered
 	stats    *adaptive.Statistics
-	ruler    *adaptive.Ruler // nil until the bucket was read
-	created  planner.Time    // never falls, whatever the clocks of nodes say
-	dropped  [2]uint64       // as counted: of rates, of rules
-	told     string          // the last failure
-	sampled  planner.Time    // when something came last; 0 for never
+	ruler    *adaptive.Ruler // nil until the bucket has been read
+	created  planner.Time    // never decreases, even if the nodes' clocks differ
+	dropped  [2]uint64       // dropped rates and rules that the metric already includes
+	told     string          // text of the last logged error
+	sampled  planner.Time    // when a counter last grew; 0 for never
 
 	mu        sync.Mutex
 	published *published
@@ -63,7 +60,7 @@ type Manager struct {
 	idle      bool
 }
 
-// NewManager returns the manager of a tenure. The clock is looked at once.
+// NewManager returns a manager for one term of directory leadership. It calls now only once, and then uses the monotonic clock.
 func NewManager(options Options, cluster Cluster, node string, now func() time.Time, log *zap.Logger, metrics *Metrics) *Manager {
 	options = options.WithDefaults()
 	began, started := now(), time.Now()
@@ -81,14 +78,14 @@ func (m *Manager) takenOver() bool {
 	return !shares || c.TakenOver()
 }
 
-// Run makes rules until the context ends: the tenure, or the process. What it is
-// about to write then is not written any more: a successor writes it.
+// Run updates the rules until the context ends, because the leadership or the process has ended. A write that is pending at that
+// moment is abandoned, and left to the next manager.
 func (m *Manager) Run(ctx context.Context) {
 	m.metrics.show(m)
 	defer m.metrics.hide(m)
 	ticker := time.NewTicker(m.options.Interval)
 	defer ticker.Stop()
-	// What was counted before is only known not to be new.
+	// The first query only establishes the baseline of the counters.
 	m.gather(ctx)
 	for {
 		select {
@@ -101,19 +98,19 @@ func (m *Manager) Run(ctx context.Context) {
 	}
 }
 
-// outcome of an update: a label of its metric.
+// outcome is the result of an update, and the value of the metric's label.
 type outcome string
 
 const (
 	written    outcome = "ok"
-	incomplete outcome = "partial" // without what some nodes counted
+	incomplete outcome = "partial" // written without the counts of some nodes
 	waiting    outcome = "waits"
 	idle       outcome = "idle" // another metastore may write the objects
 	failed     outcome = "failed"
 	superseded outcome = "superseded"
 )
 
-// conclude counts an update, and tells of what went wrong for the first time.
+// conclude counts an update in the metrics, and logs its error unless the previous update had the same error.
 func (m *Manager) conclude(ctx context.Context, result outcome, err error) {
 	if ctx.Err() != nil {
 		result, err = superseded, nil
@@ -131,7 +128,7 @@ func (m *Manager) conclude(ctx context.Context, result outcome, err error) {
 	}
 }
 
-// update makes rules once, and writes them.
+// update computes the rules once, and writes them.
 func (m *Manager) update(ctx context.Context) (outcome, error) {
 	missed := m.gather(ctx)
 	if m.ruler == nil {
@@ -154,8 +151,8 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 	case now.Sub(m.since) < max(m.options.Confidence, m.options.PutTimeout):
 		return waiting, missed
 	case !m.takenOver(), m.sampled == 0, now.Sub(m.sampled) > m.options.Config.StatsRetention:
-		// Clients that add nothing here may have gone back to another metastore, which writes
-		// rules of what it gets: empty ones must not take their place.
+		// If clients add nothing here, they may have gone back to another metastore, which then writes its own rules. This manager
+		// must not overwrite those with empty rules.
 		return idle, missed
 	}
 	switch err := m.write(ctx, p); {
@@ -179,8 +176,8 @@ func (m *Manager) publish(p *published) {
 	m.published = p
 }
 
-// gather adds what nodes counted since they were asked last. Who does not answer is
-// asked again; nothing is lost by that.
+// gather adds the growth of the nodes' counters to the statistics. Nothing is lost if a node does not respond, because its next
+// response includes the missed growth.
 func (m *Manager) gather(ctx context.Context) error {
 	answered, failed, err := m.gathered.ask(ctx, min(m.options.Interval, gatherTimeout), func(by string, key adaptive.Key, bytes uint64, from, to planner.Time) {
 		m.sampled = max(m.sampled, to)
@@ -192,8 +189,8 @@ func (m *Manager) gather(ctx context.Context) error {
 	return err
 }
 
-// load begins with what is in the bucket. What cannot be decoded counts as missing:
-// distributors cannot start with it, so it is better replaced.
+// load initializes the manager from the objects in the bucket. An object that cannot be decoded is treated as missing and will be
+// replaced, because distributors cannot start with it.
 func (m *Manager) load(ctx context.Context) error {
 	rules, stats := &adaptiveplacement.PlacementRules{}, &adaptiveplacement.DistributionStats{}
 	if err := m.read(ctx, rulesName, rules.UnmarshalVT, rules.Reset); err != nil {

@@ -22,20 +22,20 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// fakeCluster is some nodes that count, and who leads.
+// fakeCluster simulates nodes with counters, and the choice of the manager.
 type fakeCluster struct {
 	mu sync.Mutex
-	// Counters of each node; a restart replaces them.
+	// nodes has the counters of each node. A simulated restart replaces them.
 	nodes map[string]*Counters
-	// What asking a node fails with.
+	// faults has the error that a query to each node returns.
 	faults map[string]error
-	// The manager of now.
+	// leader identifies the current manager.
 	leader    int
 	limits    map[string]adaptive.Override
 	limitsErr error
-	// Called when somebody asks whether it leads.
+	// asked is called whenever a manager checks whether it still leads.
 	asked func()
-	// Another metastore writes the objects.
+	// others is set while another metastore writes the objects.
 	others bool
 }
 
@@ -114,7 +114,7 @@ func (c *fakeCluster) change(change func()) {
 
 // testBucket keeps objects in memory, and can fail.
 type testBucket struct {
-	objects.Bucket // nothing else is called
+	objects.Bucket // nil, because the manager calls no other methods
 	mu             sync.Mutex
 	held           map[string][]byte
 	getErr         error
@@ -186,7 +186,7 @@ func decode(t *testing.T, b *testBucket, name string, unmarshal func([]byte) err
 	}
 }
 
-// tenure is a manager that runs.
+// tenure is a running manager.
 type tenure struct {
 	*Manager
 	end func()
@@ -217,7 +217,7 @@ const (
 	mib      = 1 << 20
 )
 
-// write has a dataset of 1 MiB/s in two shards on two nodes, for some intervals.
+// write adds 1 MiB/s to one dataset, in two shards on two nodes, for the given number of intervals.
 func (c *fakeCluster) write(intervals int) {
 	for range intervals * 3 {
 		time.Sleep(interval / 6)
@@ -240,7 +240,7 @@ func usage(stats *adaptiveplacement.DistributionStats) string {
 	return strings.Join(lines, "; ")
 }
 
-// What nodes add becomes two objects, every interval.
+// In every interval the manager turns the nodes' counts into the rules object and the statistics object.
 func TestManagerWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -254,7 +254,7 @@ func TestManagerWrites(t *testing.T) {
 		if len(rules.Datasets) != 1 || rules.Tenants[0].TenantId != "acme" || rules.Datasets[0].Name != "shop" || rules.CreatedAt != stats.CreatedAt {
 			t.Fatalf("got %v", rules)
 		}
-		// 1 MiB/s are 8 units.
+		// A rate of 1 MiB/s equals 8 units.
 		if n := rules.Datasets[0].DatasetShardLimit; n < 8 || n > 9 {
 			t.Errorf("%d shards", n)
 		}
@@ -287,8 +287,7 @@ func TestManagerWrites(t *testing.T) {
 	})
 }
 
-// A successor, whatever its clock says, goes on with rates and
-// rules, and readers never see created_at fall.
+// A new manager continues with its predecessor's rates and rules even if its clock differs, and created_at never decreases.
 func TestManagerIsSucceeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -297,7 +296,7 @@ func TestManagerIsSucceeded(t *testing.T) {
 		last := bucket.rules(t)
 		for _, skew := range []time.Duration{0, -10 * time.Minute, time.Minute, 0, -time.Second} {
 			m.end()
-			time.Sleep(20 * time.Second) // nobody leads, and writers go on
+			time.Sleep(20 * time.Second) // there is no manager, but writers continue
 			c.add("a", 1, "w1", fmt.Sprint("acme/shop=", 5*mib))
 			m = c.takeOver(t, Options{Bucket: bucket}, skew)
 			for step := range 100 {
@@ -308,7 +307,7 @@ func TestManagerIsSucceeded(t *testing.T) {
 				}
 				last = rules
 				for i, want := range []float64{0.25, 0.75} {
-					// When the rate of the one before is forgotten, a little is lost.
+					// The rate dips slightly when the predecessor's rate expires.
 					if got := float64(stats.Datasets[0].Usage[i]) / mib; got < 0.95*want || got > 1.01*want {
 						t.Fatalf("skew %v, step %d: the rate is %.3f, was %.3f: %v", skew, step, got, want, usage(stats))
 					}
@@ -322,8 +321,7 @@ func TestManagerIsSucceeded(t *testing.T) {
 	})
 }
 
-// A manager that was deposed writes nothing any more, even in the middle of an update;
-// a new one waits until a write of its predecessor has ended.
+// A deposed manager stops writing, even in the middle of an update. A new manager waits until any write of its predecessor has ended.
 func TestDeposedManagerWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -334,7 +332,7 @@ func TestDeposedManagerWritesNothing(t *testing.T) {
 		c.change(func() {
 			c.asked = func() {
 				if asked++; asked == 2 {
-					c.leader++ // it has written the rules, and not yet the statistics
+					c.leader++ // depose the manager after it has written the rules, but before the statistics
 				}
 			}
 		})
@@ -365,8 +363,7 @@ func TestDeposedManagerWritesNothing(t *testing.T) {
 	})
 }
 
-// A cluster that nobody adds to leaves alone what another metastore writes: before the
-// first add, and when adds have gone elsewhere.
+// An idle cluster does not overwrite another metastore's objects, either before its first add or after adds have moved elsewhere.
 func TestIdleManagerWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -396,8 +393,7 @@ func TestIdleManagerWritesNothing(t *testing.T) {
 	})
 }
 
-// What is counted before the cluster has taken over the bucket, as imports may be, makes
-// no rules for others.
+// The manager writes no rules before the cluster has taken over the bucket, even if blocks were counted, as during an import.
 func TestManagerLeavesObjectsToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -418,7 +414,7 @@ func TestManagerLeavesObjectsToOthers(t *testing.T) {
 	})
 }
 
-// In the confidence period rules are made, but not written.
+// During the confidence period, rules are computed but not written.
 func TestManagerGainsConfidence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -435,7 +431,7 @@ func TestManagerGainsConfidence(t *testing.T) {
 	})
 }
 
-// What happens when the bucket fails.
+// The manager reports failed reads and writes of the bucket, and recovers from them.
 func TestBucketFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -465,14 +461,14 @@ func TestBucketFails(t *testing.T) {
 		if len(bucket.rules(t).Datasets) != 1 || m.count(t, `skerry_adaptive_placement_writes_total{object="stats",result="failed"}`) != 2 {
 			t.Errorf("got %v; %v", bucket.rules(t), series(t, m.metrics))
 		}
-		// What came while nothing could be read was counted all the same.
+		// Bytes that were added while the bucket was unreadable were still counted.
 		if got := bucket.rules(t).Datasets[0].DatasetShardLimit; got < 5 {
 			t.Errorf("%d shards", got)
 		}
 	})
 }
 
-// Damaged objects keep distributors from starting: they are replaced.
+// Damaged objects are replaced, because distributors cannot start with them.
 func TestDamagedObjectsAreReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -490,7 +486,7 @@ func TestDamagedObjectsAreReplaced(t *testing.T) {
 	})
 }
 
-// A tenant's own limits, and no rules as long as nobody knows them.
+// The rules follow per-tenant limits, and no rules are computed while those limits are unknown.
 func TestOverridesAreFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -513,12 +509,11 @@ func TestOverridesAreFollowed(t *testing.T) {
 	})
 }
 
-// Nodes that do not answer, answer late, or start again: nothing is lost, nothing
-// counts twice.
+// No bytes are lost or counted twice when nodes do not respond, respond late, or restart.
 func TestNodesComeAndGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
-		c.add("a", 1, "w1", fmt.Sprint("acme/old=", 1000*mib)) // before anybody looked
+		c.add("a", 1, "w1", fmt.Sprint("acme/old=", 1000*mib)) // added before the manager's first query
 		m := c.takeOver(t, Options{Bucket: bucket}, 0)
 		defer m.end()
 		for i := range 200 {
@@ -553,7 +548,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	})
 }
 
-// A page that is broken off, or of another process, counts for nothing.
+// A node's response is ignored as a whole if its pages are incomplete or come from different processes.
 func TestGatheringIsWholeOrNothing(t *testing.T) {
 	pages := map[uint64]*nodev1.PlacementSamplesResponse{}
 	cluster := pagedCluster{pages}
@@ -594,7 +589,7 @@ func TestGatheringIsWholeOrNothing(t *testing.T) {
 		{map[uint64]*nodev1.PlacementSamplesResponse{0: page("p", true)}, "[]", true},
 		{map[uint64]*nodev1.PlacementSamplesResponse{0: page("", false, 1, 1)}, "[]", true},
 		{map[uint64]*nodev1.PlacementSamplesResponse{0: page("p", false, 1, 17, 4, 1)}, "[1=2 4=1]", false},
-		// 1 was forgotten by the node, and is not used again.
+		// The node has dropped counter 1, and never reuses its number.
 		{map[uint64]*nodev1.PlacementSamplesResponse{0: page("p", false, 4, 1, 5, 3)}, "[5=3]", false},
 	} {
 		maps.DeleteFunc(pages, func(uint64, *nodev1.PlacementSamplesResponse) bool { return true })
@@ -605,7 +600,7 @@ func TestGatheringIsWholeOrNothing(t *testing.T) {
 	}
 }
 
-// pagedCluster has no more than the first release demands of a Cluster: programs have such.
+// pagedCluster has only the methods that the first release required of a Cluster, as implementations in other programs may.
 type pagedCluster struct {
 	pages map[uint64]*nodev1.PlacementSamplesResponse
 }
@@ -622,7 +617,7 @@ func (c pagedCluster) Samples(_ context.Context, _ string, request *nodev1.Place
 func (c pagedCluster) Leads(context.Context) error                      { return nil }
 func (c pagedCluster) Overrides() (map[string]adaptive.Override, error) { return nil, nil }
 
-// What people are shown, page by page.
+// Describe returns the rules for operators, page by page.
 func TestDescribe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bucket := newFakeCluster("a", "b"), newBucket()
@@ -668,7 +663,7 @@ func TestDescribe(t *testing.T) {
 	})
 }
 
-// tickingClock is a clock that moves by a second each time that it is looked at.
+// tickingClock returns a clock that advances by one second on every call.
 func tickingClock() func() planner.Time {
 	now := planner.Time(1e18)
 	return func() planner.Time { now = now.Add(time.Second); return now }

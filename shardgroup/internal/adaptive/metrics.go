@@ -7,12 +7,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Series of datasets, or of their shards, that are exported at most: who has more
-// looks into the objects.
+// maxSeries limits the series of each per-dataset or per-shard metric. The objects in the bucket always have the full data.
 const maxSeries = 20_000
 
-// Metrics are a node's, whether it is the manager or not. What begins with
-// pyroscope_ is what Pyroscope's dashboards query.
+// Metrics holds a node's placement metrics, whether or not the node is the manager. Pyroscope's dashboards query the metrics with the
+// prefix pyroscope_.
 type Metrics struct {
 	updates, pulls, writes, dropped *prometheus.CounterVec
 
@@ -25,7 +24,7 @@ type Metrics struct {
 	nodeCounter *prometheus.Desc
 }
 
-// Gauges of the manager.
+// Only the manager exports these gauges.
 const (
 	gaugeUpdated = "pyroscope_adaptive_placement_rules_last_update_time"
 	gaugeRules   = "pyroscope_adaptive_placement_rules"
@@ -68,18 +67,18 @@ func NewMetrics() *Metrics {
 	return m
 }
 
-// Collectors returns what is to be registered.
+// Collectors returns the collectors to register.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.updates, m.pulls, m.writes, m.dropped, state{m}}
 }
 
-// Watch shows the number of a node's counters.
+// Watch exports the number of the node's counters as a metric.
 func (m *Metrics) Watch(counters *Counters) { m.counters.Store(counters) }
 
 func (m *Metrics) show(manager *Manager) { m.manager.Store(manager) }
 func (m *Metrics) hide(manager *Manager) { m.manager.CompareAndSwap(manager, nil) }
 
-// state collects what is there now: nothing that a manager of before left.
+// state collects the gauges at scrape time, so that no series of an earlier manager remain.
 type state struct{ *Metrics }
 
 func (s state) Describe(descs chan<- *prometheus.Desc) {
@@ -93,7 +92,7 @@ func (s state) Describe(descs chan<- *prometheus.Desc) {
 
 func (s state) Collect(metrics chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
-		// Names that are no labels are left out.
+		// Skip names that are not valid label values.
 		if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, labels...); err == nil {
 			metrics <- metric
 		}
@@ -120,7 +119,7 @@ func (s state) Collect(metrics chan<- prometheus.Metric) {
 	s.datasets(m.options, p, gauge)
 }
 
-// datasets shows each dataset, as far as that is wanted and bounds go.
+// datasets exports the per-dataset metrics that the options enable, up to maxSeries series each.
 func (s state) datasets(options Options, p *published, gauge func(*prometheus.Desc, float64, ...string)) {
 	limits, usages, shards := 0, 0, 0
 	for _, r := range p.sorted() {

@@ -11,22 +11,20 @@ import (
 
 // Options are the settings of adaptive placement. The zero value turns it off.
 type Options struct {
-	// Where distributors read the rules; nil: nothing is counted, nothing written.
-	// All nodes must have the same.
+	// Bucket is where distributors read the rules, and must be the same on all nodes. If it is nil, nothing is counted or written.
 	Bucket objects.Bucket
-	// Time between two updates of the rules. Default 15 s.
+	// Interval is the time between two updates of the rules. The default is 15 s.
 	Interval time.Duration
-	// How long a new manager makes rules without writing them.
+	// Confidence is how long a new manager computes rules before it starts to write them.
 	Confidence time.Duration
-	// How long writing an object may take, and how long a new manager leaves the
-	// objects alone, for the one before it may still be writing. Default 10 s.
+	// PutTimeout limits the write of an object. A new manager also waits this long before its first write, because its predecessor may
+	// still be writing. The default is 10 s.
 	PutTimeout time.Duration
-	// The zero value is replaced by adaptive.Defaults as a whole.
+	// Config is replaced by adaptive.Defaults if all of its fields are zero.
 	Config adaptive.Config
-	// Of tenants without overrides. The zero value is replaced by
-	// adaptive.DefaultLimits as a whole.
+	// Limits applies to tenants without overrides. It is replaced by adaptive.DefaultLimits if all of its fields are zero.
 	Limits adaptive.Limits
-	// Metrics with a series for each dataset, or each of its shards.
+	// These fields enable the metrics that have a series for each dataset, or for each shard of a dataset.
 	ExportLimits, ExportUsage, ExportBreakdown bool
 }
 
@@ -35,7 +33,7 @@ const (
 	defaultPutTimeout = 10 * time.Second
 )
 
-// WithDefaults replaces what is not set.
+// WithDefaults returns the options with defaults in place of unset values.
 func (o Options) WithDefaults() Options {
 	if o.Interval == 0 {
 		o.Interval = defaultInterval
@@ -52,7 +50,7 @@ func (o Options) WithDefaults() Options {
 	return o
 }
 
-// Validate reports every fault.
+// Validate returns all errors in the options.
 func (o Options) Validate() error {
 	o = o.WithDefaults()
 	var faults []error

@@ -1,5 +1,6 @@
-// Package backups is a node's part in backups, restores and comparisons of replicas. It reads whole states while they serve:
-// table by table for backups, and into digests for comparisons. Both rest while clients wait longer than usual.
+// Package backups implements the node's side of backups, restores and replica comparisons. It scans the whole state of a replica while
+// the replica keeps serving: table by table for a backup, or into a digest for a comparison. Scans slow down while client latency is
+// higher than normal.
 package backups
 
 import (
@@ -9,13 +10,13 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Options are what backups use.
+// Options holds the dependencies of Backups.
 type Options struct {
 	Scans   *Scans
 	Groups  groups.Groups
 	Cluster *cluster.Cluster
 	Disk    groups.Disk
-	// Replicas that do not run can be saved, too, so backups need the host and the store themselves.
+	// Host and Engine are needed because replicas that are not running can be backed up too.
 	Host   *raft.Host
 	Engine *kv.Engine
 }
@@ -23,5 +24,5 @@ type Options struct {
 // Backups serves the calls of the node API that save, compare and restore replicas.
 type Backups struct{ options Options }
 
-// New returns the backups of a node.
+// New returns the backup service of a node.
 func New(options Options) *Backups { return &Backups{options} }

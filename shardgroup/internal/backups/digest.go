@@ -12,26 +12,26 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// digestPiece is what a digest reads between two rests.
+// digestPiece is the number of bytes that a digest reads between two pauses.
 const digestPiece = 256 << 10
 
-// digest is the one that the node makes, or made last.
+// digest is the state of the node's current or most recent digest computation.
 type digest struct {
 	mark   []byte
 	life   context.Context
 	end    context.CancelFunc
 	expiry *time.Timer
-	// Under the lock of Scans.
+	// state is guarded by Scans.mu.
 	state *nodev1.DigestReplicaResponse
 }
 
-// Replica tells when a mark is applied, and is told of reads that fail.
+// Replica is the part of a Raft replica that a digest needs: it signals when a mark entry is applied, and handles read errors.
 type Replica interface {
 	AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) error
 	CheckRead(error) error
 }
 
-// Digest tells how far the digest at a mark is. The first call for a mark has the replica wait for it.
+// Digest returns the progress of the digest at a mark entry. The first call for a mark makes the replica wait for that entry.
 func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaResponse, error) {
 	s.mu.Lock()
 	if d := s.digest; d != nil && bytes.Equal(d.mark, mark) {
@@ -52,7 +52,7 @@ func (s *Scans) Digest(replica Replica, mark []byte) (*nodev1.DigestReplicaRespo
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if d.state.Index = index; s.closed {
-			_ = state.Rollback() // it has only read
+			_ = state.Rollback() // the transaction is read-only
 			return
 		}
 		s.digests.Go(func() { s.sum(d, replica, state) })
@@ -78,7 +78,7 @@ func (s *Scans) sum(d *digest, replica Replica, state *kv.Tx) {
 		}
 		rest()
 		return d.life.Err()
-	}, func(err error) { _ = replica.CheckRead(err) }) // the digest itself shows a difference
+	}, func(err error) { _ = replica.CheckRead(err) }) // the error is dropped because the digest will differ anyway
 	rest()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,14 +11,14 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
 
-// RestoreGroup fills only groups that the map says are restored from that backup.
+// RestoreGroup applies one restore step. It refuses unless the map says that the group is being restored from the step's backup.
 func (b *Backups) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest) (*nodev1.RestoreGroupResponse, error) {
 	response := &nodev1.RestoreGroupResponse{Progress: &raftlogv1.RestoreProgress{}}
 	return response, fault.ToStatus(b.restoreGroup(ctx, request, response.Progress), request.GetGroupId())
 }
 
 func (b *Backups) restoreGroup(ctx context.Context, request *nodev1.RestoreGroupRequest, progress *raftlogv1.RestoreProgress) error {
-	if b.options.Disk.RoomForBlocks() != nil { // a step through another replica would fill it, too
+	if b.options.Disk.RoomForBlocks() != nil { // not retryable: a step sent through another replica would fill this disk too
 		return fmt.Errorf("%w: the disk is almost full: make room, or take a larger one", fault.ErrUnwanted)
 	}
 	g, err := b.options.Groups.Data(request.GetGroupId())

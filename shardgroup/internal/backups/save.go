@@ -16,12 +16,13 @@ import (
 )
 
 const (
-	// What groups may take to confirm their leaders, and how many do at a time.
+	// pinTimeout limits the time for groups to confirm their leaders. pinsAtOnce limits how many groups do so in parallel.
 	pinTimeout = 3 * time.Second
 	pinsAtOnce = 64
 )
 
-// Pin tells in its answer which groups could not be pinned: other nodes may have them.
+// Pin pins the states of the requested groups. It reports failures for each group in the response, because the caller may be able to
+// pin these groups on other nodes.
 func (b *Backups) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
 	if request.GetEnd() {
 		b.options.Scans.End(request.GetSession())
@@ -75,7 +76,7 @@ func (b *Backups) pin(ctx context.Context, request *nodev1.PinRequest, group, re
 		return nil, err
 	}
 	if log := b.options.Host.Log(); log != nil && request.GetStale() {
-		last, _ := log.Last(group, replica) // the state is of use without a log, too
+		last, _ := log.Last(group, replica) // the state is useful even without a log
 		pinned.Unapplied = last - min(last, pinned.GetApplied())
 	}
 	pinned.LagUnknown = group != clusterv1.DirectoryGroup // the directory's log time does not lag
@@ -86,7 +87,7 @@ func (b *Backups) pin(ctx context.Context, request *nodev1.PinRequest, group, re
 	return pinned, nil
 }
 
-// ReadTable does not count as a question: it rests by itself.
+// ReadTable returns a table of a pinned state. It does not count against the query limits, because scans throttle themselves.
 func (b *Backups) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
 	if err := groups.CheckRanges(request.GetSpans()); err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
@@ -96,10 +97,10 @@ func (b *Backups) ReadTable(ctx context.Context, request *nodev1.ReadTableReques
 	return response, fault.ToStatus(err, request.GetGroupId())
 }
 
-// reportDamage marks a running replica as damaged if a scan of it has failed on damage.
+// reportDamage marks a running replica as damaged if err shows that a scan found corrupt data.
 func (b *Backups) reportDamage(group uint64, err error) {
 	if g := b.options.Host.Replica(group); g != nil {
-		_ = g.CheckRead(err) // the scan keeps its own error: a backup must not ask this replica again
+		_ = g.CheckRead(err) // the scan returns the original error, so that the backup does not retry this replica
 	}
 }
 

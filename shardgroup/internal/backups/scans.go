@@ -14,12 +14,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// A state that is kept holds on to disk space. So it is given up if nobody has asked for it for that long.
+// idleTimeout is how long a pinned state is kept without being requested. Pinned states are released because they hold disk space.
 const patience = 2 * time.Minute
 
 var errClosed = fmt.Errorf("%w: the node is shutting down", fault.ErrNotReady)
 
-// Scans are those of a node. All methods may be called concurrently.
+// Scans manages the backup sessions and the digest computation of a node. All methods may be called concurrently.
 type Scans struct {
 	metrics *metrics
 	rest    func() float64
@@ -31,19 +31,19 @@ type Scans struct {
 	closed   bool
 }
 
-// NewScans is told how many times as long as they work scans are to rest.
+// NewScans returns the Scans of a node. rest returns how long a scan must pause, as a multiple of the time that it has just worked.
 func NewScans(rest func() float64) *Scans {
 	return &Scans{metrics: newMetrics(), rest: rest, sessions: map[string]*session{}}
 }
 
-// Busy tells whether anything is being read.
+// Busy reports whether a backup session is open or a digest is being computed.
 func (s *Scans) Busy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.sessions) > 0 || s.digest != nil && s.digest.life.Err() == nil
 }
 
-// Close gives up all states.
+// Close stops all scans and releases all pinned states.
 func (s *Scans) Close() {
 	s.mu.Lock()
 	if s.closed = true; s.digest != nil {
@@ -57,18 +57,18 @@ func (s *Scans) Close() {
 	s.digests.Wait()
 }
 
-// worked counts a piece of work, and rests after it.
+// worked records a piece of work in the metrics, and then pauses in proportion to its duration.
 func (s *Scans) worked(ctx context.Context, kind string, bytes int, took time.Duration) {
 	s.metrics.bytes.WithLabelValues(kind).Add(float64(bytes))
 	s.metrics.seconds.WithLabelValues(kind).Add(took.Seconds())
-	// What took longer has waited for something else.
+	// Cap the duration, because a piece that took longer was mostly waiting for something else.
 	loops.Pause(ctx, time.Duration(s.rest()*float64(min(took, 100*time.Millisecond))))
 }
 
-// Kinds of scans.
+// These are the values of the metrics' "kind" label.
 const forBackup, forDigest = "backup", "digest"
 
-// metrics tell what scans cost.
+// metrics measures the cost of scans.
 type metrics struct{ bytes, seconds *prometheus.CounterVec }
 
 func newMetrics() *metrics {

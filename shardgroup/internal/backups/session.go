@@ -19,20 +19,20 @@ const (
 
 var errOver = fmt.Errorf("%w: the node does not have the state any more: it was restarted, or not asked for %s", fault.ErrUnwanted, patience)
 
-// session is what one backup has on the node.
+// session holds the states that one backup has pinned on this node.
 type session struct {
 	expiry *time.Timer
-	// Under the lock of Scans.
+	// heldUntil is guarded by Scans.mu.
 	heldUntil time.Time
 
 	mu sync.Mutex
-	// Nil once it is over.
+	// states is nil after the session has ended.
 	states map[uint64]*kv.Tx
-	// One group is read at a time.
+	// reading is the current scan. A session reads one group at a time.
 	reading *tables
 }
 
-// Keep begins a session or keeps it alive, and says whether it wants transfers to wait.
+// Keep starts or renews a session. If hold is true, the node pauses the delivery of transfers for at most holdMax.
 func (s *Scans) Keep(id string, hold bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,7 +52,7 @@ func (s *Scans) Keep(id string, hold bool) error {
 	return nil
 }
 
-// Held tells whether a session wants transfers to wait.
+// Held reports whether any session has paused the delivery of transfers.
 func (s *Scans) Held() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +64,7 @@ func (s *Scans) Held() bool {
 	return false
 }
 
-// within runs a function that has a session for itself.
+// within runs do with the session locked.
 func (s *Scans) within(id string, do func(*session) error) (err error) {
 	s.mu.Lock()
 	one := s.sessions[id]
@@ -81,13 +81,13 @@ func (s *Scans) within(id string, do func(*session) error) (err error) {
 	return do(one)
 }
 
-// End gives up the states of a session, if there is one.
+// End releases the pinned states of a session, if the session exists.
 func (s *Scans) End(id string) {
 	_ = s.within(id, func(one *session) error {
 		one.expiry.Stop()
 		one.reading.close()
 		for _, tx := range one.states {
-			_ = tx.Rollback() // it has only read
+			_ = tx.Rollback() // the transaction is read-only
 		}
 		one.states = nil
 		s.mu.Lock()
@@ -97,7 +97,7 @@ func (s *Scans) End(id string) {
 	})
 }
 
-// Pin keeps the present state of a group, unless the session has one.
+// Pin pins the current state of a group, unless the session has already pinned that group.
 func (s *Scans) Pin(id string, group uint64, db *kv.DB) (described *nodev1.PinnedGroup, err error) {
 	err = s.within(id, func(one *session) error {
 		if one.states[group] == nil {
@@ -116,7 +116,7 @@ func (s *Scans) Pin(id string, group uint64, db *kv.DB) (described *nodev1.Pinne
 	return described, err
 }
 
-// Read answers with a table of a pinned state.
+// Read returns a table of a pinned state.
 func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
 	began, read, response := time.Now(), 0, &nodev1.ReadTableResponse{}
 	err := s.within(request.GetSession(), func(one *session) error {
@@ -139,7 +139,7 @@ func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*no
 	return response, err
 }
 
-// tablesOf returns the walk that has just made the table, or makes it next.
+// tablesOf returns the scan whose last or next table is the requested table. A request for table 0 may start a new scan.
 func (one *session) tablesOf(request *nodev1.ReadTableRequest) (*tables, error) {
 	t, n := one.reading, request.GetNumber()
 	switch tx := one.states[request.GetGroupId()]; {

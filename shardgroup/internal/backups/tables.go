@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// tableBytes is the size at which a table ends. It also ends with its partition, so that the tables of a partition
-// which has not changed are the same in each backup.
+// tableBytes is the size at which a table is closed. A table is also closed at the end of a partition, so that an unchanged partition
+// produces the same tables in every backup.
 const tableBytes = 1 << 20
 
 var compressor = sync.OnceValue(func() *zstd.Encoder {
@@ -26,18 +26,18 @@ var compressor = sync.OnceValue(func() *zstd.Encoder {
 	return encoder
 })
 
-// tables cuts the items of a state into tables.
+// tables splits the items of a pinned state into tables.
 type tables struct {
 	group uint64
 	marks bool
 	next  func() (*raftlogv1.Saved, error, bool)
 	stop  func()
-	// The first item of the next table.
+	// ahead is the first item of the next table.
 	ahead *raftlogv1.Saved
-	// A walk that failed has no more items, and must not look complete.
+	// err is the error that ended the scan. It is kept so that a failed scan does not look complete.
 	fault error
 
-	// How many were made, and the last one; nil behind the end.
+	// made counts the tables produced so far. table is the latest table, or nil after the end of the scan.
 	made    uint64
 	table   *nodev1.Table
 	encoded []byte
@@ -85,8 +85,8 @@ func (t *tables) advance() (err error) {
 	return nil
 }
 
-// period returns a number that all items of a table share: the partition of index rows, or the hour in which a row of
-// replaced blocks has changed. The tables of past periods stay the same, and backups share them.
+// period returns the number that all items of a table share: the partition for index rows, or the hour of the last change for rows of
+// replaced blocks. The tables of past periods do not change, so backups share them.
 func period(item *raftlogv1.Saved) uint64 {
 	if row := item.GetReplaced(); row != nil {
 		return uint64(row.GetChangedAt() / int64(time.Hour))

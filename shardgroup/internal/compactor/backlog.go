@@ -9,12 +9,11 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// maxSilentJobs bounds the jobs of a level that are looked at one by one.
+// maxSilentJobs limits how many jobs with an expired lease are counted for each level.
 const maxSilentJobs = 64
 
-// backlog tells what waits at a log time, lowest level first, without levels at
-// which nothing does. It reads totals, and the first of those jobs whose owners
-// fell silent: these wait for a worker, too.
+// backlog returns the work that is waiting at a log time, lowest level first, and omits empty levels. It reads the tables' totals, and
+// up to maxSilentJobs jobs with an expired lease, which also count as waiting for a worker.
 func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([]*nodev1.LevelBacklog, error) {
 	var levels [queue.Levels]nodev1.LevelBacklog
 	totals, err := v.Jobs.Totals()
@@ -53,8 +52,8 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 	return waiting, err
 }
 
-// addTimes says of a level that has its totals since when its work waits, and counts silent jobs as
-// waiting. It walks no list that the totals call empty.
+// addTimes adds to a level's totals the time since which its work has been due, and counts jobs with an expired lease as waiting. It
+// skips the scans that the totals show would find nothing.
 func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config) (err error) {
 	n := level.GetLevel()
 	if level.GetJobsWaiting() > 0 {
@@ -89,8 +88,8 @@ func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time,
 	return nil
 }
 
-// dueDeletions tells how many jobs without blocks the tombstones make that are
-// due: one stands for any number. They ride on other jobs where there are any.
+// dueDeletions returns 1 if any tombstone is due and 0 otherwise, as the number of waiting jobs without blocks. If there are other
+// jobs, the tombstones are attached to those instead.
 func dueDeletions(v statemachine.View, now planner.Time, config compaction.Config) (uint64, error) {
 	if config.TombstonesMax == 0 {
 		return 0, nil
@@ -107,7 +106,7 @@ func dueDeletions(v statemachine.View, now planner.Time, config compaction.Confi
 	return 0, nil
 }
 
-// earlier returns the earlier of two moments, of which 0 is none.
+// earlier returns the earlier of two times, where 0 means unset.
 func earlier(a, b int64) int64 {
 	if a == 0 || b != 0 && b < a {
 		return b
@@ -115,8 +114,7 @@ func earlier(a, b int64) int64 {
 	return a
 }
 
-// oldestNewJob returns when the job was made that waits longest for its first worker;
-// 0 if there is none.
+// oldestNewJob returns the creation time of the oldest job that has never been assigned, or 0 if there is none.
 func oldestNewJob(v statemachine.View, level uint32) (int64, error) {
 	for state, err := range v.Jobs.List(level, false, 0) {
 		if err != nil || state.GetFailures() > 0 {
@@ -127,8 +125,7 @@ func oldestNewJob(v statemachine.View, level uint32) (int64, error) {
 	return 0, nil
 }
 
-// silentJobs counts jobs of a level whose lease has ended, up to maxSilentJobs, and
-// tells when the first of these leases did.
+// silentJobs counts a level's jobs whose lease has expired, up to maxSilentJobs, and returns the earliest expiry.
 func silentJobs(v statemachine.View, level uint32, now planner.Time) (silent uint64, since int64, err error) {
 	for failures := uint32(0); failures <= schedule.FailuresCap; {
 		class, any := failures, false
@@ -139,7 +136,7 @@ func silentJobs(v statemachine.View, level uint32, now planner.Time) (silent uin
 			if !any {
 				class, any = state.GetFailures(), true
 			}
-			// Within a number of failures they are in the order of their leases.
+			// Jobs with the same number of failures are sorted by lease expiry.
 			if state.GetFailures() != class || state.GetLeaseExpiresAt() >= int64(now) {
 				break
 			}

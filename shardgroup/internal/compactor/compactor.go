@@ -39,7 +39,7 @@ type Deletions interface {
 	Confirms() bool
 }
 
-// Options are the rules of compaction, and what it uses.
+// Options holds the compaction rules and the dependencies of a Compactor.
 type Options struct {
 	Config schedule.Config
 
@@ -53,7 +53,7 @@ type Options struct {
 	Meter     *load.Meter
 }
 
-// config returns the configured rules, with the size of jobs that the cluster's settings ask for.
+// config returns the configured rules, with the job size from the cluster's settings.
 func (o *Options) config() schedule.Config {
 	config, m := o.Config, o.Cluster.Map()
 	if m == nil || len(config.Compaction.Levels) == 0 {
@@ -74,7 +74,7 @@ type Compactor struct {
 	metrics  *metrics
 	failures failures
 	log      *zap.Logger
-	// By group id, the *polls of each data group with a running replica.
+	// polls maps a group id to its *polls, for each data group with a running replica.
 	polls sync.Map
 }
 
@@ -112,7 +112,7 @@ func (c *Compactor) WaitingPolls(groupID uint64) int {
 	return int(found.(*polls).waiting.Load())
 }
 
-// countResults adds the result blocks of a poll that was served to the node's load.
+// countResults records the result blocks of a successful poll in the node's load meter.
 func (c *Compactor) countResults(request *nodev1.PollCompactionRequest) {
 	for _, update := range request.GetPoll().GetStatusUpdates() {
 		for _, block := range update.GetCompactedBlocks().GetNewBlocks() {

@@ -10,8 +10,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 )
 
-// decidePoll is schedule.Poll, and tells whether slots were filled. They are not if a new job would carry a tombstone
-// that a completion of the same decision may take away or renew: replicas of earlier builds cannot apply that.
+// decidePoll calls schedule.Poll, and reports whether the decision fills the worker's free slots. It leaves the slots empty if a new
+// job would carry a tombstone that a completion in the same decision may remove or renew, because replicas of earlier releases cannot
+// apply such a decision.
 func decidePoll(view planview.View, config schedule.Config, now planner.Time, asked schedule.Request) (d schedule.Decision, filled bool, err error) {
 	if d, err = schedule.Poll(view, config, now, asked); err != nil || len(d.Complete) == 0 {
 		return d, !asked.ReportsOnly, err
@@ -32,8 +33,8 @@ func decidePoll(view planview.View, config schedule.Config, now planner.Time, as
 	return d, !asked.ReportsOnly, nil
 }
 
-// CompactionDecision puts what the planner decided under a leader epoch into the
-// words of the log. The reasons stay behind.
+// CompactionDecision converts the planner's decision into a Raft command for the given leader epoch. The planner's reasons are not
+// included.
 func CompactionDecision(epoch uint64, d schedule.Decision) *raftlogv1.CompactionDecision {
 	decision := &raftlogv1.CompactionDecision{
 		LeaderEpoch: epoch, LastToken: d.LastToken,

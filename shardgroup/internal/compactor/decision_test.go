@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// poll decides a poll long after all that the group holds came, and applies it.
+// poll decides and applies a poll at a time long after all of the group's blocks were added.
 func (g *tableGroup) poll(asked schedule.Request) (d schedule.Decision, filled bool) {
 	g.t.Helper()
 	var epoch uint64

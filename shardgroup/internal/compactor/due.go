@@ -33,7 +33,7 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 	return nil
 }
 
-// isProbe reports whether a request only asks what is due. A probe decides nothing, so it need not wait for other polls.
+// isProbe reports whether a request only asks which work is due. A probe changes nothing, so it need not wait for other polls.
 func isProbe(request *nodev1.PollCompactionRequest) bool {
 	return request.GetCountDue() && request.GetReportsOnly() && !request.GetAlsoFill() && len(request.GetPoll().GetStatusUpdates()) == 0
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// explain tells what the group's leader would decide, and why. Lists have so many rows at most.
+// explain describes what the group's leader would decide, and why. Each list has at most limit rows.
 func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*nodev1.CompactionStatusResponse, error) {
 	g, err := c.options.Groups.Data(groupID)
 	if err != nil {
@@ -58,7 +58,7 @@ func (d *describer) describe() error {
 	return nil
 }
 
-// room tells whether a list takes another row, and notes it if not.
+// room reports whether a list has room for another row, and otherwise marks the response as truncated.
 func (d *describer) room(rows int) bool {
 	if rows < d.limit {
 		return true
@@ -84,8 +84,8 @@ func (d *describer) keys(level uint32) error {
 	return nil
 }
 
-// batches lists what failed jobs gave back, like keys; since when their blocks
-// wait is not known.
+// batches lists the blocks that failed jobs returned to the queue, in the same form as keys does. How long these blocks have waited is
+// unknown.
 func (d *describer) batches(level uint32) error {
 	for batch, err := range d.view.Returned(level) {
 		if err != nil || !d.room(len(d.out.GetKeys())) {
@@ -127,8 +127,7 @@ func (d *describer) jobs(level uint32, status schedule.Status) error {
 	return nil
 }
 
-// listTombstones lists those that wait first, the longest waiting before others,
-// then those on jobs, by name.
+// listTombstones lists the waiting tombstones, oldest first, followed by the tombstones that are attached to jobs.
 func listTombstones(v statemachine.View, limit int) (*nodev1.ListTombstonesResponse, error) {
 	response := &nodev1.ListTombstonesResponse{}
 	add := func(t *raftlogv1.Tombstone) bool {
@@ -151,8 +150,8 @@ func listTombstones(v statemachine.View, limit int) (*nodev1.ListTombstonesRespo
 	return response, carried(v, add)
 }
 
-// carried goes through the tombstones that are on jobs, job by job: there are
-// few jobs, and may be many tombstones.
+// carried calls add for each tombstone that is attached to a job. It iterates over the jobs, because there are few jobs but may be
+// many tombstones.
 func carried(v statemachine.View, add func(*raftlogv1.Tombstone) bool) error {
 	view := planview.Of(v)
 	for level := range uint32(queue.Levels) {

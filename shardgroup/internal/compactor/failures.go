@@ -20,7 +20,7 @@ type failures struct {
 	latest []*nodev1.JobFailure
 }
 
-// note takes the failures of a decision that was applied.
+// note records the job failures in an applied decision.
 func (f *failures) note(d schedule.Decision) {
 	for _, grant := range d.Assign {
 		if grant.Reason.Code == planner.AssignedAgain {

@@ -14,9 +14,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// groupState tells, when it is scraped, what waits in the groups that the node
-// leads: so a group is told of by one node, and by none that led it before. It
-// costs some reads of totals for each group.
+// groupState collects, at scrape time, the backlog of the groups that the node leads. Each group is therefore reported by its current
+// leader only. A scrape reads a few totals for each group.
 type groupState struct{ options Options }
 
 var (
@@ -43,10 +42,10 @@ func (c groupState) Describe(descs chan<- *prometheus.Desc) {
 	}
 }
 
-// jobStatuses are Pyroscope's words.
+// jobStatuses are the values of the status label in Pyroscope's metric.
 var jobStatuses = []string{"unassigned", "assigned", "reassigned", "failed"}
 
-// status words the state of jobs; failed ones are not given to workers any more.
+// status returns the status label for a class of jobs. Jobs with the status "failed" are no longer assigned to workers.
 func (c groupState) status(total jobs.Total) string {
 	most := c.options.Config.FailuresMax
 	switch {
@@ -60,7 +59,7 @@ func (c groupState) status(total jobs.Total) string {
 	return "assigned"
 }
 
-// ledState is what all groups that the node leads have together.
+// ledState holds the totals of all groups that the node leads.
 type ledState struct {
 	jobs             map[string]*[queue.Levels]uint64 // by status
 	queued, returned [queue.Levels]uint64
@@ -74,7 +73,7 @@ func (c groupState) Collect(metrics chan<- prometheus.Metric) {
 		sum.jobs[status] = &[queue.Levels]uint64{}
 	}
 	for _, g := range c.options.Groups.Led() {
-		// A group that cannot be read is stopping: its next leader tells of it.
+		// A group that cannot be read is stopping, and its next leader will report it.
 		_ = g.Inspect(func(v statemachine.View) error { return c.add(&sum, g, v, metrics) })
 	}
 	gauge := func(desc *prometheus.Desc, value uint64, labels ...string) {
@@ -116,7 +115,7 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 			overdue = max(overdue, now.Sub(planner.Time(due)).Seconds())
 		}
 		if level.GetLevel() >= queue.Levels {
-			continue // objects to delete: no block waits there
+			continue // this extra level stands for pending deletions, and has no blocks
 		}
 		sum.queued[level.GetLevel()] += level.GetBlocksQueued()
 		sum.returned[level.GetLevel()] += level.GetBlocksReturned()

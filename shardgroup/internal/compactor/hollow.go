@@ -17,10 +17,9 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// removeHollow removes segments that are hollow: all tenants that had data in them were
-// deleted. Workers make nothing of them, so they would come back as job after job. They
-// are looked for among the sources of jobs that ended without a result. What fails is
-// made up for when the next such job ends.
+// removeEmptySegments removes segments whose tenants have all been deleted. Workers produce no result from such segments, so they
+// would be scheduled again forever. The candidates are the sources of jobs that ended without a result. If the removal fails, it is
+// tried again when the next such job ends.
 func (p *polls) removeHollow(ctx context.Context, ended []schedule.Completion) {
 	for shard, ids := range withoutResult(ended) {
 		removed, err := p.removeHollowOf(ctx, shard, ids)
@@ -33,8 +32,8 @@ func (p *polls) removeHollow(ctx context.Context, ended []schedule.Completion) {
 	}
 }
 
-// withoutResult returns the segments of jobs that ended without a result, by data shard:
-// as many as one removal takes.
+// withoutResult returns, by data shard, the source segments of jobs that ended without a result. Each shard gets at most as many
+// segments as one removal command allows.
 func withoutResult(ended []schedule.Completion) map[uint32][]string {
 	found := map[uint32][]string{}
 	for _, c := range ended {
@@ -74,7 +73,7 @@ func (p *polls) removeHollowOf(ctx context.Context, shard uint32, names []string
 	}
 	hollow := &raftlogv1.RemoveBlocks{Shard: shard}
 	for _, name := range names {
-		// An entry that never had datasets says nothing about its object, which stays.
+		// Keep an entry that never had datasets, because nothing is known about the content of its object.
 		if left, known := seen[name]; known && left == 0 && added[name] > 0 {
 			hollow.Blocks = append(hollow.Blocks, name)
 		}
@@ -86,8 +85,8 @@ func (p *polls) removeHollowOf(ctx context.Context, shard uint32, names []string
 	return len(outcome.GetRemoved()), err
 }
 
-// datasetsOf counts the datasets of segments. What is hidden stays hidden, so a state that
-// was just applied is good enough.
+// datasetsOf returns the number of datasets in each segment. A stale read is safe, because the datasets of a deleted tenant never
+// become visible again.
 func datasetsOf(g *raft.Replica, query statemachine.GetBlocks) (map[string]int, error) {
 	entries, err := g.ReadStale(query)
 	if err != nil {

@@ -21,14 +21,14 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// tableGroup is a group's tables without Raft: entries are applied by hand.
+// tableGroup is a group's state machine without Raft. Tests apply entries to it directly.
 type tableGroup struct {
 	t       *testing.T
 	machine *statemachine.Machine
 	applied uint64
 }
 
-// newTableGroup owns all tenants, and has a leader.
+// newTableGroup returns a group that owns all tenants and has a leader.
 func newTableGroup(t *testing.T) *tableGroup {
 	engine, err := kv.OpenEngine(t.TempDir(), kv.EngineOptions{Durability: kv.NoWAL})
 	if err != nil {
@@ -81,8 +81,8 @@ func (g *tableGroup) command(kind raftlogv1.Kind, payload interface{ MarshalVT()
 	return &raftlogv1.Command{Kind: kind, Payload: encoded}
 }
 
-// Ten thousand tenants with one block each: every block becomes a job of its own,
-// none is forgotten, and a poll costs as many jobs as it hands out.
+// With 10,000 tenants of one block each, every block becomes its own job and none is skipped. The cost of a poll depends only on the
+// number of jobs that it assigns.
 func TestManyTenantsWithOneBlock(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long, and has no goroutines")
@@ -125,7 +125,7 @@ func TestManyTenantsWithOneBlock(t *testing.T) {
 	}
 
 	config, now := schedule.Defaults(), planner.Time(5*time.Hour)
-	config.Compaction.TombstonesMax = 0 // no jobs but those of blocks
+	config.Compaction.TombstonesMax = 0 // no jobs that only delete objects
 	ask, done, polls := schedule.Request{Capacity: 256}, 0, 0
 	for ; done < tenants; polls++ {
 		if polls > 3*tenants/256 {
@@ -160,7 +160,7 @@ func TestManyTenantsWithOneBlock(t *testing.T) {
 			})
 		}
 	}
-	// Nothing waits but objects to delete: that is work, too, once they are due.
+	// Only tombstones are left. They count as backlog once they are due.
 	if early := hint(planner.Time(time.Hour)); len(early) != 0 {
 		t.Errorf("before tombstones are due: %v", early)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// metrics count what a node decides as leader about compaction.
-// Names with the prefix pyroscope_metastore_ are Pyroscope's. What waits is reported at scrape time, by groupState.
+// metrics counts the compaction decisions that the node makes as a leader. Names with the prefix pyroscope_metastore_ match
+// Pyroscope's. groupState reports the backlog at scrape time.
 type metrics struct {
 	polls     *prometheus.CounterVec
 	decisions *prometheus.CounterVec
@@ -26,7 +26,7 @@ func newMetrics() *metrics {
 	jobs := func(name, help string) *prometheus.CounterVec {
 		counters := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"level"})
 		for level := range uint32(queue.Levels) {
-			counters.WithLabelValues(levelLabel(level)) // else increase() misses the first job
+			counters.WithLabelValues(levelLabel(level)) // start at 0, or increase() would miss the first job
 		}
 		return counters
 	}
@@ -64,7 +64,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 	}
 }
 
-// reported counts what became of the reports of a poll that was answered.
+// reported counts the outcomes of the job reports in a successful poll.
 func (m *metrics) reported(d schedule.Decision) {
 	for _, report := range d.Reports {
 		m.reports.WithLabelValues(reportOutcome(report.Reason.Code)).Inc()
@@ -87,14 +87,14 @@ func reportOutcome(code planner.Code) string {
 		return "bad_status"
 	case planner.RepeatedUpdate:
 		return "repeated"
-	default: // unknown jobs, other tokens, no lease
+	default: // unknown job, wrong token, or no lease
 		return "not_owner"
 	}
 }
 
 func levelLabel(level uint32) string { return strconv.FormatUint(uint64(level), 10) }
 
-// carriedOut counts what a decision did that was applied.
+// carriedOut counts the job changes in an applied decision.
 func (m *metrics) carriedOut(d schedule.Decision) {
 	for _, job := range d.Create {
 		m.added.WithLabelValues(levelLabel(job.Level)).Inc()

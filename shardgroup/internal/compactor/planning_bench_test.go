@@ -19,9 +19,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// BenchmarkPlanning decides polls on the tables as they are stored, without
-// carrying anything out: 8 renewals, 8 assignments and 8 new jobs of 20 segments;
-// and one where nothing is due.
+// BenchmarkPlanning decides polls on real tables, without applying the decisions. One case has 8 renewals, 8 assignments and 8 new
+// jobs of 20 segments. In the other case nothing is due.
 func BenchmarkPlanning(b *testing.B) {
 	for _, queued := range []int{1_000, 100_000, 1_000_000} {
 		b.Run(fmt.Sprintf("queued=%d", queued), func(b *testing.B) {
@@ -59,7 +58,7 @@ func BenchmarkPlanning(b *testing.B) {
 
 func jobName(n int) string { return fmt.Sprintf("%016x-T-S1-L0", n) }
 
-// The first 8 jobs are in progress, 8 more wait.
+// renewals returns progress reports for the first 8 jobs, which are in progress. 8 more jobs are waiting.
 func renewals() []schedule.Update {
 	var updates []schedule.Update
 	for n := range 8 {

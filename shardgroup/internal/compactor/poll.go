@@ -22,24 +22,23 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Bounds of polls.
 const (
-	// Polls of one group that wait for their turn; more are refused. Some
-	// milliseconds each, they are done before workers give up waiting.
+	// maxWaitingPolls limits the polls of one group that wait for their turn; further polls are refused. A poll takes a few
+	// milliseconds, so a full queue drains before the workers time out.
 	maxWaitingPolls = 512
-	// Reports in a poll, and bytes of it. Workers report what they hold, some tens
-	// of jobs, with a few kilobytes of metadata for each result.
+	// maxPollUpdates and MaxPollBytes limit the reports and the size of a poll, which must fit into one Raft entry. A worker typically
+	// reports a few dozen jobs, with a few kilobytes of metadata for each result.
 	maxPollUpdates = 16 << 10
 	MaxPollBytes   = 64 << 20
-	// Decisions of one poll that may be refused before it fails.
+	// maxDecisions is how often a poll's decision may be refused before the poll fails.
 	maxDecisions = 4
-	// Jobs are handed out only if the caller waits for at least assignWithin. A busy group requires more, but no more
-	// than assignWithinMax, which a new offer always has.
+	// Jobs are assigned only if at least assignWithin remains until the caller's deadline. A busy group requires twice the duration of
+	// its last proposal, but at most assignWithinMax, which a router's new offer of slots always has.
 	assignWithin, assignWithinMax = 300 * time.Millisecond, time.Second
 )
 
-// polls decides what workers ask of a group: one after the other, since each
-// decision stands on the state that the one before made.
+// polls serves the workers' polls of one group. Polls are decided one at a time, because each decision depends on the state that the
+// previous decision produced.
 //
 //	turn ─► read the state, decide ─► nothing changes ─► confirm leadership ─► answer
 //	             ▲                └► propose: one entry ─► applied ───────────► answer
@@ -51,13 +50,13 @@ type polls struct {
 	failures *failures
 	log      *zap.Logger
 
-	turn    chan struct{} // full while a poll is decided
+	turn    chan struct{} // holds a value while a poll is being decided
 	waiting atomic.Int64
-	// How long the last decision took to be applied. The poll that has the turn owns it.
+	// lastProposal is how long the last decision took to be applied. Only the poll that has the turn may access it.
 	lastProposal time.Duration
 }
 
-// errStale means that a decision was refused, since the state had changed.
+// errStale means that the state machine refused a decision because the state had changed.
 var errStale = errors.New("the decision came too late")
 
 func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
@@ -68,7 +67,7 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 		return nil, fmt.Errorf("%w: the poll has %d bytes, at most %d are allowed: report fewer results at a time", fault.ErrBadRequest, size, MaxPollBytes)
 	}
 	if p.group.Epoch() == 0 {
-		return nil, groups.ErrNotLeading // before it waits for its turn
+		return nil, groups.ErrNotLeading // fail early, before waiting for the turn
 	}
 	if isProbe(request) {
 		return p.probe(request)
@@ -110,8 +109,9 @@ func (p *polls) carryOut(ctx context.Context, asked schedule.Request) (decision,
 	return decision{}, fmt.Errorf("%w: decided %d times, always too late: %w", fault.ErrNotReady, maxDecisions, err)
 }
 
-// assignCreated fills the slots that a decision left with the jobs that it created, and adds them to its response. A
-// decision cannot assign its own jobs, so this takes a second one. If that fails, the first response is still valid.
+// assignCreated fills the worker's remaining slots with the jobs that the first decision created, and adds them to the response. That
+// needs a second decision, because a decision cannot assign the jobs that it creates. If the second decision fails, the first response
+// is still valid.
 func (p *polls) assignCreated(ctx context.Context, first decision) {
 	left := min(first.Slots, p.options.Config.PollJobsMax) - len(first.Assign)
 	if left <= 0 || len(first.Create) == 0 {
@@ -133,8 +133,7 @@ func (p *polls) assignCreated(ctx context.Context, first decision) {
 	jobs.Assignments = append(jobs.Assignments, more.GetAssignments()...)
 }
 
-// enter waits for the poll's turn; it must be followed by leave if it returns
-// nil.
+// enter waits for the poll's turn. If it returns nil, the caller must call leave.
 func (p *polls) enter(ctx context.Context) error {
 	if p.waiting.Add(1) > maxWaitingPolls {
 		p.waiting.Add(-1)
@@ -151,19 +150,19 @@ func (p *polls) enter(ctx context.Context) error {
 
 func (p *polls) leave() { <-p.turn }
 
-// decision is what one poll does, under the epoch that it was decided in.
+// decision is the result of planning one poll, with the leader epoch in which it was planned.
 type decision struct {
 	schedule.Decision
 	epoch    uint64
 	response *nodev1.PollCompactionResponse
 }
 
-// once decides a poll and carries it out. errStale asks for another attempt.
+// once decides a poll and applies the decision. errStale means that the caller should try again.
 func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, error) {
 	if err := ctx.Err(); err != nil {
 		return decision{}, err
 	}
-	// Reports are worth taking even if the response comes late.
+	// If the deadline is too close to assign jobs, still process the worker's reports.
 	asked.ReportsOnly = asked.ReportsOnly || len(asked.Updates) > 0 && p.tooLateToAssign(ctx)
 	d, err := p.decide(asked)
 	if err != nil {
@@ -173,8 +172,8 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 		return decision{}, fmt.Errorf("%w: too little time is left to hand out jobs", context.DeadlineExceeded)
 	}
 	if d.Empty() {
-		// A deposed leader knows nothing of jobs that were handed out since, and would
-		// tell their owners that they may forget them.
+		// Confirm the leadership first. A deposed leader does not know the jobs that were assigned since, and its response would make
+		// the worker discard their results.
 		if len(asked.Updates) > 0 {
 			if err := p.confirm(ctx, d.epoch); err != nil {
 				return decision{}, err
@@ -187,7 +186,7 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	proposed := time.Now()
 	err = p.propose(ctx, d)
 	p.lastProposal = time.Since(proposed)
-	if len(d.Complete) > 0 { // even if it is not known whether it was applied
+	if len(d.Complete) > 0 { // even after an error, because the decision may still have been applied
 		p.options.Relays.Wake(p.group.GroupID)
 	}
 	if err != nil {
@@ -201,17 +200,16 @@ func (p *polls) once(ctx context.Context, asked schedule.Request) (decision, err
 	return d, nil
 }
 
-// tooLateToAssign reports whether the caller is likely to be gone before a decision is applied. A job whose assignment
-// nobody receives waits for the end of its lease, and that counts as a failure of the job.
+// tooLateToAssign reports whether the caller is likely to time out before a decision is applied. If no worker receives an assignment,
+// the job is idle until its lease expires, which counts as a failure of the job.
 func (p *polls) tooLateToAssign(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	return limited && time.Until(deadline) < min(max(assignWithin, 2*p.lastProposal), assignWithinMax)
 }
 
-// decide reads the replica's state and decides on it.
+// decide plans a poll from the replica's current state.
 func (p *polls) decide(asked schedule.Request) (decision, error) {
-	// The epoch is known only once its claim was applied here, with all that earlier
-	// leaders decided.
+	// Epoch is non-zero only after this replica has applied its own leadership claim, and thus all decisions of earlier leaders.
 	d := decision{epoch: p.group.Epoch(), response: &nodev1.PollCompactionResponse{}}
 	if d.epoch == 0 {
 		return d, groups.ErrNotLeading
@@ -237,7 +235,7 @@ func (p *polls) decide(asked schedule.Request) (decision, error) {
 		return d, err
 	}
 	if assignments := d.response.GetPoll().GetAssignments(); len(assignments) > 0 {
-		lag := int64(p.options.Clock.Lag()) // workers know only the wall clock
+		lag := int64(p.options.Clock.Lag()) // convert log time to wall-clock time, which workers use
 		for _, assignment := range assignments {
 			assignment.LeaseExpiresAt += lag
 		}
@@ -247,9 +245,8 @@ func (p *polls) decide(asked schedule.Request) (decision, error) {
 	return d, nil
 }
 
-// OwnsJobs refuses a poll with reports about jobs of ranges that the group does
-// not own: to call them unknown would make the worker forget its results. What
-// is no job's name belongs nowhere.
+// OwnsJobs returns a routing error if a poll reports on a job whose range the group does not own. Treating such a job as unknown would
+// make the worker discard its results. Names that are not valid job names are ignored.
 func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 	for _, update := range updates {
 		tenant, shard, _, err := metastorev1.ParseJobName(update.Name)
@@ -266,9 +263,9 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 // rules returns the rules of the next decision.
 func (p *polls) rules() schedule.Config { return p.guarded(p.options.config()) }
 
-// guarded has rules hand out no tombstones while the node's clock is in doubt, so that what it expired can still be
-// undone, nor while the bucket may be another cluster's. During a mirror they hand out no jobs either, even if an operator
-// has resumed compaction.
+// guarded restricts the rules where deleting data would be unsafe. No tombstones are handed out while the node's clock is untrusted,
+// so that a wrong expiry can still be undone, or while the bucket may belong to another cluster. During a mirror no jobs are handed
+// out either, even if an operator has resumed compaction.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
 	config.Paused = config.Paused || p.options.Bucket.Mirrored()
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
@@ -277,7 +274,7 @@ func (p *polls) guarded(config schedule.Config) schedule.Config {
 	return config
 }
 
-// confirm demands that no other leader decided anything before the call.
+// confirm checks that no other leader had claimed the group when the call started.
 func (p *polls) confirm(ctx context.Context, epoch uint64) error {
 	leads, err := p.options.Groups.StillLeads(ctx, p.group, epoch)
 	if err == nil && !leads {

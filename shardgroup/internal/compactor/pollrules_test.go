@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 )
 
-// A leader whose clock is in doubt hands out jobs, but no tombstones.
+// A leader whose clock is untrusted hands out jobs, but no tombstones.
 func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	for _, trusted := range []bool{true, false} {
 		p := &polls{options: Options{Config: schedule.Defaults(), Clock: clock.New(time.Now, nil, func() bool { return trusted }), Bucket: &owner.Bucket{}}}
@@ -26,7 +26,7 @@ func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	}
 }
 
-// A busy group needs more time to hand out jobs, but one slow decision must not keep it from ever doing so again.
+// A busy group needs more time to assign jobs, but one slow decision must not stop assignments forever.
 func TestTimeToAssignFollowsTheGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// PollCompaction answers on the group's leader only.
+// PollCompaction serves a worker's poll. Only the group's leader can serve it.
 func (c *Compactor) PollCompaction(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
 	response, err := c.poll(ctx, request)
 	if errors.Is(err, groups.ErrNotLeading) {
@@ -30,7 +30,7 @@ func (c *Compactor) PollCompaction(ctx context.Context, request *nodev1.PollComp
 	return response, nil
 }
 
-// CompactionStatus tells what the group's leader would decide, and why.
+// CompactionStatus describes what the group's leader would decide, and why.
 func (c *Compactor) CompactionStatus(ctx context.Context, request *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error) {
 	var response *nodev1.CompactionStatusResponse
 	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
@@ -40,8 +40,7 @@ func (c *Compactor) CompactionStatus(ctx context.Context, request *nodev1.Compac
 	return response, err
 }
 
-// ListTombstones lists those that wait first, the longest waiting before others,
-// then those on jobs, by name.
+// ListTombstones lists the waiting tombstones, oldest first, followed by the tombstones that are attached to jobs.
 func (c *Compactor) ListTombstones(ctx context.Context, request *nodev1.ListTombstonesRequest) (*nodev1.ListTombstonesResponse, error) {
 	var response *nodev1.ListTombstonesResponse
 	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
@@ -54,8 +53,8 @@ func (c *Compactor) ListTombstones(ctx context.Context, request *nodev1.ListTomb
 	return response, err
 }
 
-// ControlCompaction works on any replica: what an operator says stands above what
-// a leader decides.
+// ControlCompaction pauses or resumes compaction, or retries or cancels a job. Any replica can propose the command, because an
+// operator's request is valid under any leader.
 func (c *Compactor) ControlCompaction(ctx context.Context, request *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error) {
 	changed, err := c.controlCompaction(ctx, request)
 	if err != nil {

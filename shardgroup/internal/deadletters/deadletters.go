@@ -21,11 +21,11 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Options are what the recovery of dead letters uses.
+// Options holds the settings and dependencies of DeadLetters.
 type Options struct {
-	// TombstoneDelay is that of compaction.
+	// TombstoneDelay is compaction's delay before the objects of a tombstone are deleted.
 	TombstoneDelay time.Duration
-	// See the options of a node.
+	// ObjectsUnset is copied from the node's option of the same name.
 	ObjectsUnset bool
 
 	Groups  groups.Groups
@@ -44,7 +44,7 @@ type DeadLetters struct {
 	options Options
 	metrics metrics
 	log     *zap.Logger
-	// The store is nil until known is closed.
+	// store is nil until the channel known is closed.
 	store atomic.Pointer[store]
 	known chan struct{}
 }
@@ -52,20 +52,20 @@ type DeadLetters struct {
 // store is the object store in which writers leave dead letters.
 type store struct {
 	folders dlq.Folders
-	// Nil if they are not recovered.
+	// recovery is nil if the recovery of dead letters is disabled.
 	recovery *dlq.Recovery
 	interval time.Duration
-	// Nil if the store is not Pyroscope's bucket.
+	// guard is nil if the store is not Pyroscope's bucket.
 	guard *owner.Guard
 }
 
-// New returns dead letters without a store: see Attach.
+// New returns a DeadLetters that has no object store yet. Call Attach to set the store.
 func New(options Options, log *zap.Logger) *DeadLetters {
 	return &DeadLetters{options: options, metrics: newMetrics(), log: log, known: make(chan struct{})}
 }
 
-// Attach sets the store and the time between sweeps; with 0 nothing is recovered. It succeeds once, and Run must follow.
-// Calls must not overlap.
+// Attach sets the store and the time between sweeps; an interval of 0 disables recovery. Only one call can succeed, and Run must be
+// called after it. Calls must not be concurrent.
 func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) error {
 	if l.store.Load() != nil {
 		return errors.New("dead letters are recovered already")
@@ -73,7 +73,7 @@ func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) erro
 	d := &store{folders: dlq.Folders{Bucket: bucket}, interval: interval}
 	if interval > 0 {
 		var err error
-		// Log time, by which tombstones are forgotten, may be that much faster.
+		// Tombstones expire by log time, which may run faster than the wall clock, so shorten the delay by the maximum slew.
 		delay := l.options.TombstoneDelay
 		delay -= delay / clock.Slew
 		d.recovery, err = dlq.New(bucket, recoveryCluster{l.options}, dlq.Options{
@@ -91,7 +91,7 @@ func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) erro
 	return nil
 }
 
-// Run follows the bucket's owner record and recovers dead letters, until the context ends.
+// Run watches the bucket's owner record and recovers dead letters, until the context ends.
 func (l *DeadLetters) Run(ctx context.Context) {
 	d := l.store.Load()
 	var following sync.WaitGroup
@@ -110,7 +110,7 @@ func (l *DeadLetters) Run(ctx context.Context) {
 	}
 }
 
-// PendingDeadLetters counts the entries that the last sweeps of the node's groups have left.
+// PendingDeadLetters returns the number of entries that the last sweeps of the node's groups left in the queue.
 func (l *DeadLetters) PendingDeadLetters() uint64 {
 	if d := l.store.Load(); d != nil && d.recovery != nil {
 		return d.recovery.Pending()

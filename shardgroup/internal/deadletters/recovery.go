@@ -33,13 +33,13 @@ func (l *DeadLetters) Lead(ctx context.Context, g *raft.Replica) {
 	}
 }
 
-// Bounds of one attempt to put a block in quarantine, and the pause before the next one.
+// quarantineTimeout limits one attempt to quarantine a block. quarantinePause is the delay before the next attempt.
 const quarantineTimeout, quarantinePause = 30 * time.Second, 2 * time.Second
 
-// Quarantine records in the bucket that adding a block has stopped a replica, so that the block does not stop the group's
-// successor too. It tries in the background until the life ends.
+// Quarantine records in the bucket that adding a block has stopped a replica, so that the same block does not also stop the group once
+// it is recovered. It retries in the background until it succeeds or the context ends.
 func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockMeta, reason error) {
-	go func() { // it uses only the bucket, so Close need not wait for it
+	go func() { // the goroutine uses only the bucket, so Close need not wait for it
 		select {
 		case <-life.Done():
 			return
@@ -62,12 +62,12 @@ func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockM
 	}()
 }
 
-// recoveryCluster is the node as the recovery sees it.
+// recoveryCluster implements dlq.Cluster for the node.
 type recoveryCluster struct{ options Options }
 
 var _ dlq.Sharer = recoveryCluster{}
 
-// TakenOver is dlq.Sharer's.
+// TakenOver implements dlq.Sharer.
 func (c recoveryCluster) TakenOver() bool { return c.options.Bucket.TakenOver() }
 
 func (c recoveryCluster) Room() error { return c.options.Disk.RoomForBlocks() }
@@ -80,8 +80,8 @@ func (c recoveryCluster) Owner(keyspace clusterv1.Keyspace, point uint64) (uint6
 	return m.Lookup(keyspace, point).GetGroupId(), true
 }
 
-// Add proposes a block to its group through the replica on this node, or, where an
-// entry lies in the folder of another tenant, asks nodes that have one.
+// Add proposes a block through the local replica of its group. There may be no local replica if the entry was in another tenant's
+// folder; Add then calls the nodes that have one.
 func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) error {
 	m := c.options.Cluster.Map()
 	if m == nil {
@@ -96,7 +96,7 @@ func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, 
 	if _, err := c.options.Groups.Replica(owner.GetGroupId()); err != nil {
 		return c.ask(ctx, request)
 	}
-	// No sample of adaptive placement: what it counts is what comes now.
+	// Pass no sample for adaptive placement, which must count only current traffic.
 	_, err := c.options.Writes.ProposeBlock(ctx, request, nil)
 	var refusal *statemachine.RouteRefusal
 	switch {
@@ -108,7 +108,7 @@ func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, 
 	return err
 }
 
-// ask adds a block at a group without a replica here.
+// ask adds a block to a group that has no replica on this node.
 func (c recoveryCluster) ask(ctx context.Context, request *nodev1.AddBlockRequest) error {
 	err := fmt.Errorf("%w: no replica of group %d is known", fault.ErrNotReady, request.GetGroupId())
 	for _, id := range c.options.Peers.Holders(request.GetGroupId()) {

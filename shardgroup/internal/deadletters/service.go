@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// Dead letters that one answer lists.
+	// These constants are the default and the maximum number of dead letters in one response.
 	lettersListed, lettersListedMax = 100, 10_000
-	// Keys that one request names.
+	// letterKeysMax limits the keys in one request.
 	letterKeysMax = 1000
 )
 
@@ -30,7 +30,7 @@ func (l *DeadLetters) attached() (*store, error) {
 	return nil, status.Errorf(codes.FailedPrecondition, "node %s has no object store", l.options.Cluster.ID())
 }
 
-// letterStatus turns an error of the object store into that of a call.
+// letterStatus converts an error of the object store into a gRPC status error.
 func letterStatus(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -58,7 +58,7 @@ func (l *DeadLetters) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRe
 		describeRecovery(response, d.recovery.Status())
 	}
 	response.LeftAlone = l.options.Bucket.LeftAlone()
-	// What the recovery knows is worth telling though the store does not answer.
+	// Return the recovery's status even if the object store does not respond.
 	if watched, ok := d.folders.Bucket.(*objects.Watched); ok {
 		d.examine(ctx, watched, response)
 	} else if err := d.look(ctx, response); err != nil && response.ListError == "" {
@@ -67,15 +67,14 @@ func (l *DeadLetters) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRe
 	return response, nil
 }
 
-// bucketPatience is less than a router waits for a status: of a bucket that hangs it is
-// to hear that.
+// bucketTimeout is shorter than a router's timeout for a status call, so that the router learns about a hanging bucket.
 const bucketPatience = 1500 * time.Millisecond
 
-// examine is look, with the cause of any fault of the bucket, as objects.Report writes it.
+// examine runs look with a timeout. It reports the cause of any bucket failure in the format of objects.Report.
 func (d *store) examine(ctx context.Context, bucket *objects.Watched, response *nodev1.GetDLQStatusResponse) {
 	ctx, cancel := context.WithTimeoutCause(ctx, bucketPatience, objects.CauseSlow.Mark(fmt.Errorf("no answer within %s", bucketPatience)))
 	defer cancel()
-	// Aside: a client library that waits for credentials does not heed the context.
+	// Use goroutines, because a client library that is waiting for credentials ignores the context.
 	seen, looked := &nodev1.GetDLQStatusResponse{LeftAlone: response.LeftAlone}, make(chan error, 1)
 	go func() { looked <- d.look(ctx, seen) }()
 	checked := make(chan error, 1)
@@ -89,14 +88,14 @@ func (d *store) examine(ctx context.Context, bucket *objects.Watched, response *
 	}
 	err := cmp.Or(<-checked, listed)
 	if listed != nil && objects.CauseOf(listed) != objects.CauseSlow && objects.CauseOf(listed) != objects.CauseOf(err) {
-		err = listed // the check's result may be an older one
+		err = listed // prefer the listing's error, because the health check's result may be older
 	}
 	if err != nil {
 		response.ListError = objects.Report(err)
 	}
 }
 
-// look adds what only the store can tell.
+// look adds the parts of the status that require listing the store.
 func (d *store) look(ctx context.Context, response *nodev1.GetDLQStatusResponse) (err error) {
 	if response.LeftAlone {
 		if response.OldestLeft, err = d.oldest(ctx); err != nil {
@@ -108,10 +107,10 @@ func (d *store) look(ctx context.Context, response *nodev1.GetDLQStatusResponse)
 	return err
 }
 
-// lettersLooked is how many entries are looked at for the oldest one.
+// lettersLooked limits the entries that are listed to find the oldest entry or to count rejected entries.
 const lettersLooked = 1000
 
-// oldest returns when the oldest of the first entries was written, 0 if there are none.
+// oldest returns the earliest write time among the first lettersLooked queued entries, or 0 if the queue is empty.
 func (d *store) oldest(ctx context.Context) (at int64, err error) {
 	entries, _, err := d.folders.List(ctx, false, "", lettersLooked)
 	for _, e := range entries {
@@ -142,7 +141,7 @@ func describeRecovery(response *nodev1.GetDLQStatusResponse, status dlq.Status) 
 	}
 }
 
-// nanos is 0 for the zero time.
+// nanos returns Unix nanoseconds, or 0 for the zero time.
 func nanos(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
@@ -195,8 +194,7 @@ func (l *DeadLetters) GetDLQEntry(ctx context.Context, request *nodev1.GetDLQEnt
 	return response, nil
 }
 
-// checkKeys demands keys or the word all, not both: who leaves the keys out by
-// mistake must not change everything.
+// checkKeys requires either keys or the all flag, but not both. A request that omits the keys by mistake must not change every entry.
 func checkKeys(keys []string, all bool) error {
 	switch {
 	case len(keys) > letterKeysMax:

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// Sweeps between two looks at the dead letters that no sweep takes.
+	// sweepsPerLook is the number of sweep intervals between two counts of the dead letters that wait for an operator.
 	sweepsPerLook = 4
 	lookTimeout   = time.Minute
 )
 
-// metrics are about dead letters that wait for an operator. Only the directory's leader has other values than 0.
+// metrics describes the dead letters that wait for an operator. The values are 0 on every node except the directory's leader.
 type metrics struct{ rejected, left prometheus.Gauge }
 
 func newMetrics() metrics {
@@ -30,8 +30,8 @@ func newMetrics() metrics {
 	}
 }
 
-// Watch counts the dead letters that wait for an operator. It runs while the node leads the directory.
-// After a list that fails the last value stays.
+// Watch counts the dead letters that wait for an operator. It runs while the node leads the directory. If a listing fails, the metrics
+// keep their last values.
 func (l *DeadLetters) Watch(ctx context.Context) {
 	select {
 	case <-ctx.Done():

@@ -21,7 +21,7 @@ func (d *Deletions) RemoveBlocks(ctx context.Context, request *nodev1.RemoveBloc
 	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, nil
 }
 
-// ForgetBlocks leaves their objects alone.
+// ForgetBlocks removes blocks from the index without deleting their objects.
 func (d *Deletions) ForgetBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*nodev1.RemoveBlocksResponse, error) {
 	kind := raftlogv1.Kind_KIND_FORGET_BLOCKS
 	if request.GetBlocks().GetReplaced() && d.options.Cluster.Supports(clusterv1.FeatureReplacedBlocks) {
@@ -31,7 +31,7 @@ func (d *Deletions) ForgetBlocks(ctx context.Context, request *nodev1.RemoveBloc
 	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, fault.ToStatus(err, request.GetGroupId())
 }
 
-// Remove is RemoveBlocks for other features of the node. Its errors are not status errors.
+// Remove is RemoveBlocks for callers inside the node. It returns plain errors instead of gRPC status errors.
 func (d *Deletions) Remove(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error) {
 	return d.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.FeatureRemoveBlocks)
 }
@@ -44,8 +44,7 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 	if !request.GetRange().Valid() {
 		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
 	}
-	// Replicas of older releases would stop at the command. The router has looked at its
-	// map, too: one of the two may be late.
+	// Replicas of older releases would stop at this command. The router checks the data format too, but either map may be out of date.
 	if !d.options.Cluster.Supports(feature) {
 		return nil, fmt.Errorf("%w: the node has not heard yet that the cluster's data format knows of removals", fault.ErrNotReady)
 	}

@@ -30,7 +30,7 @@ import (
 const (
 	// confirmAfter is the time from a worker's report to the check. By default workers delete for up to 15 s.
 	confirmAfter = 30 * time.Second
-	// A batch ends after this many reported tombstones, or rows read, as soon as the next row has another time.
+	// A batch ends after confirmBatch reported tombstones or confirmRows rows, but never between rows with the same time.
 	confirmBatch, confirmRows = 20, 10_000
 	// confirmRequests bounds the concurrent requests to the bucket for one group.
 	confirmRequests = 8
@@ -45,9 +45,9 @@ type confirmer struct {
 	group  *raft.Replica
 	checks *prometheus.CounterVec
 	log    *zap.Logger
-	// Tombstones that wait since before this log time have been checked.
+	// from is the log time at which the next batch starts. Tombstones that started to wait earlier have been checked.
 	from int64
-	// Failed checks, by the name of the tombstone.
+	// unconfirmed has the failed checks, by tombstone name.
 	unconfirmed map[string]*nodev1.UndeletedObjects
 }
 
@@ -80,8 +80,8 @@ func (d *Deletions) confirmDeletions(ctx context.Context, g *raft.Replica) {
 	}
 }
 
-// confirmingBucket returns the bucket in which deletions are checked. It is nil if the node has none, or if the data
-// format is too old: then the reports of workers are believed.
+// confirmingBucket returns the bucket in which deletions are checked. It returns nil if the node has no bucket or the data format is
+// too old. Workers' reports are then trusted without a check.
 func (d *Deletions) confirmingBucket() objects.Bucket {
 	if !d.options.Cluster.Supports(clusterv1.FeatureConfirmedDeletions) {
 		return nil
@@ -89,7 +89,7 @@ func (d *Deletions) confirmingBucket() objects.Bucket {
 	return d.options.Bucket.Store()
 }
 
-// Undeleted returns one failed check for each group that has some, in the order of the groups.
+// Undeleted returns one failed check for each group that has any, in group order.
 func (d *Deletions) Undeleted() []*nodev1.UndeletedObjects {
 	var all []*nodev1.UndeletedObjects
 	for _, g := range d.options.Groups.Led() {
@@ -168,7 +168,7 @@ func (c *confirmer) forgetDropped(v statemachine.View) error {
 	return nil
 }
 
-// note counts the result of a check, and logs and remembers a failure.
+// note counts the result of a check. It also logs and stores a failure.
 func (c *confirmer) note(t *raftlogv1.Tombstone, left string, err error) {
 	failed := &nodev1.UndeletedObjects{GroupId: c.group.GroupID}
 	switch {
@@ -199,8 +199,8 @@ func (c *confirmer) propose(ctx context.Context, command *raftlogv1.ConfirmDelet
 	return err
 }
 
-// findObjects returns the blocks of a tombstone whose objects are gone, and the name of an object that is left, if any.
-// Both are valid even with an error.
+// findObjects returns the tombstone's blocks whose objects are gone, and the name of one remaining object, if any. Both results are
+// valid even if err is not nil. It takes one request for each block, or one listing for the tombstone of a partition.
 func findObjects(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombstone) (gone []string, left string, err error) {
 	if len(t.GetBlocks()) == 0 {
 		left, err = findInPartition(ctx, bucket, t)

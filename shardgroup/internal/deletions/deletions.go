@@ -18,14 +18,14 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// Options are what deletions use.
+// Options holds the settings and dependencies of Deletions.
 type Options struct {
 	Groups  groups.Groups
 	Peers   peers.Peers
 	Cluster *cluster.Cluster
 	Clock   *clock.Clock
 	Bucket  *owner.Bucket
-	// Interval is the time between looks for tombstones that belong to other groups, or that wait for a check in the bucket.
+	// Interval is the time between scans for tombstones that belong to other groups or that need a check in the bucket.
 	Interval time.Duration
 }
 
@@ -34,11 +34,11 @@ type Deletions struct {
 	options        Options
 	log            *zap.Logger
 	checks, strays *prometheus.CounterVec
-	// By group id, a *nodev1.UndeletedObjects for each led group that has a failed check.
+	// undeleted maps a group id to a *nodev1.UndeletedObjects, for each led group that has a failed check.
 	undeleted sync.Map
 }
 
-// New returns the deletions of a node.
+// New returns the deletion service of a node.
 func New(options Options, log *zap.Logger) *Deletions {
 	return &Deletions{
 		options: options, log: log,

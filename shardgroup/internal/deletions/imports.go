@@ -19,7 +19,7 @@ import (
 // maxImportedTombstones bounds one request.
 const maxImportedTombstones = 1000
 
-// ImportTombstones holds what another metastore left to be deleted.
+// ImportTombstones stores the tombstones of objects that another metastore had not deleted yet.
 func (d *Deletions) ImportTombstones(ctx context.Context, request *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error) {
 	outcomes, err := d.importTombstones(ctx, request)
 	if err != nil {
@@ -36,7 +36,7 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 		return nil, fmt.Errorf("%w: no valid range", fault.ErrBadRequest)
 	}
 	command := &raftlogv1.ImportTombstones{}
-	// Two that the other metastore knew apart may be the same here: see importedTombstone.
+	// Two distinct tombstones of the other metastore may map to the same name here (see importedTombstone), so remove duplicates.
 	position, same := map[string]int{}, make([]int, len(request.GetTombstones()))
 	for i, foreign := range request.GetTombstones() {
 		tombstone, err := importedTombstone(foreign)
@@ -73,10 +73,11 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 	return outcomes, nil
 }
 
-// importedTombstone is a worker's tombstone as it is held. One of blocks gets a name
-// that no job has. One of a shard gets the name that retention here gives it: of what
-// is older than a moment there need be no two, and other metastores may have longer
-// partitions, of which the last one here stands for all.
+// importedTombstone converts a tombstone from the workers' API into the stored form.
+//
+// A tombstone of blocks gets a name that cannot collide with a job's name. A tombstone of a shard gets the name that Skerry's
+// retention would give it, because two tombstones for the same cutoff would be redundant. The other metastore's partitions may be
+// longer, so the result names the last Skerry partition that the tombstone fully covers.
 func importedTombstone(foreign *metastorev1.Tombstones) (*raftlogv1.Tombstone, error) {
 	blocks, shard := foreign.GetBlocks(), foreign.GetShard()
 	if (blocks == nil) == (shard == nil) {

@@ -22,14 +22,14 @@ import (
 )
 
 const (
-	// Tombstones that one command forgets.
+	// straysAtOnce limits the tombstones that one command removes.
 	straysAtOnce = 100
-	// Blocks that an imported tombstone may name.
+	// strayBlocks limits the blocks in one imported tombstone.
 	strayBlocks = 1000
 )
 
-// sendStrays hands tombstones of points that the group does not own to the owners, until the context ends. Each is
-// held there before it is forgotten here, so a crash only repeats that.
+// sendStrays hands the tombstones of points that the group does not own to their owners, until the context ends. The owner stores each
+// tombstone before this group removes it, so a crash only causes a repeated handover.
 func (d *Deletions) sendStrays(ctx context.Context, g *raft.Replica) {
 	failing := false
 	for loops.Pause(ctx, d.options.Interval); ctx.Err() == nil; loops.Pause(ctx, d.options.Interval) {
@@ -48,10 +48,11 @@ func (d *Deletions) sendStrays(ctx context.Context, g *raft.Replica) {
 	}
 }
 
-// sendStraysOnce goes through all. A group that fails is not asked again, and holds up no other.
+// sendStraysOnce makes one pass over all stray tombstones. An owner that fails is skipped for the rest of the pass, and does not block
+// the other owners.
 func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clusterv1.Map) error {
 	var first error
-	failed := map[uint64]bool{g.GroupID: true} // the map may give it ranges that it has yet to get
+	failed := map[uint64]bool{g.GroupID: true} // skip this group too: the map may assign it ranges that it has not received yet
 	for query := (statemachine.ReadStrays{Max: straysAtOnce}); ; {
 		answer, err := g.ReadStale(query)
 		strays, _ := answer.([]*raftlogv1.Tombstone)
@@ -77,8 +78,8 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 	}
 }
 
-// sendStray has the owner import a tombstone, through any of its voters. If the owner has the blocks in its index, it
-// leaves the tombstone out, and that is right, too: they get one when they leave it.
+// sendStray imports a tombstone into the owning group, through any of its voters. If the blocks are in the owner's index, the owner
+// ignores the tombstone. That is correct, because the blocks get a new tombstone when they leave that index.
 func (d *Deletions) sendStray(ctx context.Context, from uint64, owner *clusterv1.Range, t *raftlogv1.Tombstone) error {
 	request := &nodev1.ImportTombstonesRequest{
 		GroupId: owner.GetGroupId(), Range: &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()},
@@ -93,7 +94,7 @@ func (d *Deletions) sendStray(ctx context.Context, from uint64, owner *clusterv1
 	defer cancel()
 	attempt := 0
 	if _, err := d.options.Groups.Replica(owner.GetGroupId()); err != nil {
-		attempt = rand.Int() // so that one node that is down does not fail every round
+		attempt = rand.Int() // pick a random node, so that one node that is down does not fail every pass
 	}
 	node, err := d.options.Peers.ForGroup(owner.GetGroupId(), attempt)
 	if err == nil {

@@ -12,11 +12,11 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
 
-// clockSkew is how far routers' clocks may run ahead of nodes'.
+// clockSkew is how far a router's clock may be ahead of a node's clock.
 const clockSkew = 10 * time.Minute
 
-// DeleteTenant deletes in parts, as many commands as it takes; each has its
-// effect also if a later one fails, and repeating the whole is safe.
+// DeleteTenant deletes a tenant's data with as many commands as needed. Each command takes effect even if a later one fails, and the
+// whole call is safe to repeat.
 func (d *Deletions) DeleteTenant(ctx context.Context, request *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
 	response, err := d.deleteTenant(ctx, request)
 	if err != nil {
@@ -33,7 +33,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	if err := groups.CheckRanges(request.GetRanges()); err != nil {
 		return nil, err
 	}
-	// A moment in the future would keep the tenant out until then.
+	// A cutoff in the future would reject the tenant's new data until that time.
 	if latest := uint64(d.options.Clock.Time().Add(clockSkew).UnixMilli()); request.GetUntil() > latest {
 		return nil, fmt.Errorf("%w: the deletion reaches until %d, beyond %d: look at the router's clock", fault.ErrBadRequest, request.GetUntil(), latest)
 	}

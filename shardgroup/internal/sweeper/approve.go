@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// ApproveRetention works on any replica: the approval is what counts, not who asked.
+// ApproveRetention approves the deletion of expired data. Any replica can propose the approval, because it is valid under any leader.
 func (s *Sweeper) ApproveRetention(ctx context.Context, request *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error) {
 	approved, err := s.approveRetention(ctx, request)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// PlanRetention is a sweep from the beginning that removes nothing.
+// PlanRetention is a dry run of a retention sweep from the start of the index.
 func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetentionRequest) (*nodev1.PlanRetentionResponse, error) {
 	var response *nodev1.PlanRetentionResponse
 	err := s.options.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
@@ -27,7 +27,7 @@ func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetenti
 	return response, err
 }
 
-// explain tells what a sweep from the beginning would remove, and why.
+// explain describes what a sweep from the start of the index would remove, and why.
 func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint64, limit int) (*nodev1.PlanRetentionResponse, error) {
 	config := s.retentionConfig(v)
 	config.Explain = true
@@ -51,15 +51,15 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
 	}
 	response.Truncated = len(plan.Remove) > limit || len(plan.Keep) > limit
-	// The periods tell an import that expired data will wait for an approval. Before format 8 an older node may become the
-	// leader, and remove it.
+	// An import uses the periods to conclude that expired data will wait for an approval. That is guaranteed only from data format 8
+	// on: before that, an older node could become the leader and remove the data.
 	if config.Record != nil && s.options.Cluster.Supports(clusterv1.FeatureStandingApprovals) {
 		response.Periods, err = s.describePeriods(limit)
 	}
 	return response, err
 }
 
-// describePeriods lists the periods that the node follows, with at most limit tenants.
+// describePeriods lists the retention periods in effect on this node, for at most limit tenants.
 func (s *Sweeper) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
 	periods, err := s.periods()
 	if err != nil {

@@ -21,12 +21,11 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Of tenants that a question concerns so many are named.
+// askedTenantsMax limits the tenants that are named in one request for approval.
 const askedTenantsMax = 5
 
-// retentionConfig is what sweeps of a group follow, but for the periods. They ask before
-// they go far from data format 2 on. A group that has a record is in it, whatever this
-// node has heard of the map.
+// retentionConfig returns the configuration for a group's sweeps, without the current periods. From data format 2 on, large deletions
+// need an approval. A group that has a retention record is already in that format, even if this node's map is out of date.
 func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	config := s.options.Retention
 	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) && v.Retention.GetRevision() == 0 {
@@ -43,7 +42,7 @@ func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	for _, a := range v.Retention.GetApprovals() {
 		config.Record.Approvals = append(config.Record.Approvals, planApproval(a))
 	}
-	// Who sweeps seldom finds more each time.
+	// With a longer sweep interval, more data normally expires between two sweeps.
 	config.Leap += max(0, s.options.Interval)
 	return config
 }
@@ -52,17 +51,17 @@ func planApproval(a *raftlogv1.RetentionApproval) retention.Approval {
 	return retention.Approval{Period: time.Duration(a.GetPeriod()), Until: planner.Time(a.GetUntil()), Tenant: a.GetTenant()}
 }
 
-// pass is a round of sweeps over all index shards of a group.
+// pass is a series of sweeps that together cover all index shards of a group.
 type pass struct {
-	// What the first sweep read: the last entry applied, and the record's revision.
+	// applied and record are the applied index and the revision of the retention record at the pass's first sweep.
 	applied, record uint64
-	// Something stayed that had to go, or went by another record: the next pass tells
-	// more.
+	// broken is set if expired data could not be removed, or if the retention record changed during the pass. A broken pass is not
+	// recorded.
 	broken    bool
 	questions []retention.Question
 }
 
-// follow adds a sweep to the pass, and returns what to note after it, nil for nothing.
+// follow adds a sweep to the pass. If the sweep completes the pass, it returns the mark to record, and otherwise nil.
 func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raftlogv1.RetentionMark {
 	if after == (retention.Place{}) {
 		*p = pass{applied: v.applied, record: v.record}
@@ -78,7 +77,7 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raf
 	}
 	mark := &raftlogv1.RetentionMark{At: int64(plan.Now), Seen: p.applied}
 	if len(p.questions) > 0 {
-		// Data that arrived past its period must still look new to the next pass.
+		// Do not advance Seen: data that was already expired on arrival must still look new to the next pass.
 		mark.Seen = v.seen
 	}
 	if v.remembersApprovals {
@@ -89,18 +88,18 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v judged) *raf
 	return mark
 }
 
-// judged tells of the state that a sweep was planned on.
+// sweepBasis describes the state from which a sweep was planned.
 type judged struct {
-	// Whether the sweep keeps to the group's record.
+	// asks is set if the sweep uses the group's retention record, and so may require approvals.
 	asks            bool
 	applied, record uint64
-	// The entry up to which the last pass saw the data.
+	// seen is the index of the Raft entry up to which the last pass covered the data.
 	seen uint64
-	// Whether the data format lets a mark keep approvals of short periods.
+	// remembersApprovals is set if the data format allows a mark to keep approvals of short periods.
 	remembersApprovals bool
 }
 
-// sweepCommand carries a sweep out. The first data format knows no records.
+// sweepCommand returns the Raft command for a sweep. Data format 1 has no retention record, and uses an older command.
 func sweepCommand(decision *raftlogv1.RetentionDecision, on judged, mark *raftlogv1.RetentionMark) groups.Command {
 	if on.asks {
 		return groups.Command{Kind: raftlogv1.Kind_KIND_SWEEP_RETENTION, Payload: &raftlogv1.RetentionSweep{Decision: decision, Record: on.record, Mark: mark}}
@@ -108,7 +107,7 @@ func sweepCommand(decision *raftlogv1.RetentionDecision, on judged, mark *raftlo
 	return groups.Command{Kind: raftlogv1.Kind_KIND_DECIDE_RETENTION, Payload: decision}
 }
 
-// questions are what groups that the node leads ask operators.
+// questions holds the pending requests for an operator's approval, for the groups that the node leads.
 type questions struct {
 	shards prometheus.Gauge
 
@@ -116,7 +115,7 @@ type questions struct {
 	groups map[uint64][]*nodev1.RetentionQuestion
 }
 
-// set replaces the questions of a group.
+// set replaces a group's pending requests for approval.
 func (q *questions) set(group uint64, asked []retention.Question) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -136,7 +135,7 @@ func (q *questions) set(group uint64, asked []retention.Question) {
 	q.shards.Set(float64(shards))
 }
 
-// first returns some questions, in the order of the groups.
+// first returns a limited number of pending requests for approval, in group order.
 func (q *questions) first(most int) []*nodev1.RetentionQuestion {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -160,14 +159,14 @@ func questionsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQu
 	return all
 }
 
-// preview tells what a group's retention keeps without an approval and removes with it.
+// preview returns the data that a group's retention would keep without the approval, but remove with it.
 func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint64, approval retention.Approval) ([]*nodev1.RetentionQuestion, error) {
 	config := s.retentionConfig(v)
 	open, err := s.asked(ctx, v, config, approval.Period)
 	if err != nil || open.Shards == 0 {
 		return nil, err
 	}
-	// Another node may have shown the question.
+	// Allow for clock skew, because the operator may have got the request for approval from another node.
 	if approval.Until > open.Until.Add(clock.Tolerance) {
 		return nil, fmt.Errorf("%w: retention asks about data up to %v, not %v", fault.ErrBadRequest, open.Until, approval.Until)
 	}
@@ -183,7 +182,7 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 	return questionsOf(groupID, []retention.Question{open}), nil
 }
 
-// asked returns the question about a period, an empty one if there is none.
+// asked returns the request for approval for one retention period, or a zero value if there is none.
 func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retention.Config, period time.Duration) (retention.Question, error) {
 	asked, err := s.allAsked(ctx, v, config)
 	for _, q := range asked {
@@ -194,9 +193,9 @@ func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retenti
 	return retention.Question{}, err
 }
 
-// allAsked returns what the group asks about all it holds, however many sweeps that takes.
+// allAsked returns the requests for approval for all of the group's data, ignoring the limits of a single sweep.
 func (s *Sweeper) allAsked(ctx context.Context, v statemachine.View, config retention.Config) ([]retention.Question, error) {
-	// Nothing is removed.
+	// The limits can be lifted because this plan is never applied.
 	config.RemovalsMax, config.BlocksMax, config.RowsMax = math.MaxInt, math.MaxUint64, math.MaxInt
 	config.Explain = false
 	plan, err := planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})

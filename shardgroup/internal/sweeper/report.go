@@ -7,11 +7,11 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// reportedQuestionsMax bounds what a report says that operators are asked.
+// reportedQuestionsMax limits the requests for approval in one report.
 const reportedQuestionsMax = 100
 
-// RetentionReport tells which periods this node follows, and what is wrong with its
-// copy of the overrides: no other node can see that.
+// RetentionReport describes this node's retention periods and the errors in its copy of the overrides file. Each node must report
+// these itself, because no other node can read its copy.
 func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 	if s.options.Periods != nil {
 		return nil

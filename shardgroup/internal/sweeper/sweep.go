@@ -21,16 +21,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// sweepPause is the time between sweeps while there is more to remove than one may.
+// sweepPause is the time between sweeps while more data has expired than one sweep may remove.
 const sweepPause = 5 * time.Second
 
-// answerPause is the time between sweeps while an operator is asked: it is soon seen that
-// there is an answer.
+// approvalPause is the time between sweeps while an approval is pending, so that the approval takes effect soon.
 const answerPause = time.Minute
 
-// groupSweeper removes expired index shards of a group while this replica leads it.
-// Each sweep judges the state as it is: one that was lost, or came too late, is
-// made up for by the next.
+// groupSweeper removes a group's expired index shards while this replica leads the group. Each sweep plans from the current state, so
+// the next sweep makes up for a lost or late sweep.
 type groupSweeper struct {
 	node     *Sweeper
 	group    *raft.Replica
@@ -49,10 +47,10 @@ func (s *Sweeper) Lead(ctx context.Context, g *raft.Replica, epoch uint64) {
 	of.run(ctx, epoch, of.sweep)
 }
 
-// sweepFunc sweeps once from a place, and returns where the next sweep starts.
+// sweepFunc runs one sweep from a position in the index, and returns the position at which the next sweep starts.
 type sweepFunc func(ctx context.Context, epoch uint64, after retention.Place) (next retention.Place, err error)
 
-// periods returns how long tenants keep their data now.
+// periods returns the tenants' current retention periods.
 func (s *Sweeper) periods() (retention.Periods, error) {
 	switch {
 	case s.options.Periods != nil:
@@ -67,7 +65,7 @@ func (s *Sweeper) periods() (retention.Periods, error) {
 	return retention.Periods{Default: s.options.Retention.Periods.Default, Overrides: said.Periods, Doubts: said.Doubts}, nil
 }
 
-// RetentionOf returns limits that have only the retention of a tenant.
+// RetentionOf returns a tenant's limits, with only the retention fields set.
 func (s *Sweeper) RetentionOf(tenant string) *nodev1.TenantLimits {
 	periods, err := s.periods()
 	if err != nil {
@@ -77,8 +75,7 @@ func (s *Sweeper) RetentionOf(tenant string) *nodev1.TenantLimits {
 	return &nodev1.TenantLimits{Retention: int64(periods.Of(tenant)), OwnRetention: own, RetentionError: fault.Reportable(periods.Doubts[tenant])}
 }
 
-// run sweeps once in an interval, for the first time after a whole one, until the
-// context ends. The epoch is that of the leadership which it belongs to.
+// run sweeps once per interval until the context ends. The first sweep comes after a full interval. epoch is the current leader epoch.
 func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 	if s.interval <= 0 {
 		return
@@ -104,7 +101,7 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 			after = next
 		}
 		if err == nil && next != (retention.Place{}) {
-			// There is more than one sweep's work.
+			// The sweep reached its budget, so continue soon.
 			timer.Reset(min(s.interval, sweepPause))
 			continue
 		}
@@ -116,8 +113,8 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 	}
 }
 
-// sweep removes what has expired behind a place, as far as the budget goes, and
-// returns where the next sweep begins.
+// sweep removes the expired data after a position in the index, up to the budget of one sweep. It returns the position at which the
+// next sweep starts.
 func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (retention.Place, error) {
 	held, err := s.held()
 	if err != nil {
@@ -127,7 +124,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 		s.metrics.sweeps.WithLabelValues("held").Inc()
 		return retention.Place{}, nil
 	}
-	// A majority must agree with the clock, or one that is ahead would expire what is young.
+	// A majority of nodes must agree with this clock, because a clock that is ahead would expire recent data.
 	now, err := s.clock.Trusted()
 	if err != nil {
 		return after, err
@@ -143,10 +140,11 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	var on judged
 	err = s.group.Inspect(func(v statemachine.View) (err error) {
 		if len(v.Ranges) == 0 {
-			return nil // whatever it has is on its way
+			return nil // the group owns no ranges, so any data that it has is being moved
 		}
 		config := s.node.retentionConfig(v)
-		// The config has the clock's jump as of now. If the clock was just set back, the time above is still the wrong one.
+		// Read the clock again. The config includes clock jumps up to this moment, so if the clock was just set back, the earlier
+		// reading would be too late without being flagged as a jump.
 		again, err := s.clock.Trusted()
 		if err != nil {
 			return err
@@ -196,7 +194,7 @@ func (s *groupSweeper) held() (held bool, err error) {
 	return held, err
 }
 
-// planRetention plans a sweep with the periods of now.
+// planRetention plans a sweep with the current retention periods.
 func planRetention(ctx context.Context, v statemachine.View, config retention.Config, periods func() (retention.Periods, error), now func() time.Time, after retention.Place) (retention.Plan, error) {
 	var err error
 	if config.Periods, err = periods(); err != nil {
@@ -205,18 +203,17 @@ func planRetention(ctx context.Context, v statemachine.View, config retention.Co
 	if err := config.Periods.Validate(); err != nil {
 		return retention.Plan{}, fmt.Errorf("retention periods: %w", err)
 	}
-	// Not log time: what a node whose clock ran ahead once wrote must not make data
-	// expire for all.
+	// Use the wall clock, not log time. Otherwise one entry from a node whose clock was ahead would expire data on all nodes.
 	return retention.Make(patientView{planview.Of(v), ctx}, config, planner.Time(now().UnixNano()), after)
 }
 
-// patientView lets others work while it is read, and ends with its context.
+// yieldingView is a view that lets other reads run between rows, and stops when its context ends.
 type patientView struct {
 	retention.View
 	ctx context.Context
 }
 
-// Rows is for planning.
+// Rows implements retention.View.
 func (v patientView) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
 	return func(yield func(retention.Row, error) bool) {
 		for row, err := range v.View.Rows(after) {
@@ -230,8 +227,7 @@ func (v patientView) Rows(after retention.Place) iter.Seq2[retention.Row, error]
 	}
 }
 
-// remove proposes the removals. It reports whether another leader came first:
-// then it is his to sweep.
+// remove proposes the removals. superseded is true if another leader has claimed the group, which then does the sweeping.
 func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on judged, mark *raftlogv1.RetentionMark,
 ) (superseded bool, err error) {
 	outcome := &raftlogv1.RetentionOutcome{}

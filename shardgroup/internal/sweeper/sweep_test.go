@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 )
 
-// A plan of a million index shards gives way to others, and ends with who asked for it.
+// Planning over a million index shards yields to other reads, and stops when the caller's context ends.
 func TestPlansLookAtTheirContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	view := endlessView{read: func(row int) {
@@ -50,8 +50,8 @@ func (v endlessView) Rows(retention.Place) iter.Seq2[retention.Row, error] {
 	}
 }
 
-// The first sweep comes after a whole interval, each next one an interval later,
-// or soon if there was more to do than one may; the end of leadership ends them.
+// The first sweep comes after a full interval. Later sweeps follow once per interval, or sooner if a sweep reached its budget. Sweeps
+// stop when the leadership ends.
 func TestSweepsTakeTheirTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -66,9 +66,9 @@ func TestSweepsTakeTheirTime(t *testing.T) {
 			}
 			switch len(at) {
 			case 1:
-				return begin, nil // there is more
+				return begin, nil // more data is left to sweep
 			case 2:
-				return retention.Place{}, errors.New("lost") // begins at the same place again
+				return retention.Place{}, errors.New("lost") // the next sweep starts at the same position
 			}
 			return retention.Place{}, nil
 		}
@@ -83,6 +83,6 @@ func TestSweepsTakeTheirTime(t *testing.T) {
 			t.Errorf("sweeps at %v, want %v", at, want)
 		}
 		s.interval = -1
-		s.run(t.Context(), 5, sweep) // returns at once
+		s.run(t.Context(), 5, sweep) // run returns immediately
 	})
 }

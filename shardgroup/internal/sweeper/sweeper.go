@@ -16,13 +16,13 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// Options are the rules of retention, and what it uses.
+// Options holds the retention rules and the dependencies of a Sweeper.
 type Options struct {
-	// See the options of a node.
+	// Retention, Interval and Periods are documented in the node's options.
 	Retention retention.Config
 	Interval  time.Duration
 	Periods   func() (retention.Periods, error)
-	// Overrides has the periods of single tenants. It is nil without a file.
+	// Overrides provides the per-tenant periods. It is nil if no overrides file is configured.
 	Overrides *overrides.File
 
 	Groups  groups.Groups

@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// UndoRetention withdraws tombstones of retention, as many as there are.
+// UndoRetention withdraws the tombstones that retention has created since the requested time, with as many commands as needed.
 func (s *Sweeper) UndoRetention(ctx context.Context, request *nodev1.UndoRetentionRequest) (*nodev1.UndoRetentionResponse, error) {
 	outcome, err := s.undoRetention(ctx, request)
 	if err != nil {
@@ -49,7 +49,7 @@ func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetenti
 			all.Oldest = part.GetOldest()
 		}
 		all.IndexShards += part.GetIndexShards()
-		all.Late = part.GetLate() // those stay, and are met again
+		all.Late = part.GetLate() // not summed, because these tombstones remain and every command counts them again
 		if !part.GetMore() {
 			return all, nil
 		}

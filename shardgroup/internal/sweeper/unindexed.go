@@ -14,8 +14,8 @@ import (
 // indexedPerSweep bounds the tenants and shards whose blocks one sweep indexes. Later sweeps take the rest.
 const indexedPerSweep = 10_000
 
-// indexOld indexes the unindexed blocks that are old enough to expire, because retention judges only index shards.
-// There are none unless data came late, or compaction has stopped for hours.
+// indexOld indexes the unindexed blocks that are old enough to expire, because retention looks only at index shards. Such blocks exist
+// only if data arrived late or compaction has been stopped for hours.
 func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 	newest := now.Add(-retention.PartitionDuration - s.node.options.Retention.Grace).Unix()
 	var pairs []*raftlogv1.TenantShard
