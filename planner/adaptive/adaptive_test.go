@@ -17,7 +17,7 @@ func at(seconds float64) planner.Time { return planner.Time(seconds * float64(ti
 
 func near(got, want float64) bool { return math.Abs(got-want) <= 1e-9*math.Max(1, math.Abs(want)) }
 
-// The formula of a rate, step by step.
+// TestRate checks the moving average against its formula, step by step.
 func TestRate(t *testing.T) {
 	const halfLife = 3 * time.Minute
 	tau := 180 / math.Ln2
@@ -29,14 +29,14 @@ func TestRate(t *testing.T) {
 	if got := r.at(at(100_000.5), halfLife); got != 0 {
 		t.Errorf("read after less than a second gives %v", got)
 	}
-	// Read later, and nothing is stored by it.
+	// Reading the rate at a later time does not change its state.
 	share := 1 - math.Exp(-10/tau)
 	for range 2 {
 		if got, want := r.at(at(100_010), halfLife), share*100; !near(got, want) {
 			t.Errorf("read after 10 s gives %v, want %v", got, want)
 		}
 	}
-	// Within a second samples are gathered.
+	// Samples less than a second apart are merged.
 	r.add(500, at(100_000.9), halfLife)
 	r.add(700, at(100_010), halfLife)
 	if want := share * 150; !near(r.mean, want) || r.sum != 700 || r.last != at(100_010) {
@@ -47,17 +47,17 @@ func TestRate(t *testing.T) {
 	if r != before {
 		t.Error("a sample from the past was taken")
 	}
-	// Half of what was there is gone after a half-life.
+	// The rate halves after one half-life.
 	r = rate{last: at(1000), mean: 800}
 	if got := r.at(at(1180), halfLife); !near(got, 400) {
 		t.Errorf("after one half-life %v is left of 800", got)
 	}
-	// Half-lives under a second count as one.
+	// A half-life under a second counts as one second.
 	r = rate{last: at(1000), mean: 800}
 	if got := r.at(at(1001), 0); !near(got, 400) {
 		t.Errorf("without a half-life %v is left of 800 after a second", got)
 	}
-	// A constant flow is found.
+	// The average converges to a constant input rate.
 	r = rate{}
 	for i := range 2000 {
 		r.add(300, at(float64(1000+15*i)), halfLife)
@@ -67,7 +67,7 @@ func TestRate(t *testing.T) {
 	}
 }
 
-// Reference values of the number of shards.
+// TestShards checks the number of shards against reference values.
 func TestShards(t *testing.T) {
 	limits := Limits{MinDatasetShards: 1, MaxDatasetShards: 64, UnitBytes: 100, BurstWindow: 1000 * time.Second, DecayWindow: 1200 * time.Second}
 	var a allocation
@@ -85,7 +85,7 @@ func TestShards(t *testing.T) {
 	}
 }
 
-// A number that was decided before is no growth, and what follows it no burst.
+// Resuming from an earlier shard count does not count as growth, so the next increase is not a burst.
 func TestShardsResume(t *testing.T) {
 	a := resume(8, at(1e6))
 	for i, c := range []struct{ units, want uint64 }{{8, 8}, {8, 8}, {9, 9}, {10, 12}} {
@@ -157,8 +157,7 @@ func TestBalance(t *testing.T) {
 	}
 }
 
-// feed adds a flow of bytes per second for some time, at each update interval, and
-// returns what is built last.
+// feed adds constant byte rates for a number of update intervals, and returns the last statistics.
 func feed(s *Statistics, flows map[Key]float64, from planner.Time, updates int) (Built, planner.Time) {
 	var built Built
 	now := from
@@ -173,8 +172,8 @@ func feed(s *Statistics, flows map[Key]float64, from planner.Time, updates int) 
 	return built, now
 }
 
-// Order, rounding, shard 0, equal names of two tenants, and the published
-// deviation, which is as many times too small as an interval has seconds.
+// TestStatistics covers ordering, rounding, shard 0, and equal dataset names in two tenants. It also checks that the published
+// deviation is too small by a factor of the update interval in seconds, as in Pyroscope.
 func TestStatistics(t *testing.T) {
 	flows := map[Key]float64{
 		{"b", "x", 2, "w2"}: 3000, {"b", "x", 1, "w1"}: 1000, {"a", "x", 2, "w2"}: 500, {"a", "a", 2, "w1"}: 500, {"a", "a", 0, "w1"}: 900,
@@ -232,7 +231,7 @@ func compact(stats *adaptiveplacement.DistributionStats) string {
 	return out
 }
 
-// The rate is the same whichever node counts, and whenever each was asked.
+// The total rate does not depend on which node counts the bytes, or on when each node is polled.
 func TestSumOfSources(t *testing.T) {
 	key := Key{"a", "x", 1, "w"}
 	one, several := NewStatistics(Defaults()), NewStatistics(Defaults())
@@ -248,7 +247,7 @@ func TestSumOfSources(t *testing.T) {
 			t.Fatalf("update %d: %d of one, %d of two", i, x.Datasets[0].Usage[0], y.Datasets[0].Usage[0])
 		}
 	}
-	// One of them is asked only every other time: nothing is lost, nothing counts twice.
+	// One node is polled only every other time. No bytes may be lost or counted twice.
 	for i := range 100 {
 		next := now.Add(15 * time.Second)
 		several.Add("a", key, 1000, now, next)
@@ -262,7 +261,7 @@ func TestSumOfSources(t *testing.T) {
 	}
 }
 
-// What gets no samples is forgotten; bounds hold and are counted.
+// Rates without samples expire. The limits on rates hold, and dropped samples are counted.
 func TestStatisticsAreBounded(t *testing.T) {
 	config := Defaults()
 	config.MaxRates = 8
@@ -281,7 +280,7 @@ func TestStatisticsAreBounded(t *testing.T) {
 	if s.Len() != 8 || s.Dropped() != 32 {
 		t.Errorf("%d rates, %d samples were left out", s.Len(), s.Dropped())
 	}
-	// Full, the idle give way; those that go on stay.
+	// At the limit, idle rates are evicted and active ones are kept.
 	now = now.Add(61 * time.Second)
 	add("0", "x")
 	if s.Build(now, now); s.Len() != 1 {
@@ -297,7 +296,7 @@ func TestStatisticsAreBounded(t *testing.T) {
 	}
 }
 
-// A successor goes on where the last manager stopped.
+// A new manager continues from the statistics that the previous one published.
 func TestStatisticsResume(t *testing.T) {
 	flows := map[Key]float64{{"a", "x", 1, "w1"}: 1000, {"a", "x", 2, "w2"}: 3000, {"b", "y", 1, "w1"}: 70}
 	for _, mode := range []Deviation{AsPyroscope, Exact} {
@@ -305,19 +304,19 @@ func TestStatisticsResume(t *testing.T) {
 		config.Deviation = mode
 		last, now := feed(NewStatistics(config), flows, at(1e6), 400)
 		next := NewStatistics(config)
-		now = now.Add(time.Minute) // nobody looked
+		now = now.Add(time.Minute) // no manager runs for a minute
 		next.Resume(last.DistributionStats, now)
 		for range 100 {
 			var built Built
 			built, now = feed(next, flows, now, 1)
 			for i, d := range built.Datasets {
 				for j, usage := range d.Usage {
-					// When the old rate is forgotten, 1/32 of it is left.
+					// By the time the resumed rate expires, it has decayed to 1/32 of its value.
 					if was := last.Datasets[i].Usage[j]; float64(usage) < 0.96*float64(was)-1 || usage > was+1 {
 						t.Fatalf("%s: dataset %d: %v, was %v", mode, i, d.Usage, last.Datasets[i].Usage)
 					}
 				}
-				// The first sample of a rate only counts at the second one.
+				// A rate's first sample takes effect only when the second one arrives.
 				if was := last.Datasets[i].StdDev; d.StdDev*10 < was*9 || d.StdDev > was+2 {
 					t.Fatalf("%s: dataset %d: deviation %d, was %d", mode, i, d.StdDev, was)
 				}
@@ -362,7 +361,7 @@ func line(rules *adaptiveplacement.PlacementRules) string {
 	return out
 }
 
-// What a rule says, who keeps one, and for how long.
+// TestRules checks the content of rules, which datasets keep theirs, and for how long.
 func TestRules(t *testing.T) {
 	limits := DefaultLimits()
 	limits.UnitBytes = 100
@@ -394,7 +393,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// A successor does not shrink what it finds.
+// A new Ruler does not reduce the shard counts of the rules that it inherits.
 func TestRulesResume(t *testing.T) {
 	before := &adaptiveplacement.PlacementRules{
 		Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "a"}, {TenantId: "b"}}, CreatedAt: int64(at(1e6)),
@@ -411,8 +410,7 @@ func TestRulesResume(t *testing.T) {
 	if got, want := build(), "a/x 0 8 2; b/x 4 5 0; "; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	// The window began when the rules were made: it ends at 19 minutes, and what was
-	// needed in it counts for one more.
+	// The decay window started when the rules were made, and ends after 19 minutes. Its peak then applies for one more window.
 	for _, c := range []struct {
 		minute time.Duration
 		want   string
@@ -424,7 +422,7 @@ func TestRulesResume(t *testing.T) {
 	}
 }
 
-// Rules are bounded: who has one keeps it, the longest absent go first.
+// At the limit on rules, existing rules take priority, and the datasets that have been absent longest are dropped first.
 func TestRulesAreBounded(t *testing.T) {
 	config := Defaults()
 	config.MaxRules = 3
@@ -447,7 +445,7 @@ func TestRulesAreBounded(t *testing.T) {
 	}
 }
 
-// A tenant has its own limits, or the defaults.
+// A tenant gets its own overrides, and the defaults for everything else.
 func TestLimits(t *testing.T) {
 	if err := DefaultLimits().Validate(); err != nil {
 		t.Error(err)
@@ -479,7 +477,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// The objects' encoding is a contract.
+// The encoding of the published objects must not change, because Pyroscope's distributors read them.
 func TestEncoding(t *testing.T) {
 	rules := &adaptiveplacement.PlacementRules{
 		Tenants:   []*adaptiveplacement.TenantPlacement{{TenantId: "acme"}},

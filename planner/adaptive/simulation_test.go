@@ -14,9 +14,8 @@ import (
 
 var seeds = flag.Int("seeds", 2, "simulations to run")
 
-// world is some datasets of tenants that write steadily, whose data distributors
-// spread as the rules say, and nodes that count. Managers change, nodes restart, and
-// are not reached.
+// world simulates datasets with steady write rates, distributors that follow the rules, and nodes that count the bytes. Managers
+// change, and nodes restart or become unreachable.
 type world struct {
 	random *rand.Rand
 	now    planner.Time
@@ -24,18 +23,18 @@ type world struct {
 	limits Limits
 
 	flows map[dataset]float64
-	// Skewed datasets have one series that is half of everything.
+	// In a skewed dataset, one series has half of all bytes.
 	skewed map[dataset]bool
-	// How far each node's counters were read, by the manager of now.
+	// pulled is the time up to which the current manager has read each node's counters.
 	pulled map[string]planner.Time
 	waits  map[string]map[Key]float64
 
 	stats *Statistics
 	ruler *Ruler
-	// What is in the bucket.
+	// lastStats and lastRules are the objects in the bucket.
 	lastStats Built
 	lastRules *adaptiveplacement.PlacementRules
-	// Changes of a dataset's number of shards.
+	// moves counts the changes of any dataset's number of shards.
 	moves int
 }
 
@@ -49,7 +48,7 @@ func newWorld(seed uint64, mode Deviation) *world {
 	w.config.Deviation = mode
 	for i := range 3 + w.random.IntN(6) {
 		name := dataset{fmt.Sprintf("tenant-%d", w.random.IntN(3)), fmt.Sprintf("service-%d", i)}
-		// Not so close to a whole number of units that rounding decides.
+		// Avoid rates so close to a whole number of units that rounding would decide the result.
 		units := math.Floor(math.Exp(w.random.Float64()*3.5) - 1)
 		w.flows[name] = (units + 0.05 + 0.9*w.random.Float64()) * float64(w.limits.UnitBytes)
 		w.skewed[name] = w.random.IntN(3) == 0
@@ -58,7 +57,7 @@ func newWorld(seed uint64, mode Deviation) *world {
 	return w
 }
 
-// takeOver begins with another manager, which reads the bucket.
+// takeOver starts a new manager, which resumes from the objects in the bucket.
 func (w *world) takeOver() {
 	w.stats, w.ruler = NewStatistics(w.config), NewRuler(w.config, w.lastRules, w.now)
 	if w.lastStats.DistributionStats != nil {
@@ -66,11 +65,11 @@ func (w *world) takeOver() {
 	}
 	for node := range w.pulled {
 		w.pulled[node] = w.now
-		clear(w.waits[node]) // the baseline
+		clear(w.waits[node]) // the new manager ignores bytes counted before it started
 	}
 }
 
-// write spreads what came in one interval over shards and nodes.
+// write spreads the bytes of one interval over shards and nodes.
 func (w *world) write(trouble bool) {
 	for name, flow := range w.flows {
 		shards, robin := uint64(1), false
@@ -105,7 +104,7 @@ func (w *world) update(trouble bool) {
 	w.now = w.now.Add(interval)
 	for node, counted := range w.waits {
 		if trouble && w.random.IntN(10) == 0 {
-			continue // not reached
+			continue // the node is unreachable
 		}
 		for key, bytes := range counted {
 			w.stats.Add(node, key, uint64(bytes), w.pulled[node], w.now)
@@ -126,8 +125,8 @@ func (w *world) update(trouble bool) {
 	}
 }
 
-// Whatever happened, once it is quiet each dataset gets the shards that its flow
-// needs, and stays there. Skewed ones become round-robin, if the deviation is exact.
+// Once the failures end, each dataset must get the number of shards that its rate needs, and keep it. Skewed datasets must switch
+// to round-robin if the exact deviation is published.
 func TestSimulation(t *testing.T) {
 	robins := 0
 	for seed := range uint64(*seeds) {
@@ -139,7 +138,7 @@ func TestSimulation(t *testing.T) {
 					w.takeOver()
 				}
 			}
-			// Two decay windows and what EWMAs need to forget.
+			// Run for two decay windows, plus the time that the moving averages need to settle.
 			for range 4 * 90 {
 				w.update(false)
 			}
@@ -165,7 +164,7 @@ func TestSimulation(t *testing.T) {
 				if robin && mode == AsPyroscope {
 					t.Errorf("seed %d: %v became round-robin", seed, name)
 				}
-				// Half of it, and its part of the rest, in one shard.
+				// One shard of a skewed dataset gets half of the bytes, plus its share of the rest.
 				if mode == Exact && w.skewed[name] && rule.DatasetShardLimit >= 4 && !robin {
 					t.Errorf("seed %d: %v has %d shards and half of all in one, and is not round-robin", seed, name, rule.DatasetShardLimit)
 				}

@@ -24,7 +24,7 @@ func TestConfig(t *testing.T) {
 
 var errBroken = errors.New("broken")
 
-// broken fails at its n-th read, and else has one of everything.
+// broken is a View whose n-th read fails. Otherwise each of its lists has one row.
 type broken struct{ n int }
 
 func (b *broken) fails() bool { b.n--; return b.n < 0 }
@@ -64,8 +64,7 @@ func (b *broken) OutboxFull(uint32) (bool, error) {
 
 func (b *broken) Tombstones() iter.Seq2[Tombstone, error] { return rows(b, Tombstone{Name: "t"}) }
 
-// TestReadErrors demands that no read error is taken for the end of a list: half a
-// plan would look like one.
+// TestReadErrors checks that a read error is never mistaken for the end of a list, because a partial plan would look complete.
 func TestReadErrors(t *testing.T) {
 	for n := range 100 {
 		plan, err := Make(&broken{n: n}, Defaults(), planner.Never-1, 100)
@@ -82,7 +81,7 @@ func TestReadErrors(t *testing.T) {
 	t.Fatal("never succeeded")
 }
 
-// TestDamagedIDs demands that a queued block whose id says no time is an error.
+// TestDamagedIDs checks that a queued block with an unparsable id causes an error.
 func TestDamagedIDs(t *testing.T) {
 	var s span
 	if _, err := s.extend("nonsense", 1); err == nil {

@@ -18,7 +18,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the findings into testdata")
 
-// TestFindings compares testdata/*.txt: drawings, "----", and what is found.
+// TestFindings runs testdata/*.txt. Each case is a cluster description, a line "----", and the expected findings.
 func TestFindings(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(names) == 0 {
@@ -61,7 +61,7 @@ func diagnose(lines string) string {
 	return b.String()
 }
 
-// TestSilentNodeHasAddress: people know machines, not ids.
+// The finding for a silent node includes its address, because operators know their machines by address and not by node id.
 func TestSilentNodeHasAddress(t *testing.T) {
 	d, err := drawing.Read("node a\nnode b\nnode c silent=1m\ngroup 2: 1@a* 2@b 3@c")
 	if err != nil {
@@ -79,8 +79,8 @@ func TestSilentNodeHasAddress(t *testing.T) {
 	t.Error("nobody is silent")
 }
 
-// TestAdviceAboutNodesIsAccepted follows the advice of all drawings: it adds a node, stops the one that is to be
-// replaced, and runs the checks of the directory's leader.
+// TestAdviceAboutNodesIsAccepted checks that the advised commands would be accepted. For each test case it adds a node, stops the
+// node to be replaced, and runs the checks of the directory's leader.
 func TestAdviceAboutNodesIsAccepted(t *testing.T) {
 	advised := regexp.MustCompile(`skerry (replace|decommission) (\w+)( -force)?`)
 	states := map[string]clusterv1.NodeState{"replace": clusterv1.NodeState_NODE_STATE_LOST, "decommission": clusterv1.NodeState_NODE_STATE_DECOMMISSIONING}
@@ -115,7 +115,7 @@ func TestAdviceAboutNodesIsAccepted(t *testing.T) {
 	}
 }
 
-// TestEveryCode: each finding occurs, and is filled.
+// TestEveryCode checks that each finding code occurs in the test data, with all fields filled in.
 func TestEveryCode(t *testing.T) {
 	sources, _ := filepath.Glob("*.go")
 	code := regexp.MustCompile(`(?:info|warning|critical), "([a-z-]+)"`)

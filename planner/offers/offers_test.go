@@ -64,7 +64,7 @@ func TestChoose(t *testing.T) {
 			[]Group{group(1, work(1, 99, hour)), group(2, work(1, 9, minute)).waited(minute)}, Poll{Slots: 8}, []Offer{{1, 8}},
 		},
 	} {
-		// None of these cases depends on chance.
+		// The result of these cases must not depend on the seed.
 		for seed := range uint64(50) {
 			test.poll.Seed = seed
 			if got := Choose(test.groups, test.poll, now); !slices.Equal(got, test.want) {
@@ -83,7 +83,7 @@ func firstChoices(polls uint64, groups ...Group) map[uint64]int {
 	return chosen
 }
 
-// Routers know nothing of each other's offers. Only chance keeps their workers from all choosing the same group.
+// Routers do not know each other's offers, so only randomness keeps their workers from all choosing the same group.
 func TestPollsSpreadOverEquallyUrgentGroups(t *testing.T) {
 	var groups []Group
 	for id := range uint64(4) {

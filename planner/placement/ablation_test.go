@@ -11,7 +11,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// TestAblations: the simulation notices a planner without one of its rules.
+// TestAblations checks that the simulation detects a planner that lacks one of its rules.
 func TestAblations(t *testing.T) {
 	slowtest.Skip(t)
 	without := func(drop func(placement.Action) bool) planFunc {
@@ -111,7 +111,7 @@ func boundless(p placement.Picture, c placement.Config) ([]placement.Action, []s
 	return placement.Plan(p, c)
 }
 
-// restless moves replicas about for nothing.
+// restless is a broken planner that moves replicas without a reason.
 func restless(p placement.Picture, c placement.Config) ([]placement.Action, []string) {
 	actions, notes := placement.Plan(p, c)
 	if len(actions) > 0 {
@@ -128,7 +128,7 @@ func restless(p placement.Picture, c placement.Config) ([]placement.Action, []st
 	return nil, nil
 }
 
-// TestSimulationMeetsEverything: every kind of action is taken in the runs.
+// TestSimulationMeetsEverything checks that every kind of action occurs in the simulation.
 func TestSimulationMeetsEverything(t *testing.T) {
 	slowtest.Skip(t)
 	done := map[placement.Kind]int{}

@@ -10,7 +10,8 @@ import (
 )
 
 func TestDifferences(t *testing.T) {
-	// A word for each replica, a letter for each of the tables x and y: - has no rows, ? cannot be read.
+	// Each word is a replica, and its characters are the digests of the tables x and y. "-" is an empty table, and "?" an
+	// unreadable one.
 	for held, want := range map[string]string{
 		"11":             "majority ",
 		"11 11 11":       "majority ",

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/planner/placement/drawing"
 )
 
-// large is a cluster with groups on three neighbours each; words tell what a node is like.
+// large builds a cluster in which each group is on three consecutive nodes. words returns the attributes of each node.
 func large(t testing.TB, nodes, groups int, words func(node int) string) placement.Picture {
 	t.Helper()
 	var lines []string
@@ -28,8 +28,8 @@ func large(t testing.TB, nodes, groups int, words func(node int) string) placeme
 	return d.Picture
 }
 
-// A plan is made every second, for up to 4,096 groups on 1,000 nodes: it must not look at each node
-// for each group. What it allocates is a measure of its steps.
+// A plan is made every second, for up to 4,096 groups on 1,000 nodes, so it must not examine every node for every group. The test
+// uses allocations as a measure of the work.
 func TestPlansOfLargeClusters(t *testing.T) {
 	slowtest.Skip(t)
 	const groups = 400
@@ -57,7 +57,7 @@ func TestPlansOfLargeClusters(t *testing.T) {
 	}
 }
 
-// Who reads why nothing can be done is told of some nodes, not of hundreds for each group.
+// A note that explains why no node can take a replica lists only a few nodes, not hundreds.
 func TestFewUnfitNodesAreNamed(t *testing.T) {
 	p := large(t, 40, 1, func(i int) string {
 		if i == 0 {

@@ -32,7 +32,7 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// TestNoMap: a directory without a map plans nothing, and says so.
+// Without a map, Plan returns no actions and a note that explains why.
 func TestNoMap(t *testing.T) {
 	var p placement.Picture
 	if actions, notes := placement.Plan(p, placement.Defaults()); len(actions) != 0 || len(notes) != 1 {
@@ -46,7 +46,7 @@ func TestNoMap(t *testing.T) {
 	}
 }
 
-// TestEvacuationsAreBounded: a node that leads everything does not hand it over at once.
+// A node that leads many groups does not transfer all its leaderships in one plan.
 func TestEvacuationsAreBounded(t *testing.T) {
 	lines := []string{"node a state=draining", "node b", "node c"}
 	for range 40 {
@@ -67,14 +67,14 @@ func TestEvacuationsAreBounded(t *testing.T) {
 	if to["b"] != 8 || to["c"] != 8 {
 		t.Error("handed over to", to)
 	}
-	// The same picture has the same plan.
+	// Planning is deterministic: the same picture gives the same plan.
 	again, _ := placement.Plan(d.Picture, placement.Defaults())
 	if !slices.Equal(actions, again) {
 		t.Error("two plans of one picture differ")
 	}
 }
 
-// TestMovingGroupsKeepTheirLeaders, unless the leader's node must not lead.
+// Groups keep their leaders while a range moves between them, unless the leader's node must not lead.
 func TestMovingGroupsKeepTheirLeaders(t *testing.T) {
 	for state, want := range map[string]map[bool]int{"up": {false: 2, true: 0}, "draining": {false: 4, true: 4}} {
 		for moving, transfers := range want {
@@ -97,8 +97,7 @@ func TestMovingGroupsKeepTheirLeaders(t *testing.T) {
 	}
 }
 
-// TestWhoGotNothingDoesNotVote: a log may be so short that a replica which nobody reaches
-// is close behind.
+// A learner that has applied nothing is not promoted. The log may be so short that an unreachable replica looks caught up.
 func TestWhoGotNothingDoesNotVote(t *testing.T) {
 	for applied, votes := range map[uint64]bool{0: false, 15: true} {
 		d, err := drawing.Read("node a\nnode b\nnode c\ngroup 2: 1@a* 2@b 3@c raft=1@a,2@b,+3@c")

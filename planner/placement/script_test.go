@@ -16,9 +16,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the scripts print into them")
 
-// TestScripts runs testdata/*.txt: paragraphs of a drawing, commands, "----", and
-// what they print. Commands: plan; check NODE STATE; choose; spreading; stop NODE. The drawing's lines
-// come first, and hold for the paragraph only.
+// TestScripts runs testdata/*.txt. Each case has a cluster description (see package drawing), commands, a line "----", and the
+// expected output. The commands are: plan; check NODE STATE; choose; spreading; stop NODE.
 func TestScripts(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(names) == 0 {

@@ -17,8 +17,7 @@ var (
 	seed  = flag.Uint64("seed", 0, "run this one only")
 )
 
-// run lets a cluster go through a bad time and then heal. It must come to rest, and
-// then be what is wanted.
+// run simulates a period of failures and then a recovery. The cluster must converge to the desired state.
 func run(seed uint64, plan planFunc) (s *cluster, err error) {
 	s = newCluster(seed, plan)
 	s.bad = true
@@ -63,7 +62,7 @@ func run(seed uint64, plan planFunc) (s *cluster, err error) {
 	return s, nil
 }
 
-// rest runs until nothing is done for a while.
+// rest runs the simulation until the planner has been idle for a while.
 func (s *cluster) rest() error {
 	quiet := 0
 	var last []placement.Action
@@ -94,7 +93,7 @@ func (s *cluster) leadsNothing(id string) error {
 	return nil
 }
 
-// wanted compares with what everybody would draw on paper.
+// wanted checks that the final placement is the ideal one.
 func (s *cluster) wanted() error {
 	zones := map[string]int{}
 	load, leads, usable := map[string]int{}, map[string]int{}, 0
@@ -142,8 +141,8 @@ func (s *cluster) wanted() error {
 	return s.streamsSpread(usable)
 }
 
-// streamsSpread checks that no node has two stream replicas more than another node of its zone, and that no stream
-// group is led by a node with two stream leaders more than one of its voters' nodes.
+// streamsSpread checks the spread of stream groups. Nodes of one zone differ by less than two stream replicas. The node that
+// leads a stream group has less than two stream leaders more than any of the group's other nodes.
 func (s *cluster) streamsSpread(usable int) error {
 	replicas, leaders := map[string]int{}, map[string]int{}
 	groups := slices.DeleteFunc(slices.Clone(s.m.Groups), func(g *clusterv1.Group) bool { return s.weight(g.GroupId) == 1 })
@@ -181,7 +180,7 @@ func (s *cluster) weight(group uint64) int {
 	return 1
 }
 
-// everywhere: each node has a replica of each group, and may lead any.
+// everywhere reports whether every usable node has a replica of every group, and so could lead any of them.
 func (s *cluster) everywhere(usable int) bool {
 	return !slices.ContainsFunc(s.m.Groups, func(g *clusterv1.Group) bool { return len(g.Replicas) < usable })
 }
@@ -209,7 +208,7 @@ func squares(in map[string]int) int {
 	return sum
 }
 
-// leastSquares spreads replicas one by one over the emptiest zone that has a node left.
+// leastSquares computes the best spread over zones, by placing each replica in the emptiest zone that still has a free node.
 func leastSquares(zones map[string]int, replicas int) int {
 	in := map[string]int{}
 	for range replicas {

@@ -13,9 +13,15 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// The simulation: machines that fail, groups that agree while a majority lives, a
-// directory, operators, and a controller whose messages get lost, come twice, or
-// come late. One round is one second.
+// The simulation has machines that fail, Raft groups that work while a majority is alive, a directory, operators, and a
+// controller whose messages are lost, duplicated or delayed. One round is one second.
+//
+// It checks these invariants, and TestAblations shows that each check can fail:
+//   - A removal never costs a group its quorum.
+//   - A group never has fewer voters than the nodes allow, even briefly.
+//   - A learner that is far behind is never promoted.
+//   - The number of concurrent snapshots is bounded.
+//   - The cluster converges, and its final state is the desired one.
 
 const (
 	up         = clusterv1.NodeState_NODE_STATE_UP
@@ -30,31 +36,31 @@ const (
 
 const start = planner.Time(1_000_000 * int64(time.Second))
 
-// Plan under test: placement.Plan, or what a test puts in its place.
+// planFunc is the planner under test: placement.Plan, or a test's replacement for it.
 type planFunc func(placement.Picture, placement.Config) ([]placement.Action, []string)
 
 type machine struct {
 	id    string
 	alive bool
-	// Round of the last change of what it can do.
+	// since is the round in which the machine's condition last changed.
 	since int
 	gone  bool
 	disk  nodev1.DiskReport
 	stop  bool
-	// Replicas that cannot be started.
+	// failed marks the replicas that cannot start.
 	failed map[uint64]bool
 }
 
-// raft is the truth about a group.
+// raft is the true state of a simulated Raft group.
 type raft struct {
 	members *nodev1.Membership
 	leader  uint64
 	term    uint64
 	commit  uint64
 	applied map[uint64]uint64
-	// Membership as a replica has applied it.
+	// seen holds the membership that each replica has applied.
 	seen map[uint64]*nodev1.Membership
-	// When its number of voters last changed.
+	// changed is the round in which the number of voters last changed.
 	changed int
 	blocks  uint64
 }
@@ -69,15 +75,15 @@ type cluster struct {
 	machines map[string]*machine
 	groups   map[uint64]*raft
 	views    map[string]placement.NodeView
-	// Messages that come late.
+	// late holds the delayed actions.
 	late []placement.Action
-	// How often an action was carried out, by kind.
+	// done counts the executed actions by kind.
 	done map[placement.Kind]int
-	// The chance that a new group is small.
+	// smallPercent is the probability that a new group is small.
 	smallPercent int
-	// Faults happen.
+	// bad is set while failures are injected.
 	bad bool
-	// Replicas whose rows were VOTER.
+	// counted marks the replicas that have had the role VOTER in the map.
 	counted map[uint64]bool
 }
 
@@ -132,7 +138,7 @@ func (s *cluster) join(zones int) {
 	s.report(s.machines[id])
 }
 
-// found makes a group on the nodes that are chosen.
+// found creates a group on the nodes that ChooseNodes picks.
 func (s *cluster) found() {
 	nodes, err := placement.ChooseNodes(s.picture(), s.c)
 	if err != nil {
@@ -159,12 +165,12 @@ func (s *cluster) found() {
 	s.groups[g.GroupId] = r
 }
 
-// picture is what the controller sees.
+// picture returns the controller's view of the cluster.
 func (s *cluster) picture() placement.Picture {
 	return placement.Picture{Map: s.m, Nodes: s.views, Now: s.now(), Since: s.since}
 }
 
-// report takes a node's report, maybe one that has seen little.
+// report delivers a node's report to the controller. The report may be stale.
 func (s *cluster) report(at *machine) {
 	if !at.alive {
 		return
@@ -204,7 +210,7 @@ func (s *cluster) pick() *machine {
 	return s.machines[ids[s.random.IntN(len(ids))]]
 }
 
-// live counts a group's voters on machines that run, or did until lately.
+// live counts a group's voters on machines that are running, or were within the given number of rounds.
 func (s *cluster) live(r *raft, within int) int {
 	n := 0
 	for id, on := range r.members.Voters {
@@ -219,7 +225,7 @@ func (s *cluster) runs(replica uint64, on string) bool {
 	return s.machines[on].alive && !s.machines[on].failed[replica]
 }
 
-// work lets the groups go on for a second.
+// work advances the Raft groups by one second.
 func (s *cluster) work() {
 	for _, g := range s.m.Groups {
 		r := s.groups[g.GroupId]
@@ -243,7 +249,7 @@ func (s *cluster) work() {
 			if !s.runs(row.ReplicaId, row.NodeId) || !isVoter && !isLearner {
 				continue
 			}
-			// Voters are up to date; learners need some rounds.
+			// Voters are always up to date, but learners need a few rounds to catch up.
 			next := r.commit
 			if row.ReplicaId != r.leader && r.commit > r.applied[row.ReplicaId]+400 && s.chance(80) {
 				next = r.applied[row.ReplicaId] + (r.commit-r.applied[row.ReplicaId])/3
@@ -260,7 +266,7 @@ func copyOf(m *nodev1.Membership) *nodev1.Membership {
 	return &nodev1.Membership{ConfigId: m.ConfigId, Voters: maps.Clone(m.Voters), Learners: maps.Clone(m.Learners), Removed: slices.Clone(m.Removed)}
 }
 
-// step is one second.
+// step simulates one second.
 func (s *cluster) step() (actions []placement.Action, err error) {
 	s.round++
 	if s.bad {

@@ -11,10 +11,10 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// trouble is what happens to machines, and what operators do.
+// trouble injects random machine failures and operator actions.
 func (s *cluster) trouble() {
 	if s.chance(2) {
-		// Another controller.
+		// A new controller takes over.
 		s.since, s.late = s.now(), nil
 		s.views = map[string]placement.NodeView{}
 	}
@@ -47,7 +47,7 @@ func (s *cluster) trouble() {
 	case 11, 12:
 		s.operate(at)
 	case 13:
-		// One replica that runs cannot be started again.
+		// One running replica fails, and cannot be restarted.
 		for _, g := range s.m.Groups {
 			for _, r := range g.Replicas {
 				if r.NodeId == at.id && len(at.failed) == 0 && at.alive {
@@ -64,7 +64,7 @@ func (s *cluster) turn(at *machine, alive bool) {
 	}
 }
 
-// operate changes a node's state if a check has nothing against it, or by force.
+// operate changes a node's state at random, if Check finds no obstacle or the change is forced.
 func (s *cluster) operate(at *machine) {
 	to := clusterv1.NodeState(1 + s.random.IntN(4))
 	row := s.row(at.id)
@@ -74,13 +74,13 @@ func (s *cluster) operate(at *machine) {
 		return
 	}
 	if to == lost {
-		// Nobody who lives is called lost without force.
+		// Without force, a live node is never marked as LOST.
 		at.gone = true
 	}
 	row.State = to
 }
 
-// carryOut is the directory and the groups, which refuse what does not fit.
+// carryOut executes an action as the directory or the group would, and rejects it if it is invalid.
 func (s *cluster) carryOut(a placement.Action) error {
 	g := s.group(a.Group)
 	var row *clusterv1.Replica
@@ -166,13 +166,13 @@ func (s *cluster) change(a placement.Action) error {
 		r.changed = s.round
 	}
 	m.ConfigId++
-	// The old members agreed: their leader has applied it, and cannot be without it.
+	// The leader committed this change, so it has already applied the new membership.
 	r.seen[r.leader] = copyOf(m)
 	s.done[a.Kind]++
 	return nil
 }
 
-// mayRemove checks what a removal leaves.
+// mayRemove checks that the group stays safe after a member is removed.
 func (s *cluster) mayRemove(r *raft, a placement.Action) error {
 	on, votes := r.members.Voters[a.Replica]
 	if !votes {
@@ -181,25 +181,25 @@ func (s *cluster) mayRemove(r *raft, a placement.Action) error {
 	rest := copyOf(r.members)
 	delete(rest.Voters, a.Replica)
 	left := &raft{members: rest}
-	// What is younger than a few reports, nobody can know.
+	// Ignore failures in the last few rounds, because the planner cannot know about them yet.
 	if alive := s.live(left, 8); alive <= len(rest.Voters)/2 {
 		return fmt.Errorf("%d of %d voters would be alive", alive, len(rest.Voters))
 	}
-	// Nodes that could have been given a replica first, for long enough to be sure.
+	// Count the nodes that have been usable for long enough that the planner could have added a replica there first.
 	usable := 0
 	for _, n := range s.m.Nodes {
 		if at := s.machines[n.NodeId]; n.State == up && at.alive && s.round-at.since > 60 && at.disk.Level < 2 && at.disk.Health < 2 && !at.stop {
 			usable++
 		}
 	}
-	// One that became a voter behind everybody's back, and was given up meanwhile, is no loss.
+	// Ignore a replica that was promoted by a delayed action after the planner had given it up.
 	if want := min(3, usable); s.counted[a.Replica] && len(rest.Voters) < want-1+want%2 {
 		return fmt.Errorf("%d voters would be left, on %s with %d usable nodes: removed before added", len(rest.Voters), on, usable)
 	}
 	return nil
 }
 
-// check checks what must always hold.
+// check verifies the invariants that must hold in every round.
 func (s *cluster) check() error {
 	adding, addingSmall := 0, 0
 	for _, g := range s.m.Groups {

@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/planner"
 )
 
-// Which period a tenant has.
+// TestPeriods checks which retention period applies to each tenant.
 func TestPeriods(t *testing.T) {
 	p := Periods{Default: 24 * time.Hour, Overrides: map[string]time.Duration{"free": 0, "short": time.Hour, "same": 24 * time.Hour, "odd": time.Minute},
 		Doubts: map[string]string{"odd": "line 3", "gone": "line 4"}}
@@ -28,8 +28,7 @@ func TestPeriods(t *testing.T) {
 	}
 }
 
-// Data times are milliseconds, markers nanoseconds; comparing them must
-// neither mix the units nor overflow.
+// Data times are in milliseconds and cutoffs in nanoseconds. Comparing them must neither mix the units nor overflow.
 func TestEndsBefore(t *testing.T) {
 	for _, c := range []struct {
 		millis int64

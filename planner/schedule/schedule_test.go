@@ -30,7 +30,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// Renewed leases first, then new ones with their jobs.
+// The response lists the renewed leases first, then the new assignments with their jobs.
 func TestAnswer(t *testing.T) {
 	d := Decision{
 		Renew:    []Grant{{Was: Ref{Name: "kept"}, Token: 1, ExpiresAt: 10}},

@@ -13,16 +13,23 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 )
 
-// TestInvariantsCanFail breaks the planner in one way after the other. Each must be
-// noticed, by the invariant that is there for it.
+// TestInvariantsCanFail breaks the planner in several ways, and checks that the matching invariant detects each. The invariants
+// are:
+//   - A block is never in two live jobs, and is never forgotten.
+//   - Lower levels and older jobs go first.
+//   - The number of jobs stays within its limit.
+//   - Each token is higher than all earlier ones, and a job never has two owners.
+//   - A tombstone is never handed out early, lost, or attached to two jobs.
+//   - Work progresses while a healthy worker polls.
+//   - A stale decision is never applied.
 func TestInvariantsCanFail(t *testing.T) {
 	slowtest.Skip(t)
 	for _, c := range []struct {
 		name string
-		// How a violation begins.
+		// want is the start of the expected violation's message.
 		want  string
 		trust bool
-		// Nil for the planner as it is.
+		// poll is the broken planner, or nil for the real one.
 		poll   Planner
 		config func(*schedule.Config)
 	}{
@@ -86,7 +93,7 @@ func TestInvariantsCanFail(t *testing.T) {
 	}
 }
 
-// after changes what the planner decided.
+// after returns a planner whose decisions are modified by change.
 func after(change func(*schedule.Decision)) Planner {
 	return func(view schedule.View, config schedule.Config, now planner.Time, request schedule.Request) (schedule.Decision, error) {
 		d, err := schedule.Poll(view, config, now, request)
@@ -95,7 +102,7 @@ func after(change func(*schedule.Decision)) Planner {
 	}
 }
 
-// through shows the planner something else.
+// through returns a planner that reads from a modified view.
 func through(wrap func(schedule.View) schedule.View) Planner {
 	return func(view schedule.View, config schedule.Config, now planner.Time, request schedule.Request) (schedule.Decision, error) {
 		return schedule.Poll(wrap(view), config, now, request)

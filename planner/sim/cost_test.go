@@ -13,10 +13,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// shape is a way in which many blocks can be queued.
+// shape describes how the queued blocks are distributed over queues.
 type shape struct {
 	name string
-	// Blocks of one key, and the level.
+	// perKey is the number of blocks in each queue, and level is their compaction level.
 	perKey int
 	level  uint32
 }
@@ -27,15 +27,13 @@ var shapes = []shape{
 	{"a block for each tenant", 1, 1},
 }
 
-// queued makes tables with n blocks in a shape, and as many failed jobs, leases and
-// tombstones as there ever are. All is due at the time returned, and little was a
-// second after start.
+// queued builds tables with n queued blocks, and with the maximum number of failed jobs, leases and tombstones. All work is due
+// at the returned time, but little of it is due one second after start.
 func queued(n int, s shape) (*Tables, schedule.Config, planner.Time) {
 	config := schedule.Defaults()
 	config.Compaction.JobsMax = 0
 	t := NewTables(config.Compaction.Levels)
-	// Written in order, as a table would have them: adding a million blocks one by one
-	// takes long with the race detector.
+	// Write the rows directly in sorted order, because adding a million blocks one by one is slow with the race detector.
 	var row *queue
 	for i := range n {
 		t.Now = start + planner.Time(i)
@@ -67,9 +65,16 @@ func queued(n int, s shape) (*Tables, schedule.Config, planner.Time) {
 	return t, config, now
 }
 
-// TestCost demands that a poll reads no more with 1,000,000 blocks in the queue than
-// with 1,000, whatever they are; and for each job no more than its blocks, the next
-// one, its key, and its tombstones.
+// TestCost checks that a poll reads no more with 1,000,000 queued blocks than with 1,000, however they are distributed. A poll
+// reads:
+//   - Reports: 2 seeks for the header, 1 for each report, and 2 for a success.
+//   - Assignments, per level: 1 seek for new jobs, and 1 for each failure count that occurs. The rows are the jobs assigned or
+//     reported, plus 1 per seek.
+//   - Give-ups, per level: 2 seeks, and the jobs given up plus 2 rows.
+//   - Creation: 3 seeks and 3 rows per level. Each new job needs 1 seek, at most BlocksMax+1 blocks, and 1 key or batch.
+//   - Tombstones: 1 seek, and at most 2 rows per job plus 1.
+//   - With a full job queue: 1 seek per failure count and per evicted job, and per failure count at most as many rows as slots.
+//   - With full outboxes: 1 seek per stream, and at most SkipsMax keys or batches per level.
 func TestCost(t *testing.T) {
 	slowtest.Skip(t)
 	counts := []int{1_000, 100_000, 1_000_000}
@@ -97,7 +102,7 @@ func TestCost(t *testing.T) {
 	}
 }
 
-// costOf bounds what one poll reads.
+// costOf checks that the reads of one poll stay within their bounds.
 func costOf(t *testing.T, tables *Tables, config schedule.Config, now planner.Time, level uint32) (created int) {
 	const capacity = 8
 	d, err := schedule.Poll(tables, config, now, schedule.Request{Capacity: capacity})
@@ -114,8 +119,7 @@ func costOf(t *testing.T, tables *Tables, config schedule.Config, now planner.Ti
 	return len(d.Create)
 }
 
-// TestCostOfBlockedStreams demands that streams with a full outbox, many as they
-// may be, are passed over within a bound.
+// TestCostOfBlockedStreams checks that skipping streams with a full outbox has a bounded cost, however many there are.
 func TestCostOfBlockedStreams(t *testing.T) {
 	slowtest.Skip(t)
 	config := schedule.Defaults()
@@ -138,8 +142,8 @@ func TestCostOfBlockedStreams(t *testing.T) {
 	}
 }
 
-// BenchmarkPoll is one poll by what is queued: of a worker with 8 free slots and 8
-// running jobs, and one that is idle.
+// BenchmarkPoll measures one poll for several queue lengths: by a worker with 8 free slots and 8 running jobs, and by an idle
+// worker.
 func BenchmarkPoll(b *testing.B) {
 	for _, n := range []int{1_000, 100_000, 1_000_000} {
 		for _, s := range shapes {

@@ -15,7 +15,7 @@ import (
 
 var errDisk = errors.New("disk")
 
-// failing fails at one read: the opening of a list, a row, or a look-up.
+// failing is a view in which one read fails: opening a list, reading a row, or a lookup.
 type failing struct {
 	*Tables
 	left int
@@ -105,8 +105,8 @@ func (f *failing) LastToken() (uint64, error) {
 	return look(f, token, err)
 }
 
-// TestPollReadErrors lets each read of a busy poll fail in turn: none may be taken for
-// the end of a list, since half a decision looks like one.
+// TestPollReadErrors makes each read of a busy poll fail in turn. No error may be mistaken for the end of a list, because a
+// partial decision would look complete.
 func TestPollReadErrors(t *testing.T) {
 	o := options(3)
 	f := newFleet(o)
@@ -145,7 +145,7 @@ func TestPollReadErrors(t *testing.T) {
 	t.Fatal("never succeeded")
 }
 
-// failingShards is failing for retention.
+// failingShards is a retention view in which one read fails.
 type failingShards struct {
 	*shards
 	failing

@@ -12,8 +12,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// day lets workers that are never behind compact what comes to a shard in a day, all of it of
-// one tenant, and counts the blocks that they make, by level.
+// day simulates one day of a single tenant's segments on one shard, with workers that always keep up. It counts the compacted
+// blocks by level.
 func day(segmentsPerSecond float64) (made map[uint32]int, err error) {
 	config := schedule.Defaults()
 	tables := NewTables(config.Compaction.Levels)
@@ -52,7 +52,7 @@ func day(segmentsPerSecond float64) (made map[uint32]int, err error) {
 	return made, nil
 }
 
-// docs/sizing.md calculates with these blocks a day, for a tenant in each shard.
+// This test checks the numbers of blocks per day, tenant and shard on which docs/sizing.md is based.
 func TestBlocksOfADay(t *testing.T) {
 	slowtest.Skip(t)
 	final := uint32(len(compaction.Defaults().Levels))

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 )
 
-// TestRetentionUnderWrongClocks has the clocks of all nodes step ahead and back between
-// sweeps, by seconds to years. Nothing goes more than a leap before its time.
+// TestRetentionUnderWrongClocks makes all clocks jump forwards and backwards between sweeps, by seconds to years. No data may be
+// removed more than Config.Leap too early.
 func TestRetentionUnderWrongClocks(t *testing.T) {
 	slowtest.Skip(t)
 	removed, asked := 0, 0
@@ -27,7 +27,7 @@ func TestRetentionUnderWrongClocks(t *testing.T) {
 	}
 	for s := uint64(1); ; s++ {
 		if _, _, err := sweepsByWrongClocks(s, false); err != nil {
-			break // without a record
+			break // as expected: without a retention record, data is removed too early
 		}
 		if s == 300 {
 			t.Error("nobody noticed that sweeps do not ask")
@@ -84,7 +84,7 @@ func sweepsByWrongClocks(seed uint64, asks bool) (removed, asked int, err error)
 			if err := sweep(time.Duration(random.Int64N(int64(2*spans[random.IntN(4)]))) - spans[random.IntN(4)]/4); err != nil {
 				return 0, 0, err
 			}
-			if err := sweep(0); err != nil { // it is set
+			if err := sweep(0); err != nil { // the clock is correct again
 				return 0, 0, err
 			}
 		}

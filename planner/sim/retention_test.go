@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 )
 
-// TestRetentionSweeps runs sweeps over random index shards and compares each removal,
-// and what is left in the end, with the plain rules.
+// TestRetentionSweeps runs sweeps over random index shards. It checks each removal, and the remaining shards, against a simple
+// model of the rules.
 func TestRetentionSweeps(t *testing.T) {
 	for s := range *seeds {
 		if err := sweeps(s+1, func(s *shards) retention.View { return s }); err != nil {
@@ -23,7 +23,7 @@ func TestRetentionSweeps(t *testing.T) {
 	}
 }
 
-// TestRetentionRulesCanFail breaks what a sweep sees. Each must be noticed.
+// TestRetentionRulesCanFail gives a sweep a broken view, and checks that the model detects the wrong removals.
 func TestRetentionRulesCanFail(t *testing.T) {
 	slowtest.Skip(t)
 	for _, c := range []struct {
@@ -44,12 +44,12 @@ func TestRetentionRulesCanFail(t *testing.T) {
 	}
 }
 
-// forgetful knows of no older partitions.
+// forgetful is a broken view that hides older partitions.
 type forgetful struct{ *shards }
 
 func (forgetful) OldestLive(string, uint32) (planner.Time, bool, error) { return 0, false, nil }
 
-// shortSighted sees only one tenant of segments.
+// shortSighted is a broken view that lists only one tenant of the segments.
 type shortSighted struct{ *shards }
 
 func (s shortSighted) TenantsOf(partition planner.Time, shard uint32) iter.Seq2[retention.TenantEnd, error] {
@@ -147,7 +147,7 @@ func olderLive(older []retention.Row, row retention.Row) *retention.Row {
 	return nil
 }
 
-// mayGo is the rule, plainly.
+// mayGo is the simple model of when an index shard may be removed.
 func mayGo(s *shards, row retention.Row, now planner.Time) bool {
 	closes := row.Partition.Add(retention.PartitionDuration + s.config.Grace)
 	past := func(tenant string, dataEnd int64) bool {

@@ -10,7 +10,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// poll decides and prints; apply applies. A report is
+// poll decides a poll and prints the decision. Each of the worker's reports has this form:
 //
 //	job running|done|other token [new=name@tenant,…] [without=source,…] [level=] [shard=] [missing=source,…]
 func (s *script) poll(a arguments, updates [][]string) error {

@@ -12,14 +12,14 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 )
 
-// shards is a plain model of a group's index shards.
+// shards is a simple model of a group's index shards.
 type shards struct {
 	config  retention.Config
 	started bool
 	rows    []retention.Row
 	tenants map[retention.Place][]retention.TenantEnd
 	next    retention.Place
-	// Of the last sweep.
+	// standing holds the standing approvals from the last sweep.
 	standing []retention.Approval
 }
 
@@ -60,16 +60,16 @@ func (s *shards) OldestLive(tenant string, shard uint32) (planner.Time, bool, er
 
 // retention runs the commands about retention:
 //
-//	periods 24h acme=48h free=0s odd=doubt   default, then overrides
+//	periods 24h acme=48h free=0s odd=doubt   the default period, then overrides
 //	budget removals=, blocks=, rows=, empty=
 //	shard PARTITION tenant shard end=TIME blocks=N born=N an index shard of a tenant
-//	segments PARTITION shard blocks=N acme=TIME other=TIME  of segments, with their tenants
-//	record at=TIME seen=N undone=TIME        from here on sweeps ask; the last pass saw so much
+//	segments PARTITION shard blocks=N acme=TIME other=TIME  an index shard of segments, with their tenants
+//	record at=TIME seen=N undone=TIME        sets the retention record, which enables approvals
 //	jump 20h                                 the clock has jumped ahead since the last pass
-//	pass at=TIME                             the last sweep is noted as a pass, which ends approvals
+//	pass at=TIME                             records the last sweep as a pass, which clears the approvals
 //	approve PERIOD until=TIME tenant=acme
-//	sweep                             plans from where the last one stopped, and removes
-//	sweep dry                         plans from the start, and says why what stays stays
+//	sweep                             continues from the last sweep, and applies the removals
+//	sweep dry                         plans from the start, and explains each index shard that is kept
 func (s *script) retention(word string, a arguments) error {
 	r := s.shards
 	if !r.started {

@@ -19,8 +19,16 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the scripts print into them")
 
-// TestScripts runs testdata/*.txt: paragraphs of commands, "----", and what they
-// print. Lines that begin with # are kept. See script.command for the commands.
+// TestScripts runs testdata/*.txt. Each case has commands, a line "----", and the expected output. Lines that start with # are
+// comments. See script.command for the commands.
+//
+// The scripts pin down Pyroscope's behaviour, and include the cases of its own compaction, scheduling and retention tests:
+//   - plan.txt: queue keys and ages, duplicates, order, and the levels, time span and sources of a job.
+//   - poll.txt: the choice of jobs, leases, tokens and limits.
+//   - failures.txt: failures, eviction, and returned blocks and tombstones.
+//   - results.txt: completions, and empty, partial or invalid results.
+//   - tombstones.txt: delay, order, two tombstones per job, and jobs without blocks.
+//   - retention.txt: what is removed, tombstone names, and segments whose tenants belong to other groups.
 func TestScripts(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(names) == 0 {
@@ -44,8 +52,7 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-// runScript returns the script with what it prints. A line "new" starts with empty
-// tables.
+// runScript runs a script, and returns its text with the actual output. The command "new" resets the tables.
 func runScript(content string) string {
 	var out []string
 	s := newScript()
@@ -69,7 +76,7 @@ func runScript(content string) string {
 	return strings.Join(out, "\n\n") + "\n"
 }
 
-// script is the state of a script: tables, and short names for what is in them.
+// script holds the state of a running script: the tables, and short names for their blocks and jobs.
 type script struct {
 	tables *Tables
 	config schedule.Config
@@ -77,7 +84,7 @@ type script struct {
 	out    strings.Builder
 	last   schedule.Decision
 	number uint64
-	blocks map[string]string // name to id, and back
+	blocks map[string]string // maps short names to ids, and ids to short names
 	jobs   map[string]string
 }
 
@@ -107,7 +114,7 @@ func (s *script) run(commands []string) string {
 			s.printf("error: %v", err)
 		}
 	}
-	// Times of the first day are times of day.
+	// Print times on the first day without the date.
 	printed := strings.ReplaceAll(strings.TrimSpace(s.out.String()), "2026-01-01T", "")
 	return utc.ReplaceAllString(printed, "$1")
 }
@@ -122,7 +129,7 @@ func (s *script) command(word string, a arguments, updates [][]string) error {
 		s.config.AttemptsMax = uint32(a.number("attempts", int(s.config.AttemptsMax)))
 		s.config.Compaction.SkipsMax = a.number("skips", s.config.Compaction.SkipsMax)
 		s.config.Paused = a.text("paused", "no") == "yes"
-	case "levels": // levels 3/1s 2/2s …: blocks and age by level; with nothing in the tables
+	case "levels": // blocks and age per level, such as "levels 3/1s 2/2s"; the tables must be empty
 		var levels []compaction.Level
 		for _, word := range a.plain {
 			var level compaction.Level
@@ -152,7 +159,7 @@ func (s *script) command(word string, a arguments, updates [][]string) error {
 			s.created(job)
 		}
 		s.printf("stopped: %v", plan.Stopped)
-	case "poll": // capacity; below, indented: reports
+	case "poll": // capacity; the indented lines below it are the reports
 		return s.poll(a, updates)
 	case "apply":
 		if err := s.tables.Apply(s.last); err != nil {
@@ -181,7 +188,7 @@ func (s *script) add(a arguments) error {
 	return nil
 }
 
-// why prints what waits, and why.
+// why prints the waiting work, and the reason why it waits.
 func (s *script) why() {
 	for level := range s.config.Compaction.Levels {
 		for key := range s.tables.OldestKeys(uint32(level)) {
@@ -200,7 +207,7 @@ func (s *script) why() {
 	}
 }
 
-// job is the short name of a job.
+// job returns the short name of a job.
 func (s *script) job(name string) string {
 	if short, found := s.jobs[name]; found {
 		return short
@@ -246,7 +253,7 @@ func (s *script) list(ids []string) string {
 	return strings.Join(words, " ")
 }
 
-// following is the name with the next number.
+// following returns the name with its trailing number incremented.
 func following(name string) string {
 	letters := strings.TrimRight(name, "0123456789")
 	var number int
@@ -254,7 +261,7 @@ func following(name string) string {
 	return fmt.Sprintf("%s%d", letters, number+1)
 }
 
-// names expands a1..a3.
+// names expands ranges such as a1..a3 into single names.
 func names(words []string) (all []string) {
 	for _, word := range words {
 		first, last, run := strings.Cut(word, "..")
@@ -267,7 +274,7 @@ func names(words []string) (all []string) {
 	return all
 }
 
-// arguments of a command: plain ones, and key=value.
+// arguments holds a command's positional and key=value arguments.
 type arguments struct {
 	plain []string
 	named map[string]string
@@ -300,7 +307,7 @@ func (a arguments) number(key string, otherwise int) int {
 	return otherwise
 }
 
-// moment understands 15:04:05, 2026-01-02T15:04:05, and +1h30m from now.
+// moment parses a time argument: 15:04:05, 2026-01-02T15:04:05, or an offset from now such as +1h30m.
 func (a arguments) moment(key string, otherwise planner.Time) planner.Time {
 	return parseMoment(a.text(key, ""), otherwise)
 }

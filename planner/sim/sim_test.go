@@ -20,7 +20,7 @@ func options(seed uint64) Options {
 	return Options{Seed: seed, Steps: 200, Config: Config(), Poll: schedule.Poll}
 }
 
-// TestFleet runs the planner through many bad days.
+// TestFleet runs the planner through many random sequences of failures.
 func TestFleet(t *testing.T) {
 	slowtest.Skip(t)
 	if *seed != 0 {
@@ -46,7 +46,7 @@ func TestFleet(t *testing.T) {
 	}
 }
 
-// TestFleetRepeats demands that a seed decides everything.
+// TestFleetRepeats checks that the same seed always gives the same run.
 func TestFleetRepeats(t *testing.T) {
 	history := func() string {
 		var all strings.Builder
@@ -66,8 +66,7 @@ func TestFleetRepeats(t *testing.T) {
 	}
 }
 
-// TestFleetMeetsEverything demands that the simulation is worth something: that all
-// kinds of decisions and refusals occur.
+// TestFleetMeetsEverything checks the simulation's coverage: every kind of decision and rejection must occur.
 func TestFleetMeetsEverything(t *testing.T) {
 	slowtest.Skip(t)
 	met := map[planner.Code]int{}

@@ -13,7 +13,8 @@ import (
 
 var seeds = flag.Uint64("seeds", 100, "random clusters")
 
-// Invariant ExcessFalls: whatever the cluster, a plan that was carried out leaves what it foretold, and nothing to plan.
+// This tests the invariant ExcessFalls on random clusters: executing a plan gives the predicted result, and the next plan is
+// empty.
 func TestNothingIsLeftAfterAPlan(t *testing.T) {
 	slowtest.Skip(t)
 	planned := uint64(0)
@@ -58,7 +59,7 @@ func TestNothingIsLeftAfterAPlan(t *testing.T) {
 	}
 }
 
-// BenchmarkPlan fills a quarter more groups.
+// BenchmarkPlan plans a rebalance after the number of groups has grown by a quarter.
 func BenchmarkPlan(b *testing.B) {
 	for _, groups := range []int{8, 80, 800} {
 		b.Run(fmt.Sprint(groups), func(b *testing.B) {

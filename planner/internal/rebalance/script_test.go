@@ -20,7 +20,15 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the scripts print into them")
 
-// TestScripts runs testdata/*.txt: paragraphs of commands, "----", and what they print. See script.do for the commands.
+// TestScripts runs testdata/*.txt. Each case has commands, a line "----", and the expected output. See script.do for the
+// commands.
+//
+// The scripts check these properties:
+//   - modes.txt, day.txt: noise moves no ranges, and streams do not move back and forth.
+//   - modes.txt: replicas do not move with the daily load cycle.
+//   - steps.txt: a running move counts for its target group.
+//   - plans.txt (and world.tick): a range never moves to a less healthy group.
+//   - nodes.txt: a node that is temporarily down does not change the number of groups.
 func TestScripts(t *testing.T) {
 	slowtest.Skip(t)
 	names, err := filepath.Glob("testdata/*.txt")
@@ -51,7 +59,7 @@ func TestScripts(t *testing.T) {
 type script struct {
 	*world
 	out strings.Builder
-	// The last plan, and the map that it was made of.
+	// plan is the last plan, and of is the map that it was based on.
 	plan rebalance.Plan
 	of   *clusterv1.RangeMap
 	goal *clusterv1.RebalanceGoal
@@ -59,7 +67,7 @@ type script struct {
 
 func (s *script) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }
 
-// do runs a command: a word, and words of the form key=value.
+// do runs one command, which is a name followed by key=value arguments.
 func (s *script) do(t *testing.T, words []string) {
 	text, n := map[string]string{}, map[string]float64{}
 	for _, word := range words[1:] {
@@ -70,10 +78,10 @@ func (s *script) do(t *testing.T, words []string) {
 	goal := &clusterv1.RebalanceGoal{StreamGroups: uint32(n["streams"]), Fill: words[0] == "fill"}
 	switch words[0] {
 	case "#":
-	case "cluster": // a new one, with its groups on the nodes a, b and c; there are d, e and f, too
+	case "cluster": // creates a cluster of nodes a to f, with its groups on a, b and c
 		s.world = newWorld(t, 1, int(n["groups"]), max(1, int(n["streams"])))
 		s.waves = n["waves"] > 0
-	case "nodes": // a new cluster whose groups follow its nodes; a zone may be empty
+	case "nodes": // creates a cluster whose group count follows its nodes; a zone may be empty
 		s.world = newWorldOf(t, 1, int(n["groups"]), max(1, int(n["streams"])), strings.Split(text["zones"], ","))
 		s.follows = true
 	case "join":
@@ -84,7 +92,7 @@ func (s *script) do(t *testing.T, words []string) {
 		for id := range strings.SplitSeq(words[1], ",") {
 			s.setState(id, clusterv1.NodeState(clusterv1.NodeState_value["NODE_STATE_"+strings.ToUpper(words[0])]))
 		}
-	case "release": // of the first node
+	case "release": // sets the version of the first node
 		s.Map.Nodes[0].Version = text["version"]
 	case "away", "back":
 		for id := range strings.SplitSeq(words[1], ",") {
@@ -92,7 +100,7 @@ func (s *script) do(t *testing.T, words []string) {
 		}
 	case "groups":
 		s.sayGroups()
-	case "rebalance": // as skerry rebalance start does it after nodes have changed
+	case "rebalance": // does what skerry rebalance start does after nodes have changed
 		s.begin(&clusterv1.Rebalance{Goal: s.recorded(goal)})
 	case "create":
 		for range max(1, int(n["count"])) {
@@ -130,11 +138,11 @@ func (s *script) do(t *testing.T, words []string) {
 	case "pause", "resume", "stop":
 		state := map[string]clusterv1.Rebalance_State{"pause": clusterv1.Rebalance_STATE_PAUSED, "resume": clusterv1.Rebalance_STATE_RUNNING, "stop": clusterv1.Rebalance_STATE_STOPPED}[words[0]]
 		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: &raftlogv1.SteerRebalance{Id: s.Rebalance.Id, State: state}}})
-	case "cancel": // the youngest operation
+	case "cancel": // cancels the newest operation
 		s.decide(s.Operations[0].OperationId, "cancelled")
-	case "hold": // pauses it
+	case "hold": // pauses an operation
 		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_PauseMove{PauseMove: &raftlogv1.PauseMove{OperationId: s.Operations[0].OperationId, Paused: true}}})
-	case "elect": // another leader of the directory
+	case "elect": // simulates a new leader of the directory
 		s.pilot = rebalance.Pilot{}
 	case "weights":
 		weights, steady := s.pilot.Weights(s.cluster())
@@ -153,12 +161,12 @@ func (s *script) do(t *testing.T, words []string) {
 	}
 }
 
-// recorded is the goal that the controller records for the one that an operator gave.
+// recorded returns the goal that the controller would store for the operator's goal.
 func (s *script) recorded(goal *clusterv1.RebalanceGoal) *clusterv1.RebalanceGoal {
 	return &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(goal.GetStreamGroups(), s.cluster().ChosenStreamGroups())}
 }
 
-// sayGroups lists the data groups, and for those with streams their nodes and how many of the shards 1 to 64 they have.
+// sayGroups prints the data groups. For a stream group it also prints its nodes, and how many of the shards 1 to 64 it has.
 func (s *script) sayGroups() {
 	shards := map[uint64]int{}
 	for shard := range uint32(64) {

@@ -29,7 +29,7 @@ const (
 	mib      = 1 << 20
 )
 
-// world is a simulated cluster. Its directory is a real one; load, reports and the time that moves take are made up.
+// world is a simulated cluster. It uses a real directory, and simulates the load, the nodes' reports and the duration of moves.
 type world struct {
 	t       testing.TB
 	random  *rand.Rand
@@ -40,27 +40,28 @@ type world struct {
 	pilot rebalance.Pilot
 
 	sources []*source
-	// Load follows the time of day, and is noisy.
+	// With waves, the load is noisy and follows the time of day.
 	waves bool
-	// The number of groups follows the nodes. Otherwise only the first three nodes count, and scripts create the groups.
+	// With follows, the number of groups follows the nodes. Otherwise only the first three nodes count, and scripts create the
+	// groups.
 	follows bool
 	disks   map[string]*nodev1.DiskReport
 	lost    map[uint64]bool
-	// Nodes that do not report.
+	// silent marks the nodes that send no reports.
 	silent map[string]bool
 
-	// Bytes that moves still have to copy, and what has moved.
+	// left holds the bytes that each move still has to copy. moves and moved count the moves and their bytes so far.
 	left         map[uint64]float64
 	moves, moved uint64
 }
 
-// source is a tenant, or without a name the streams.
+// source is the load of one tenant or, if it has no name, of the streams.
 type source struct {
 	name   string
 	shards int
-	// Processors of queries; adds a second; bytes.
+	// load is the CPU cores used by queries, adds is the adds per second, and bytes is the data size.
 	load, adds, bytes float64
-	// By which its day is late, in radians.
+	// phase shifts the source's daily load cycle, in radians.
 	phase float64
 }
 
@@ -68,7 +69,7 @@ func newWorld(t testing.TB, seed uint64, groups, streamGroups int) *world {
 	return newWorldOf(t, seed, groups, streamGroups, make([]string, 6))
 }
 
-// newWorldOf has a node in each of the zones, named from a on. The first three hold all groups.
+// newWorldOf creates a cluster with one node for each entry in zones, named a, b, c and so on. The first three hold all groups.
 func newWorldOf(t testing.TB, seed uint64, groups, streamGroups int, zones []string) *world {
 	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
 	check(t, err)
@@ -107,7 +108,7 @@ func (w *world) setState(id string, state clusterv1.NodeState) {
 	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}}})
 }
 
-// settleGroups does what the controller does for groups that were created, or that are to be removed.
+// settleGroups completes the creation and removal of groups, as the controller would.
 func (w *world) settleGroups() {
 	for _, g := range w.Map.Groups {
 		switch g.State {
@@ -126,7 +127,7 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// apply demands that the directory takes a command: a pilot never asks for what is refused, or what is so already.
+// apply requires the directory to accept a command, because a Pilot must never propose an invalid or redundant change.
 func (w *world) apply(kind raftlogv1.Kind, id []byte, payload interface{ MarshalVT() ([]byte, error) }) {
 	w.t.Helper()
 	encoded, err := payload.MarshalVT()
@@ -168,12 +169,12 @@ func (w *world) decide(operation uint64, refusal string) {
 	w.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_DecideMove{DecideMove: &raftlogv1.DecideMove{OperationId: operation, Error: refusal}}})
 }
 
-// put adds a source, or replaces the one of its name.
+// put adds a source, or replaces the source with the same name.
 func (w *world) put(s *source) {
 	w.sources = append(slices.DeleteFunc(w.sources, func(other *source) bool { return other.name == s.name }), s)
 }
 
-// crowd adds tenants that have so much together. Few are large, and size says little about load.
+// crowd adds tenants with the given total load and size. A few of them are large, and size is only weakly related to load.
 func (w *world) crowd(count int, load, bytes float64) {
 	var all source
 	for i := range count {
@@ -189,7 +190,7 @@ func (w *world) crowd(count int, load, bytes float64) {
 func (w *world) survey() (survey rebalance.Survey) {
 	for _, s := range w.sources {
 		adds, load, shards := s.adds, s.load, float64(s.shards)
-		if w.waves { // three times as much at noon as at midnight; now and then somebody asks much more
+		if w.waves { // noon has three times the load of midnight, with occasional spikes
 			day := 1 - math.Cos(2*math.Pi*w.now.Sub(midnight).Hours()/24-s.phase)/2
 			adds, load = adds*day*(1+w.random.NormFloat64()/20), load*day*math.Exp(w.random.NormFloat64()/5)
 			if w.random.IntN(2000) == 0 {
@@ -209,7 +210,7 @@ func (w *world) survey() (survey rebalance.Survey) {
 	return survey
 }
 
-// told is the survey without the sizes of groups that are lost.
+// told returns the survey without the sizes of unavailable groups.
 func (w *world) told() rebalance.Survey {
 	survey := w.survey()
 	for _, r := range w.Map.Ranges {
@@ -228,7 +229,7 @@ func (w *world) told() rebalance.Survey {
 	return survey
 }
 
-// cluster judges the reports that nodes would give.
+// cluster builds the rebalancer's view of the cluster from simulated node reports.
 func (w *world) cluster() rebalance.Cluster {
 	p := placement.Picture{Map: w.Map, Rebalance: w.Rebalance, Now: w.now, Nodes: map[string]placement.NodeView{}}
 	for id, disk := range w.disks {
@@ -257,7 +258,7 @@ func (w *world) cluster() rebalance.Cluster {
 	return c
 }
 
-// tick lets some time pass.
+// tick advances the simulation by one time step.
 func (w *world) tick() {
 	w.now = w.now.Add(tick)
 	c := w.cluster()
@@ -279,7 +280,7 @@ func (w *world) tick() {
 	w.settleGroups()
 }
 
-// operate does what groups do for an operation in a tick.
+// operate advances an operation by one time step, as its groups would.
 func (w *world) operate(c rebalance.Cluster, op *clusterv1.Operation) {
 	id := op.OperationId
 	switch paused, rate := c.Pace(op); {

@@ -37,28 +37,28 @@ func newBlock(n int, tenant string, shard uint32) *metastorev1.BlockMeta {
 	return &metastorev1.BlockMeta{Id: id.String(), Shard: shard, Tenant: 1, StringTable: []string{"", tenant}}
 }
 
-// fakeCluster keeps blocks by id, and answers as it is told.
+// fakeCluster is an in-memory cluster with configurable failures.
 type fakeCluster struct {
 	metastorev1.IndexServiceClient
 	adminv1.AdminServiceClient
 	mu     sync.Mutex
 	blocks map[string]*metastorev1.BlockMeta
 	paused bool
-	// Calls in order, by name.
+	// calls records the names of the calls, in order.
 	calls []string
-	// Called first; an error is the answer.
+	// before is called at the start of each call. If it returns an error, the call fails with that error.
 	before     func(call string) error
-	refuse     map[string]bool // blocks and tombstones, by id and name
-	live       map[string]bool // tombstones, by name
+	refuse     map[string]bool // block ids and tombstone names to reject
+	live       map[string]bool // names of tombstones that would delete live blocks
 	tombstones []string
 	plan       *nodev1.PlanRetentionResponse
-	// Answers of groups that are about a fault, until it is over.
+	// leaderless is the number of further responses in which the group reports that it has no leader.
 	leaderless int
-	// Transfers that wait; each look finds one less.
+	// moving is the number of pending transfers. Each status call reduces it by one.
 	moving uint64
 }
 
-// fault is what the group says, if it has no leader.
+// fault returns the group's error text while it has no leader, and "" afterwards.
 func (f *fakeCluster) fault() string {
 	if f.leaderless == 0 {
 		return ""
@@ -140,7 +140,7 @@ func (f *fakeCluster) ImportTombstones(_ context.Context, in *adminv1.ImportTomb
 	return out, nil
 }
 
-// Status has a replica that lags behind: it does not count.
+// Status includes a lagging replica, whose block count the importer must ignore.
 func (f *fakeCluster) Status(context.Context, *adminv1.StatusRequest, ...grpc.CallOption) (*adminv1.StatusResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -211,7 +211,7 @@ func newCluster() *fakeCluster {
 	}
 }
 
-// run imports in small batches; it returns what was told, too.
+// run imports in small batches, and also returns the notes for the operator.
 func run(t *testing.T, db *pyroscopedb.DB, f *fakeCluster, edit func(*importer.Options)) (*importer.Report, []string, error) {
 	t.Helper()
 	var notes []string
@@ -235,8 +235,7 @@ func shardOf(name, tenant string, shard uint32, start time.Time) *metastorev1.To
 	return &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: name, Tenant: tenant, Shard: shard, Timestamp: start.UnixNano(), Duration: int64(6 * time.Hour)}}
 }
 
-// Blocks come while compaction is paused, and before the tombstones; what fails for a
-// moment is tried again.
+// Blocks are added while compaction is paused, and before the tombstones. Transient errors are retried.
 func TestOrder(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) {
 		for n := range 10 {
@@ -269,8 +268,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// While blocks are on their way between groups no tombstone is handed over: it could be for
-// their objects.
+// No tombstone is imported while blocks are in transfer between groups, because it could delete their objects.
 func TestTombstonesWaitForTransfers(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) {
 		w.Add(newBlock(1, "acme", 1))
@@ -284,8 +282,7 @@ func TestTombstonesWaitForTransfers(t *testing.T) {
 	}
 }
 
-// Who paused compaction before is not known. It stays so, and not in silence: it may
-// have been an import that was killed.
+// Compaction that was paused before the import stays paused. The import reports that, because a killed import may have paused it.
 func TestPausedBefore(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(1, "acme", 1)) })
 	f := newCluster()
@@ -299,7 +296,7 @@ func TestPausedBefore(t *testing.T) {
 	}
 }
 
-// A group may be without a leader whenever it is asked: that passes.
+// The import retries any call during which a group has no leader.
 func TestElections(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(1, "acme", 1)) })
 	for _, call := range []string{"state", "pause", "count", "add", "resume"} {
@@ -317,7 +314,7 @@ func TestElections(t *testing.T) {
 	}
 }
 
-// What is refused is told and left out; a refused tombstone costs no other.
+// Rejected blocks and tombstones are reported and skipped. A rejected tombstone does not affect the others.
 func TestRefusals(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) {
 		for n := range 10 {
@@ -341,8 +338,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A tombstone of a shard takes all that is older: none is handed over while the source
-// has rows there, readable or not.
+// A shard tombstone deletes all older objects, so it is skipped if the source has rows in that range, even damaged ones.
 func TestShardTombstonesSpareRows(t *testing.T) {
 	damaged := newBlock(3, "other", 1)
 	db := open(t, func(w *pyroscopedbtest.Writer) {
@@ -362,7 +358,7 @@ func TestShardTombstonesSpareRows(t *testing.T) {
 	if !slices.Equal(f.tombstones, []string{"before", "another shard"}) {
 		t.Errorf("handed over: %q", f.tombstones)
 	}
-	// If a bucket's name is damaged, nobody knows whose blocks are in it.
+	// A BoltDB bucket with a damaged name could hold any tenant's blocks.
 	db = open(t, func(w *pyroscopedbtest.Writer) {
 		w.Bucket("partition", "odd", "acme", "\x00\x00\x00\x02")
 		w.Tombstone(shardOf("s", "acme", 1, start))
@@ -374,7 +370,7 @@ func TestShardTombstonesSpareRows(t *testing.T) {
 	}
 }
 
-// Errors that stay end the import, leave compaction paused, and say so.
+// A permanent error ends the import. Compaction stays paused, and the error says so.
 func TestFailures(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) {
 		for n := range 10 {
@@ -404,8 +400,7 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// What would go at once for want of settings is told; that it cannot be told is no
-// failure.
+// The import reports the data that retention is about to remove. If that query fails, the import still succeeds.
 func TestExpiring(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(1, "acme", 1)) })
 	f := newCluster()
@@ -426,7 +421,8 @@ func TestExpiring(t *testing.T) {
 	}
 }
 
-// Before the first block is added, the import says how much is past its period, or that older nodes will not ask.
+// Before it adds the first block, the import reports how much data is past its retention period, or that older nodes will remove
+// such data without an approval.
 func TestExpiredDataIsAnnounced(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) {
 		recent := newBlock(4, "late", 1)
@@ -456,7 +452,7 @@ func TestExpiredDataIsAnnounced(t *testing.T) {
 	}
 }
 
-// A verification notices a block that is not there, one that differs, and one too many.
+// Verification detects a missing block, a block that differs, and an extra block.
 func TestVerify(t *testing.T) {
 	db := open(t, func(w *pyroscopedbtest.Writer) {
 		for n := range 10 {

@@ -19,10 +19,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// The partition of the layout's example.
+// start is the start time of the partition that the tests use.
 var start = time.Date(2025, 1, 2, 0, 0, 0, 0, time.UTC)
 
-// newBlock makes a block as producers do, created some time after start.
+// newBlock builds a block as Pyroscope's producers do, created the given time after start.
 func newBlock(after time.Duration, tenant string, shard, level uint32, service string) *metastorev1.BlockMeta {
 	var id ulid.ULID
 	if err := id.SetTime(uint64(start.Add(after).UnixMilli())); err != nil {
@@ -58,7 +58,7 @@ func write(t *testing.T, fill func(w *pyroscopedbtest.Writer)) string {
 	return path
 }
 
-// read returns the blocks of a database, and what is damaged.
+// read returns the blocks of a database, and the errors about its damaged rows.
 func read(t *testing.T, path string) (blocks []*metastorev1.BlockMeta, damage []string) {
 	t.Helper()
 	db, err := pyroscopedb.Open(path)
@@ -101,7 +101,7 @@ func wantBlocks(t *testing.T, got, want []*metastorev1.BlockMeta) {
 	}
 }
 
-// Blocks come back as they were added, whatever they share with others.
+// Blocks are read back exactly as they were added, even if they share strings with other blocks.
 func TestBlocks(t *testing.T) {
 	a1, a2 := newBlock(time.Minute, "", 1, 0, "checkout"), newBlock(2*time.Minute, "", 1, 0, "cart")
 	later := newBlock(7*time.Hour, "", 1, 0, "checkout")
@@ -117,7 +117,7 @@ func TestBlocks(t *testing.T) {
 		if err := w.Bucket(pyroscopedbtest.Shard(later)...).Delete([]byte(".index")); err != nil {
 			t.Fatal(err)
 		}
-		// Tables with one entry are stored with the block.
+		// A string table with a single entry is stored inside the block.
 		w.Bucket(pyroscopedbtest.Shard(bare)...).Put([]byte(bare.Id), mustMarshal(t, bare))
 	})
 	got, damage := read(t, path)
@@ -144,8 +144,7 @@ func mustMarshal(t *testing.T, message interface{ MarshalVT() ([]byte, error) })
 	return encoded
 }
 
-// Strings that occur twice, or are not used, do not come back; nor do tables that
-// blocks brought along stay as they are.
+// Duplicate and unused strings are dropped, also from a string table that was stored inside its block.
 func TestTablesAreTidied(t *testing.T) {
 	want := newBlock(time.Minute, "acme", 1, 1, "checkout")
 	names := pyroscopedbtest.Shard(want)
@@ -166,7 +165,7 @@ func TestTablesAreTidied(t *testing.T) {
 	}
 }
 
-// Each damaged row is told with its place, and passed over.
+// Each damaged row is reported with its path, and skipped.
 func TestDamage(t *testing.T) {
 	good := newBlock(time.Minute, "acme", 1, 1, "checkout")
 	names := pyroscopedbtest.Shard(good)
@@ -224,8 +223,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// A follower may have lost strings, or have others in their place: blocks that need
-// only what is before the damage are read, the others are told.
+// A follower's string table may have missing or wrong strings. Blocks that only use strings before the damage are read, and the
+// others are reported as damaged.
 func TestDamagedStrings(t *testing.T) {
 	first, second := newBlock(time.Minute, "acme", 1, 1, "checkout"), newBlock(2*time.Minute, "acme", 1, 1, "cart")
 	names := pyroscopedbtest.Shard(first)
@@ -294,7 +293,7 @@ func TestTombstones(t *testing.T) {
 	}
 }
 
-// The queue may name blocks that are gone, and blocks twice.
+// The queue may list blocks that no longer exist, and may list a block twice.
 func TestQueue(t *testing.T) {
 	there, gone := newBlock(time.Minute, "", 1, 0, "checkout"), newBlock(time.Minute, "acme", 1, 1, "gone")
 	path := write(t, func(w *pyroscopedbtest.Writer) {
@@ -340,7 +339,7 @@ func TestOpenRefusals(t *testing.T) {
 			t.Errorf("%s: %v, want %q", path, err, want)
 		}
 	}
-	// Cut off in the middle, and overwritten with nonsense: an error, whatever is hit.
+	// A truncated or overwritten file must give an error, wherever the damage is.
 	whole, err := os.ReadFile(write(t, func(w *pyroscopedbtest.Writer) {
 		for i := range 200 {
 			w.Add(newBlock(time.Duration(i)*time.Second, "acme", uint32(i%50), 1, "checkout"))
@@ -397,7 +396,7 @@ func TestInUse(t *testing.T) {
 	}
 }
 
-// A panic of who reads is his own, not the file's.
+// A panic in the caller's loop propagates, and is not reported as file corruption.
 func TestReadersPanic(t *testing.T) {
 	path := write(t, func(w *pyroscopedbtest.Writer) { w.Add(newBlock(0, "", 1, 0, "x")) })
 	db, err := pyroscopedb.Open(path)

@@ -26,8 +26,7 @@ func FuzzStrings(f *testing.F) {
 	})
 }
 
-// Whatever a row holds: it is refused, or a valid block comes of it, and the next row
-// does not notice.
+// Any row content is either rejected or decoded into a valid block, and does not affect the next row.
 func FuzzBlock(f *testing.F) {
 	const id = "01JGJFGR480W3GE1R70W3GE1R7"
 	table := newStringTable()

@@ -10,6 +10,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
+// An object is a leftover only if all of these conditions hold:
+//   - Each of its profiles is in an indexed block. Otherwise late data, or a block that compaction skipped, would be lost.
+//   - No indexed block of a lower level has one of its profiles. Otherwise a job could report a result whose object is deleted.
+//   - The object of each holder is readable and has its indexed size. Otherwise the last intact copy could be deleted.
 func TestOnlyProvedLeftoversAreReported(t *testing.T) {
 	const leftover = rebuild.Superfluous
 	for name, test := range map[string]struct {

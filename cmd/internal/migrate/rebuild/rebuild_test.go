@@ -90,8 +90,8 @@ func nameOf(block *metastorev1.BlockMeta) string {
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// block makes metadata: its ID has the time of a second after epoch, and data of
-// "tenant/service" from that second to the one before to.
+// block builds metadata for a block created at the given second after epoch. Each dataset is named "tenant/service", and has data
+// from that second until just before the second to.
 func block(tenant string, shard, level uint32, second, to int, datasets ...string) *metastorev1.BlockMeta {
 	made := epoch.Add(time.Duration(second) * time.Second)
 	id := ulid.ULID{}
@@ -114,7 +114,7 @@ func block(tenant string, shard, level uint32, second, to int, datasets ...strin
 	return b
 }
 
-// store writes the object of a block and returns what the index should have.
+// store writes a block's object, and returns the metadata that the index should have.
 func store(t testing.TB, bucket objects.Bucket, b *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 	t.Helper()
 	b = proto.Clone(b).(*metastorev1.BlockMeta)
@@ -174,7 +174,7 @@ func TestWhatIsMissingComesBack(t *testing.T) {
 	for _, b := range []*metastorev1.BlockMeta{
 		block("", 1, 0, 10, 11, "a/x", "b/x"), block("", 1, 0, 20, 21, "a/x"), block("", 10, 0, 10, 11, "a/x"),
 		block("a", 1, 1, 0, 5, "a/x"), block("b", 2, 3, 0, 5, "b/y"), block("anonymous", 2, 1, 7, 8, "anonymous/x"),
-		block("t", 3, 0, 5, 6, "t/x"), // a segment of a tenant
+		block("t", 3, 0, 5, 6, "t/x"), // a segment that belongs to a tenant
 	} {
 		b = store(t, bucket, b)
 		want[nameOf(b)] = b
@@ -202,11 +202,11 @@ func TestWhatIsMissingComesBack(t *testing.T) {
 	}
 }
 
-// Each object is judged by what else there is of its shard.
+// An object's verdict depends on the other objects in its shard.
 func TestVerdicts(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		// In the bucket; those of which the name begins with ! are indexed, too.
+		// objects are stored in the bucket. Those whose name starts with "!" are also indexed.
 		objects map[string]*metastorev1.BlockMeta
 		want    map[string]rebuild.Verdict
 	}{
@@ -304,7 +304,7 @@ func TestFilters(t *testing.T) {
 		"a's":      block("a", 1, 1, 110, 111, "a/y"),
 		"b's":      block("b", 1, 1, 110, 111, "b/y"),
 		"covered":  block("", 1, 0, 121, 122, "a/z"),
-		"covering": block("a", 1, 1, 50, 130, "a/z"), // it is older than asked for
+		"covering": block("a", 1, 1, 50, 130, "a/z"), // created before Options.Since
 	}
 	for _, b := range all {
 		store(t, bucket, b)
@@ -337,7 +337,7 @@ func TestFilters(t *testing.T) {
 	}
 }
 
-// What is to be deleted stays out even of an index that would take it.
+// An object with a tombstone is not added, even if the index would accept it.
 func TestTombstones(t *testing.T) {
 	bucket := folder(t)
 	one, other := store(t, bucket, block("", 1, 0, 1, 2, "a/x")), store(t, bucket, block("", 1, 0, 2, 3, "a/y"))
@@ -428,8 +428,8 @@ func TestRate(t *testing.T) {
 	}
 }
 
-// A selection of what a real Pyroscope wrote, sources among it. What is taken for
-// compacted lies within a block of a higher level of the same tenant.
+// This test uses blocks written by a real Pyroscope, including compaction sources. Every block that is classified as compacted
+// must lie within a higher-level block of the same tenant. (Of the 140 blocks, exactly the 26 sources are found.)
 func TestRealBlocks(t *testing.T) {
 	bucket, index := folder(t), newFakeIndex()
 	all := map[string]*metastorev1.BlockMeta{}

@@ -19,8 +19,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// A segment is written each second. Two services push to it; what they push was measured
-// over the ten seconds before, so that neighbours overlap in time.
+// In these tests one segment is written per second, and two services push to it. Each profile covers the preceding ten seconds,
+// so neighbouring segments overlap in time.
 var pushers = map[string]int{"a/x": 5, "a/y": 2}
 
 const measured = 10
@@ -32,11 +32,11 @@ func profile(second int, dataset string, n int) (id profileids.ID) {
 	return id
 }
 
-// made is a block of the segments of some seconds, as a worker makes it.
+// made describes a block that a worker compacted from the segments of the given seconds.
 type made struct {
 	level uint32
-	// Tells apart what jobs made of the same segments. One that was killed has written the
-	// first service only, as if the other were another tenant's.
+	// job distinguishes different jobs' results for the same segments. A killed job has written only the first service, as if the
+	// second belonged to another tenant.
 	job     byte
 	seconds []int
 	indexed bool
@@ -53,7 +53,7 @@ func (m made) services() []string {
 	return all
 }
 
-// seconds returns the seconds from one to another.
+// seconds returns all seconds in an inclusive range.
 func seconds(from, to int) (all []int) {
 	for second := from; second <= to; second++ {
 		all = append(all, second)
@@ -85,7 +85,7 @@ func storeProfiles(t *testing.T, bucket objects.Bucket, m made) *metastorev1.Blo
 		var ids []profileids.ID
 		for _, second := range m.seconds {
 			for n := range pushers[name] {
-				ids = append(ids, profile(second, name, n), profile(second, name, n)) // a row for each of two types
+				ids = append(ids, profile(second, name, n), profile(second, name, n)) // one row for each of two sample types
 			}
 		}
 		start := uint64(len(content))
@@ -106,7 +106,7 @@ func storeProfiles(t *testing.T, bucket objects.Bucket, m made) *metastorev1.Blo
 	return b
 }
 
-// counted returns how often the index counts the segments of each second.
+// counted returns, for each second, how many indexed blocks hold that second's segment.
 func (f *fakeIndex) counted(all []made) map[int]int {
 	times := map[int]int{}
 	for _, m := range all {
@@ -127,18 +127,17 @@ const (
 	doubled     = rebuild.Doubled
 )
 
-// What two metastores made of the same segments, each in jobs of its own, comes back once:
-// as the one made it or as the other.
+// If two metastores compacted the same segments in different jobs, the rebuild adds the data once, from only one of the two sets.
 func TestJobsThatOverlap(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		all  []made
-		// Seconds that count twice or not at all afterwards, as nothing better can be had.
+		// twice and never list the seconds that unavoidably end up duplicated or missing.
 		twice, never []int
 	}{
 		{name: "the same segments", all: []made{
 			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(1, 20), false, repeated}}},
-		{name: "in another order", all: []made{ // the first that came was not the oldest
+		{name: "in another order", all: []made{ // the first segment to arrive was not the oldest
 			{1, 1, seconds(1, 20), true, indexed}, {1, 2, append(seconds(2, 20), 1), false, repeated}}},
 		{name: "a part", all: []made{
 			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(1, 7), false, repeated}, {1, 3, seconds(8, 15), false, repeated}}},
@@ -208,7 +207,7 @@ func TestJobsThatOverlap(t *testing.T) {
 	}
 }
 
-// Remove is a cluster's: what was removed is not added again.
+// Remove behaves like a real cluster: a removed block cannot be added again.
 func (f *fakeIndex) Remove(_ context.Context, shard uint32, ref rebuild.Ref) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -222,7 +221,7 @@ func (f *fakeIndex) Remove(_ context.Context, shard uint32, ref rebuild.Ref) (bo
 	return false, f.fail
 }
 
-// check returns what counts twice, and can be removed.
+// check runs Check, and returns its findings and the duplicates that can be removed.
 func check(t *testing.T, bucket objects.Bucket, index rebuild.Catalog) (findings, []rebuild.Repeat) {
 	t.Helper()
 	found := findings{}
@@ -235,8 +234,7 @@ func check(t *testing.T, bucket objects.Bucket, index rebuild.Catalog) (findings
 	return found, repeats
 }
 
-// What counts twice is found and removed, and then all counts once; what cannot be removed
-// without loss stays.
+// Duplicate blocks are found and removed, so that each profile is indexed once. A block stays if removing it would lose data.
 func TestDoubledBlocksAreRemoved(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -256,7 +254,7 @@ func TestDoubledBlocksAreRemoved(t *testing.T) {
 		{"neighbours", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}}, nil},
 		{"most of it", []made{{1, 1, seconds(1, 20), true, overlapping}, {1, 2, seconds(3, 24), true, overlapping}}, seconds(3, 20)},
 		{"a segment that was compacted", []made{{1, 1, seconds(1, 20), true, indexed}, {0, 2, []int{4}, true, doubled}}, nil},
-		// The job that is to come makes the same block once more, under the same name.
+		// A future job over the two segments will produce this same block again, under the same name.
 		{"what it was made of", []made{{0, 1, []int{1}, true, indexed}, {0, 2, []int{2}, true, indexed}, {1, 3, seconds(1, 2), true, doubled}}, seconds(1, 2)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -287,8 +285,7 @@ func TestDoubledBlocksAreRemoved(t *testing.T) {
 	}
 }
 
-// replacing is an index that compacts while it is looked at: once segments were looked up,
-// what was made of them has taken their place.
+// replacing is an index that compacts during the check: after the segments are looked up, it replaces them with their result.
 type replacing struct {
 	*fakeIndex
 	after func(*fakeIndex)
@@ -303,7 +300,7 @@ func (r *replacing) Lookup(ctx context.Context, tenant string, shard uint32, ids
 	return found, err
 }
 
-// A block that takes the place of its sources is not doubled, though both were seen.
+// A block that replaces its sources during the check is not a duplicate, although the check saw both.
 func TestCompactionDuringCheck(t *testing.T) {
 	bucket := folder(t)
 	var sources []*metastorev1.BlockMeta
@@ -316,7 +313,7 @@ func TestCompactionDuringCheck(t *testing.T) {
 		defer f.mu.Unlock()
 		f.blocks = map[string]*metastorev1.BlockMeta{nameOf(result): result}
 	}}
-	// Directories are listed beside each other: this is the order that matters.
+	// Directories are normally listed concurrently. Force the order that exposes the race.
 	found := findings{}
 	o := options(found)
 	o.Concurrency = 1
@@ -329,7 +326,7 @@ func TestCompactionDuringCheck(t *testing.T) {
 	}
 }
 
-// Between the check and the removal the other side may have gone.
+// A duplicate is not removed if the other copy has disappeared since the check.
 func TestNothingIsRemovedAlone(t *testing.T) {
 	bucket := folder(t)
 	one, two := storeProfiles(t, bucket, made{1, 1, seconds(1, 20), true, indexed}), storeProfiles(t, bucket, made{1, 2, seconds(1, 20), true, doubled})

@@ -34,16 +34,17 @@ func (f *fakeIndex) Forget(_ context.Context, tenant string, _ uint32, ids []str
 	return ids, nil
 }
 
-// life is a shard's: writers, jobs and deletions.
+// life simulates the history of one shard: writes, compaction jobs and deletions.
 type life struct {
 	*rand.Rand
-	// The index, in order of arrival; all objects; those whose tombstones wait.
+	// index holds the indexed blocks in arrival order, objects holds all objects, and buried holds those with a pending
+	// tombstone.
 	index, objects, buried []*lived
 	seconds, made          int
 	pushed                 map[push]int
 }
 
-// push is a profile of "tenant/service" that came in a second, and was measured in another.
+// push is one profile of "tenant/service", with the second in which it arrived and the second in which it was measured.
 type push struct {
 	dataset          string
 	second, measured int
@@ -66,7 +67,7 @@ func (l *life) step() {
 	switch l.IntN(6) {
 	case 0, 1, 2:
 		l.seconds++
-		measured := l.seconds - l.IntN(12)*l.IntN(2) // some come late
+		measured := l.seconds - l.IntN(12)*l.IntN(2) // some profiles arrive late
 		var pushes []push
 		for _, dataset := range [][]string{{"a/x"}, {"b/x"}, {"a/x", "a/y", "b/x"}, {"a/y", "b/x"}}[l.IntN(4)] {
 			pushes = append(pushes, push{dataset, l.seconds, measured})
@@ -75,7 +76,7 @@ func (l *life) step() {
 		l.index = append(l.index, l.write("", 0, l.seconds, pushes))
 	case 3, 4:
 		l.compact(l.IntN(5) > 0)
-	default: // the oldest go first, but not strictly
+	default: // objects are deleted roughly oldest first
 		for n := l.IntN(5); n > 0 && len(l.buried) > 0; n-- {
 			i := l.IntN(min(3, len(l.buried)))
 			l.objects = slices.DeleteFunc(l.objects, func(o *lived) bool { return o == l.buried[i] })
@@ -84,7 +85,7 @@ func (l *life) step() {
 	}
 }
 
-// compact does a job. One that is not completed has written some of its results.
+// compact runs one compaction job. A job that is not completed writes only some of its results.
 func (l *life) compact(completed bool) {
 	if len(l.index) == 0 {
 		return
@@ -138,10 +139,11 @@ func (o *lived) object() (b *metastorev1.BlockMeta, content []byte) {
 	return b, append(content, footer...)
 }
 
-// The stream and each tenant are set back to a moment of their own, as after the loss of a majority.
+// The stream and each tenant are restored to different points in time, as after the loss of a majority. The histories include
+// late data, partly deleted sources and interrupted jobs. After the rebuild, each profile must be indexed exactly once.
 func TestRestoredIndexCatchesUp(t *testing.T) {
 	slowtest.Skip(t)
-	seeds := []uint64{1023, 1391, 1712, 3287} // failed jobs whose sources are gone, or went on in part
+	seeds := []uint64{1023, 1391, 1712, 3287} // cases of failed jobs whose sources were deleted or partly compacted
 	for seed := range *restoredSeeds {
 		seeds = append(seeds, seed)
 	}
@@ -227,7 +229,7 @@ func TestEntriesStayWithoutASuccessor(t *testing.T) {
 	}
 }
 
-// One segment is in the backup, the other is younger. Writers may repeat the add of either.
+// One segment is in the backup, and the other is newer. Writers may retry the add of either.
 func TestReplacedSegmentsAreRemembered(t *testing.T) {
 	first, second := push{"a/x", 1, 1}, push{"a/x", 2, 2}
 	index, bucket := newFakeIndex(), folder(t)
@@ -247,7 +249,7 @@ func TestReplacedSegmentsAreRemembered(t *testing.T) {
 	}
 }
 
-// Its job made nothing of a tenant that was deleted.
+// A segment is replaced even though its job produced no result for a tenant that was deleted.
 func TestSegmentOfADeletedTenantGivesWay(t *testing.T) {
 	kept := push{"a/x", 1, 1}
 	index, bucket := newFakeIndex(), folder(t)

@@ -39,7 +39,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// backend answers a few methods and remembers who called.
+// backend implements a few methods, and records the caller's identity.
 type backend struct {
 	adminv1.UnimplementedAdminServiceServer
 	metastorev1.UnimplementedIndexServiceServer
@@ -145,8 +145,7 @@ func bearer(ctx context.Context, values ...string) context.Context {
 	return ctx
 }
 
-// calls makes one call for each role, and one that is open, and returns the codes
-// by name.
+// calls makes one call for each role and one open call, and returns the status codes by name.
 func calls(ctx context.Context, conn *grpc.ClientConn) map[string]codes.Code {
 	got := map[string]codes.Code{}
 	_, err := adminv1.NewAdminServiceClient(conn).Status(ctx, &adminv1.StatusRequest{})
@@ -167,8 +166,7 @@ func calls(ctx context.Context, conn *grpc.ClientConn) map[string]codes.Code {
 	return got
 }
 
-// check demands that the named calls work and all others end with a code; open
-// ones always work.
+// check requires the allowed calls and the open call to succeed, and all other calls to fail with the given code.
 func check(t *testing.T, got map[string]codes.Code, other codes.Code, allowed ...string) {
 	t.Helper()
 	for name, code := range got {
@@ -262,7 +260,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// A header that is larger than any of ours ends the call, not the server.
+// An oversized header fails the call, but does not harm the server.
 func TestHugeHeader(t *testing.T) {
 	token, _ := NewToken()
 	g, _, _ := gate(t, "tokens:\n"+tokenEntry("a", token, "read"))
@@ -280,15 +278,14 @@ func TestHugeHeader(t *testing.T) {
 	}
 }
 
-// Strangers' messages are refused before they are read, and methods that nobody
-// serves look the same as those that nobody may call.
+// An unauthorized call is rejected before its message is read. Unknown methods get the same response as forbidden ones.
 func TestBeforeTheMessage(t *testing.T) {
 	g, registry, _ := gate(t, "")
 	_, address := serve(t, g.ServerOptions(), nil)
 	conn, ctx := dial(t, address, Client{}), limited(t)
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, "/metastore.v1.IndexService/AddBlock")
 	must(t, err)
-	// Nothing is sent: the answer comes nevertheless.
+	// The rejection arrives although the client has sent no message.
 	if err := stream.RecvMsg(&emptypb.Empty{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("got %v", err)
 	}
@@ -302,7 +299,7 @@ func TestBeforeTheMessage(t *testing.T) {
 	}
 }
 
-// The interceptors decide alone, too: on a server that was built without the tap.
+// The interceptors also enforce access on a server that has no tap handler.
 func TestInterceptorsAlone(t *testing.T) {
 	token, _ := NewToken()
 	g, _, _ := gate(t, "tokens:\n"+tokenEntry("a", token, "read"))
@@ -344,7 +341,7 @@ tokens:
 		{certstest.Leaf{CommonName: "writer-0"}, []string{"write"}, "writer-0"},
 		{certstest.Leaf{CommonName: "frontend", OrganizationalUnits: []string{"skerry:read", "skerry:write", "finance"}}, []string{"read", "write"}, "frontend"},
 		{certstest.Leaf{CommonName: "node-1", OrganizationalUnits: []string{"skerry:node"}}, []string{"node"}, "node-1"},
-		// The file has the last word about a name.
+		// An entry in the access file overrides the roles in the certificate.
 		{certstest.Leaf{CommonName: "fallen", OrganizationalUnits: []string{"skerry:operate"}}, nil, ""},
 		{certstest.Leaf{CommonName: "writer-0", OrganizationalUnits: []string{"skerry:operate"}}, []string{"write"}, "writer-0"},
 		{certstest.Leaf{CommonName: "nobody"}, nil, ""},
@@ -361,7 +358,7 @@ tokens:
 			}
 		})
 	}
-	// A token goes before the certificate, also a wrong one.
+	// A token takes precedence over the certificate, even if the token is invalid.
 	reader := connect(certstest.Leaf{CommonName: "frontend", OrganizationalUnits: []string{"skerry:write"}})
 	check(t, calls(bearer(ctx, "Bearer "+token), reader), codes.PermissionDenied, "operate", "read")
 	check(t, calls(bearer(ctx, "Bearer wrong"), reader), codes.Unauthenticated)
@@ -393,7 +390,7 @@ func TestAnonymous(t *testing.T) {
 	_, address := serve(t, g.ServerOptions(), nil)
 	conn, ctx := dial(t, address, Client{}), limited(t)
 	check(t, calls(ctx, conn), codes.Unauthenticated, "read", "write")
-	// Who shows something wrong is told so.
+	// An invalid token is rejected, instead of being treated as anonymous.
 	check(t, calls(bearer(ctx, "Bearer wrong"), conn), codes.Unauthenticated)
 }
 
@@ -409,9 +406,8 @@ func TestOff(t *testing.T) {
 	g.Close()
 }
 
-// The file is followed while a client keeps calling: its token works throughout,
-// a new one works soon, one that is taken away stops working, and a file that is
-// wrong changes nothing.
+// The file is reloaded while a client keeps calling. Its token works throughout, a new token starts working, a removed token
+// stops working, and an invalid file changes nothing.
 func TestReload(t *testing.T) {
 	stays, comes, goes := "stays-0123456789", "comes-0123456789", "goes-0123456789"
 	path := write(t, "access.yaml", "tokens:\n"+tokenEntry("stays", stays, "read")+tokenEntry("goes", goes, "read"))
@@ -527,7 +523,7 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// What sha256sum says of a token's file is taken as it is.
+// The output of sha256sum for a token file is accepted unchanged.
 func TestHashesOfFiles(t *testing.T) {
 	for name, entry := range map[string]string{
 		"of the standard input": HashToken("secret-token") + "  -",

@@ -19,7 +19,7 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
-// awayConn is a connection that says to lead elsewhere.
+// awayConn is a connection that reports a remote address on another machine.
 type awayConn struct{ net.Conn }
 
 func (awayConn) RemoteAddr() net.Addr {
@@ -92,8 +92,7 @@ func TestTokenFile(t *testing.T) {
 	}
 }
 
-// A token file is read again after a while; while it is wrong, the last token is
-// sent.
+// The token file is re-read periodically. While it is invalid, the last valid token is sent.
 func TestTokenFileIsFollowed(t *testing.T) {
 	path := write(t, "token", "one")
 	f, now := &fileToken{path: path}, time.Unix(1e9, 0)

@@ -16,7 +16,7 @@ import (
 	_ "github.com/skerrydb/skerry/proto/raftnode"
 )
 
-// ourMethods returns the full names of all methods that we have generated code for.
+// ourMethods returns the full names of all gRPC methods in Skerry's generated code.
 func ourMethods(t *testing.T) []string {
 	t.Helper()
 	var methods []string
@@ -33,7 +33,7 @@ func ourMethods(t *testing.T) []string {
 		}
 		return true
 	})
-	// A service in a package that is not imported here would be missed.
+	// Also scan the .proto files, to catch a service whose package this test does not import.
 	declaration := regexp.MustCompile(`(?m)^service (\w+)`)
 	tree := os.DirFS("../../../../proto")
 	declared := 0
@@ -56,7 +56,7 @@ func ourMethods(t *testing.T) []string {
 	return methods
 }
 
-// Every method of ours can be called by somebody, and none by everybody.
+// Every Skerry method requires a role: none is forbidden to all, and none is open to all.
 func TestEveryMethodHasARole(t *testing.T) {
 	for _, method := range ourMethods(t) {
 		if role, ok := MethodRole(method); !ok || role == Open {
@@ -65,8 +65,7 @@ func TestEveryMethodHasARole(t *testing.T) {
 	}
 }
 
-// Reading is for the methods listed here: a new one whose name looks like it is
-// looked at by somebody who adds it.
+// The read-only methods are listed here, so that a developer must review any new method whose name looks read-only.
 func TestReaders(t *testing.T) {
 	want := map[string]bool{
 		"/metastore.v1.IndexService/GetBlockMetadata": true, "/metastore.v1.TenantService/GetTenants": true,
@@ -80,7 +79,7 @@ func TestReaders(t *testing.T) {
 	}
 	for _, method := range ourMethods(t) {
 		role, _ := MethodRole(method)
-		// Names of admin methods follow the rule; others are listed.
+		// Admin methods get their role from the naming rule. All others must match the list.
 		if !strings.HasPrefix(method, "/skerry.admin.") && (role == Read) != want[method] || want[method] && role != Read {
 			t.Errorf("%s takes %s", method, role)
 		}
@@ -107,7 +106,7 @@ func TestMethodRole(t *testing.T) {
 		"/skerry.node.v1.NodeService/DeleteTenant":           Node,
 		"/grpc.health.v1.Health/Check":                       Open,
 		"/grpc.health.v1.Health/Watch":                       Open,
-		// By the look of their names.
+		// These methods get their role from their name.
 		"/skerry.admin.v1.AdminService/DescribeGroup":  Read,
 		"/skerry.admin.v1.AdminService/DoctorAll":      Read,
 		"/skerry.admin.v1.AdminService/WatchCluster":   Read,

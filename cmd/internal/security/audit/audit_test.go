@@ -38,7 +38,7 @@ import (
 
 const operate = "/skerry.admin.v1.AdminService/Operate"
 
-// backend does what do says, and counts.
+// backend handles each call with the function do, and counts the calls.
 type backend struct {
 	do   func(*adminv1.OperateRequest) error
 	done atomic.Int64
@@ -137,8 +137,8 @@ func split(dryRun bool) *adminv1.OperateRequest {
 	}}
 }
 
-// The whole way: TLS, tokens, a gate and a log. It holds who did what and how it
-// ended; who might not is there too; who only read is not.
+// This is an end-to-end test with TLS, tokens, a gate and a log. The log must hold each action with its caller and outcome, and
+// each denied call, but no reads.
 func TestWho(t *testing.T) {
 	alice, aliceHash := access.NewToken()
 	bob, bobHash := access.NewToken()
@@ -232,7 +232,7 @@ func TestAttemptComesFirst(t *testing.T) {
 	}
 }
 
-// What cannot be written down is not done.
+// An action is rejected if its attempt cannot be logged.
 func TestRefusal(t *testing.T) {
 	b := &backend{}
 	registry := prometheus.NewRegistry()
@@ -263,7 +263,7 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// A folder that goes away and comes back: refusals in between, no restart needed.
+// Actions are rejected while the log's directory is missing, and work again without a restart once it is back.
 func TestFolderComesBack(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "logs")
 	must(t, os.Mkdir(folder, 0o700))
@@ -281,7 +281,7 @@ func TestFolderComesBack(t *testing.T) {
 	call(codes.Unavailable)
 	must(t, os.Mkdir(folder, 0o700))
 	call(codes.OK)
-	// Others may put the file aside, too.
+	// An external tool may also rotate the file.
 	must(t, os.Rename(path, path+".elsewhere"))
 	call(codes.OK)
 	must(t, os.Rename(path, path+".elsewhere"))
@@ -292,7 +292,7 @@ func TestFolderComesBack(t *testing.T) {
 	}
 }
 
-// An outcome that cannot be written does not make the caller do it again.
+// A failure to log the outcome does not fail the call, because the caller would then repeat the action.
 func TestLostOutcome(t *testing.T) {
 	dir := t.TempDir()
 	folder := filepath.Join(dir, "logs")
@@ -344,14 +344,13 @@ func TestStream(t *testing.T) {
 			}
 		})
 	}
-	// The outcome is written after the answer has gone: the server's stop waits.
+	// The outcome is written after the response is sent, so only the attempt is certain to be there.
 	if records := read(t, path); len(records) == 0 || records[0].Phase != Attempt || string(records[0].Request) != "{}" {
 		t.Errorf("got %+v", records)
 	}
 }
 
-// Requests are bounded, whatever is in them, and each is one line that is read
-// back.
+// Whatever a request contains, its record is a single line of bounded size that can be read back.
 func TestHostileRequests(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	_, client := start(t, &backend{}, Options{Path: path})
@@ -384,7 +383,7 @@ func TestHostileRequests(t *testing.T) {
 	}
 }
 
-// The log tells what went where, and why.
+// The record of a move says which range went to which group, and why.
 func TestMovesAreDescribed(t *testing.T) {
 	for _, test := range []struct {
 		request *nodev1.OperateRequest
@@ -446,8 +445,8 @@ func TestSecretsAreLeftOut(t *testing.T) {
 	}
 }
 
-// Files are put aside at their size, so many and no more, and read as one; many
-// may write meanwhile.
+// Files are rotated at the size limit, only Keep of them are retained, and Read sees them as one log, even with concurrent
+// writers.
 func TestRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Options{Path: path, MaxBytes: lineBytesMax, Keep: 3})
@@ -500,7 +499,7 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// A rotation that cannot be done refuses, again and again, and loses nothing.
+// While rotation fails, every action is rejected and no existing record is lost.
 func TestRotationFails(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Options{Path: path, MaxBytes: lineBytesMax, Keep: 2})
@@ -522,7 +521,7 @@ func TestRotationFails(t *testing.T) {
 	}
 }
 
-// A line that a crash tore spoils no other, and shows.
+// A line that a crash cut off is shown as unreadable, and does not corrupt the next line.
 func TestTornLine(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	must(t, os.WriteFile(path, []byte(`{"phase":"attempt","who":"a"}`+"\n"+`{"phase":"outc`), 0o600))
@@ -555,14 +554,14 @@ func TestRead(t *testing.T) {
 			t.Errorf("got %+v", record)
 		}
 	}
-	// In the middle of a rotation the name is free.
+	// During a rotation, the current file is briefly missing.
 	must(t, os.Rename(path, path+".1"))
 	if len(read(t, path)) != 5 {
 		t.Error("rotated files are not read")
 	}
 }
 
-// Whoever knocks all the time is seen, and fills nothing.
+// A flood of denied calls is visible in the log, but does not fill it.
 func TestManyDenials(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l, err := Open(Options{Path: path}, nil, nil)
@@ -582,14 +581,14 @@ func TestManyDenials(t *testing.T) {
 	}
 	l.Denied(access.Denial{Method: operate})
 	must(t, l.Close())
-	l.Denied(access.Denial{Method: operate}) // no panic
+	l.Denied(access.Denial{Method: operate}) // must not panic
 	got := read(t, path)
 	if len(got) != deniedMax+1 || got[deniedMax].Suppressed != 10_000-deniedMax {
 		t.Errorf("%d lines, the last %+v", len(got), got[len(got)-1])
 	}
 }
 
-// Without a path lines go to the logger; without a log nothing is audited.
+// Without a path, records go to the process's logger. With a nil Log, nothing is audited.
 func TestElsewhere(t *testing.T) {
 	core, logs := observer.New(zapcore.InfoLevel)
 	l, err := Open(Options{}, zap.New(core), nil)

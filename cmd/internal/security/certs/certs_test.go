@@ -49,7 +49,7 @@ func open(t *testing.T, o certs.Options) *certs.Reloader {
 	return r
 }
 
-// serve starts a gRPC server that tells on names who called last, by common name.
+// serve starts a gRPC server that stores the last caller's common name in names.
 func serve(t *testing.T, r *certs.Reloader, port certs.Port) (address string, names *atomic.Value) {
 	t.Helper()
 	creds, err := r.GRPC(port)
@@ -105,8 +105,8 @@ func wantRefused(t *testing.T, err error, text string) {
 	}
 }
 
-// The same reloader serves and calls; both sides see each other's certificates,
-// by IP address, which no SNI carries.
+// One reloader acts as both server and client, and each side verifies the other. The call uses an IP address, which SNI does not
+// carry.
 func TestMutual(t *testing.T) {
 	ca := certstest.NewCA(t)
 	o := options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{CommonName: "n1"}), ca.PEM))
@@ -123,9 +123,9 @@ func TestMutual(t *testing.T) {
 	without := open(t, certs.Options{CAFile: o.CAFile, ReloadInterval: never})
 	wantRefused(t, call(t, without.ClientGRPC(), address), "")
 	wantRefused(t, call(t, open(t, options(certstest.Write(t, t.TempDir(), pair, ca.PEM))).ClientGRPC(), address), "")
-	// A client that trusts somebody else does not talk to the server.
+	// A client that trusts a different CA rejects the server.
 	wantRefused(t, call(t, open(t, options(certstest.Write(t, t.TempDir(), pair, stranger.PEM))).ClientGRPC(), address), "unknown authority")
-	// Without authorities of one's own the system's are trusted, and this is none.
+	// Without a CA file the system's CAs are used, and they do not include the test CA.
 	wantRefused(t, call(t, open(t, certs.Options{ReloadInterval: never}).ClientGRPC(), address), "certificate is refused")
 }
 
@@ -141,8 +141,7 @@ func TestServerName(t *testing.T) {
 	o.ServerName = "node-2.skerry"
 	wantRefused(t, call(t, open(t, o).ClientGRPC(), address), "node-2.skerry")
 
-	// A config that does not know whom it calls refuses: the library would not tell
-	// it about an IP address.
+	// A config without a host rejects every server, because crypto/tls does not pass a dialled IP address to the verifier.
 	conn, err := tls.Dial("tcp", address, r.Client("", "h2"))
 	if err == nil {
 		conn.Close()
@@ -150,7 +149,7 @@ func TestServerName(t *testing.T) {
 	}
 }
 
-// A client's certificate does not make a server of its holder.
+// A client-only certificate cannot be used for a server.
 func TestUsages(t *testing.T) {
 	ca := certstest.NewCA(t)
 	clientOnly := ca.Issue(t, certstest.Leaf{CommonName: "reader", Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
@@ -158,7 +157,7 @@ func TestUsages(t *testing.T) {
 	if _, err := r.Server(certs.Port{}); err == nil || !strings.Contains(err.Error(), "serverAuth") {
 		t.Errorf("got %v", err)
 	}
-	// Whoever ignores that is not believed.
+	// Clients also reject a server that presents such a certificate anyway.
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{clientOnly.TLS(t)}, NextProtos: []string{"h2"}})
 	wantOK(t, err)
 	defer listener.Close()
@@ -176,7 +175,7 @@ func TestUsages(t *testing.T) {
 	}
 }
 
-// One port lets everybody in, another asks about each peer.
+// One port accepts clients without a certificate, and another checks each peer with a callback.
 func TestPorts(t *testing.T) {
 	ca := certstest.NewCA(t)
 	o := options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{CommonName: "n1"}), ca.PEM))
@@ -188,7 +187,7 @@ func TestPorts(t *testing.T) {
 	if names.Load() != "nobody" {
 		t.Errorf("called by %v", names.Load())
 	}
-	// What is given is checked.
+	// An optional client certificate is still verified if it is presented.
 	wrong := certstest.NewCA(t).Issue(t, certstest.Leaf{})
 	wantRefused(t, call(t, open(t, options(certstest.Write(t, t.TempDir(), wrong, ca.PEM))).ClientGRPC(), address), "")
 
@@ -208,7 +207,7 @@ func TestPorts(t *testing.T) {
 			if err != nil {
 				return
 			}
-			io.Copy(conn, conn) // an echo ends when its client does
+			io.Copy(conn, conn) // echoes until the client disconnects
 			conn.Close()
 		}
 	}()
@@ -232,7 +231,7 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-// An HTTP server and client over the same files.
+// TestHTTP runs an HTTP server and a client that use the same certificate files.
 func TestHTTP(t *testing.T) {
 	ca := certstest.NewCA(t)
 	r := open(t, options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{}), ca.PEM)))
@@ -253,8 +252,8 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// Certificates and authorities are replaced while a client calls, always over new
-// connections: no call fails, and in the end only the new authority counts.
+// Certificates and CAs are replaced while a client keeps calling over new connections. No call may fail, and in the end only the
+// new CA is trusted.
 func TestRotationUnderCalls(t *testing.T) {
 	oldCA, newCA := certstest.NewCA(t), certstest.NewCA(t)
 	dir := t.TempDir()
@@ -296,7 +295,7 @@ func TestRotationUnderCalls(t *testing.T) {
 	}
 }
 
-// A config that was given out before a change of authorities follows it.
+// A client config that was created before the CAs changed uses the new CAs.
 func TestClientConfigFollows(t *testing.T) {
 	ca, other := certstest.NewCA(t), certstest.NewCA(t)
 	server := open(t, options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{}), ca.PEM)))
@@ -317,7 +316,7 @@ func TestClientConfigFollows(t *testing.T) {
 
 func TestOldTLSIsRefused(t *testing.T) {
 	ca := certstest.NewCA(t)
-	// Not gRPC's: its choice of ciphers would refuse old versions anyway.
+	// Use a plain TLS config, because gRPC's cipher suites would reject old TLS versions anyway.
 	config, err := open(t, options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{}), ca.PEM))).Server(certs.Port{})
 	wantOK(t, err)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", config)
@@ -344,7 +343,7 @@ func TestOldTLSIsRefused(t *testing.T) {
 	}
 }
 
-// Kubernetes mounts a secret as links through ..data, which is swapped as a whole.
+// Kubernetes mounts a secret as symlinks through the directory ..data, and swaps that directory atomically.
 func TestKubernetesSwap(t *testing.T) {
 	ca := certstest.NewCA(t)
 	dir := t.TempDir()
@@ -369,8 +368,7 @@ func TestKubernetesSwap(t *testing.T) {
 	}
 }
 
-// A fault is logged once for as long as it lasts, counted each time, and leaves
-// the last good files in use.
+// A reload error is logged once while it lasts and counted each time, and the last good files stay in use.
 func TestFaultyReload(t *testing.T) {
 	ca := certstest.NewCA(t)
 	dir := t.TempDir()
@@ -409,14 +407,14 @@ func TestFaultyReload(t *testing.T) {
 	if names.Load() != "second" {
 		t.Errorf("called by %v", names.Load())
 	}
-	// The fault was gone in between: it is told again.
+	// The error had cleared in between, so it is logged again.
 	certstest.Write(t, dir, expired, nil)
 	if r.Reload() == nil || logs.FilterLevelExact(zapcore.ErrorLevel).Len() != 3 {
 		t.Error("a fault that came back is not told")
 	}
 }
 
-// Every fault is found at once, and its text says which file and what to do.
+// Validate reports all problems at once, and each message names the file and the fix.
 func TestValidate(t *testing.T) {
 	ca, dir := certstest.NewCA(t), t.TempDir()
 	good := certstest.Write(t, dir, ca.Issue(t, certstest.Leaf{}), ca.PEM)
@@ -485,7 +483,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// Files of certificates come from all kinds of systems.
+// Certificate files are accepted in the encodings that different systems and editors produce.
 func TestFilesAsPeopleSaveThem(t *testing.T) {
 	ca, other := certstest.NewCA(t), certstest.NewCA(t)
 	pair := ca.Issue(t, certstest.Leaf{})
@@ -496,7 +494,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// A comment in an older encoding, and a mark in the middle of joined files.
+	// This CA file has a Latin-1 comment, and a byte order mark between two concatenated files.
 	joined := "# Autorit\xe9\n" + string(other.PEM) + "\ufeff" + string(ca.PEM)
 	r := open(t, options(certstest.Write(t, t.TempDir(), pair, []byte(joined))))
 	address, _ := serve(t, r, certs.Port{})
@@ -543,8 +541,8 @@ func value(t *testing.T, registry *prometheus.Registry, name, label string) floa
 	return 0
 }
 
-// A certificate that is refused for its time may be good, and the clock wrong: both are
-// named, by who looks at a server's and by who uses its own.
+// An expiry error may be caused by a wrong clock, so it shows both the validity period and the current time. That holds for a
+// server's certificate and for the process's own.
 func TestClocksAreNamed(t *testing.T) {
 	ca := certstest.NewCA(t)
 	old := ca.Issue(t, certstest.Leaf{CommonName: "n2", NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(-time.Hour)})
@@ -565,7 +563,7 @@ func TestClocksAreNamed(t *testing.T) {
 		}
 	}
 
-	// The clock that others agree with decides, not this machine's.
+	// Validity is checked against the clock given to UseClock, not this machine's clock.
 	o := options(certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{CommonName: "n1"}), ca.PEM))
 	o.RequireClientCert = true
 	server := open(t, o)
@@ -579,7 +577,7 @@ func TestClocksAreNamed(t *testing.T) {
 	wantOK(t, call(t, r.ClientGRPC(), address))
 }
 
-// Whoever looks at the log, the metrics or a node's report hears of an end in time.
+// An upcoming expiry shows in the log, in the metrics and in the node's report.
 func TestEndsAreTold(t *testing.T) {
 	core, logs := observer.New(zapcore.WarnLevel)
 	registry := prometheus.NewRegistry()

@@ -38,7 +38,7 @@ func TestEndsOfAuthoritiesAreReported(t *testing.T) {
 	for name, test := range map[string]struct {
 		pair certstest.Pair
 		ca   []byte
-		// The authority that is due, and the end of its file's name; empty if none is.
+		// authority is the CA that is due for renewal, and file is the suffix of its file name. Both are empty if none is due.
 		authority, file string
 	}{
 		"an intermediate":         {withChain(t, root.Intermediate(t, soon), certstest.Leaf{}), root.PEM, "CN=test intermediate", "tls.crt"},
@@ -90,7 +90,7 @@ func TestReloadKeepsWhatPeersAccept(t *testing.T) {
 		}
 		return issued
 	}
-	// The process advertises the first name. Callers use the second one and the address, and nobody uses the last.
+	// The process advertises the first name. Callers use the second name and the IP address. The last name is unused.
 	first := leaf("first", "advertised", "service", "127.0.0.1", "unused")
 	second := leaf("second", "advertised", "service", "127.0.0.1")
 	serverOnly := second

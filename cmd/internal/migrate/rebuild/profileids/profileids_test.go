@@ -12,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// memory is a bucket of one object.
+// memory is an in-memory bucket with a single object.
 type memory struct {
 	content []byte
 	reads   int
@@ -25,7 +25,7 @@ func (m *memory) GetRange(_ context.Context, _ string, offset, length int64) ([]
 	return m.content[offset:min(size, offset+length)], size, nil
 }
 
-// object has a section at an odd place, as datasets in the midst of an object have.
+// object places a section at a non-zero offset, like a dataset in the middle of an object.
 func object(section []byte) (*memory, *metastorev1.Dataset) {
 	content := append([]byte("before"), section...)
 	end := uint64(len(content))
@@ -42,8 +42,8 @@ func counted(n int) []profileids.ID {
 	return ids
 }
 
-// The file has what Pyroscope's have: other columns, nested ones too, several groups of
-// rows, and several pages in each. It was written by the library that Pyroscope uses.
+// The test file was written by the Parquet library that Pyroscope uses. Like real files, it has other columns (some nested),
+// several row groups, and several pages per group.
 func TestRead(t *testing.T) {
 	written, err := os.ReadFile("testdata/rows.parquet")
 	if err != nil {
@@ -69,7 +69,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// What cannot be read is said to be so, whatever it is.
+// Every kind of unsupported or corrupt section returns ErrUnreadable.
 func TestUnreadable(t *testing.T) {
 	good := profileidstest.Section(counted(3)...)
 	for name, section := range map[string][]byte{
@@ -97,7 +97,7 @@ func TestUnreadable(t *testing.T) {
 	}
 }
 
-// Objects are not ours: whatever is in them, the answer is ids or ErrUnreadable.
+// Objects are untrusted input. For any content, Read must return either ids or ErrUnreadable.
 func FuzzRead(f *testing.F) {
 	written, err := os.ReadFile("testdata/rows.parquet")
 	if err != nil {
