@@ -187,7 +187,7 @@ type groups struct {
 	full  error
 	// others is set while another metastore owns the queue.
 	others bool
-	// moved is keyed by the points of streams, so that Owner can map a point back to its shard.
+	// moved overrides the owning group of a point.
 	moved map[uint64]uint64
 }
 

@@ -7,8 +7,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Silent returns how long each silent node has been silent, in nanoseconds. Every node gets this with the response to
-// its heartbeat, so that the next leader of the directory does not start the time until a repair again.
+// Silent returns how long each silent node has been silent, in nanoseconds. Every heartbeat response includes this map, so that the
+// next leader of the directory does not restart the repair timers.
 func (c *Controller) Silent() map[string]int64 {
 	now, within := c.now(), c.placement().AliveWithin
 	c.mu.Lock()
@@ -28,8 +28,8 @@ func (c *Controller) Silent() map[string]int64 {
 	return silent
 }
 
-// StopObstacle decides whether a node that wants to stop may do so, and returns the reason if it should wait. A node
-// that may stop counts as stopping at once, so that of two nodes that ask together only one gets to go.
+// StopObstacle returns the reason why a node that wants to stop should wait, or "" if it may stop. A node that may stop is marked as
+// stopping at once, so that the decision for the next node takes it into account.
 func (c *Controller) StopObstacle(report *nodev1.NodeReport) string {
 	if !report.GetWantsToStop() || report.GetStopping() {
 		return ""

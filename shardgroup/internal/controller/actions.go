@@ -15,8 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// act takes one step of a plan that was made at a map version. It returns the
-// version after it.
+// act carries out one action of a plan that was made at the given map version. It returns the map version after the action.
 func (c *Controller) act(ctx context.Context, picture placement.Picture, a placement.Action, version uint64) (uint64, error) {
 	if change := directoryChange(a); change != nil {
 		change.ExpectedMapVersion, change.Actor, change.Reason = version, "controller", a.Reason
@@ -55,11 +54,11 @@ func (c *Controller) act(ctx context.Context, picture placement.Picture, a place
 		return version, fmt.Errorf("unknown action %s", a)
 	}
 	_, err = client.ChangeMembership(ctx, request)
-	// Whatever came of it, the next plan must stand on what is there now.
+	// Refresh the membership even after an error, because the next plan must start from the actual state.
 	return version, errors.Join(err, c.refresh(ctx, client, leader, a.Group))
 }
 
-// directoryChange is the action as a change of the directory, nil if it is none.
+// directoryChange converts an action into a directory change. It returns nil for actions that do not change the directory.
 func directoryChange(a placement.Action) *raftlogv1.DirectoryChange {
 	switch a.Kind {
 	case placement.AddReplica:
@@ -109,8 +108,7 @@ func (c *Controller) refresh(ctx context.Context, client Node, leader string, gr
 	return nil
 }
 
-// leaderOf returns the node that leads a group: of those that say so the one of
-// the highest term.
+// leaderOf returns the node that leads a group. If several replicas claim to lead, the highest term wins.
 func leaderOf(p placement.Picture, groupID uint64) string {
 	leader, term := "", uint64(0)
 	for id, view := range p.Nodes {
@@ -123,9 +121,8 @@ func leaderOf(p placement.Picture, groupID uint64) string {
 	return leader
 }
 
-// runOperation brings an operation to its end: the group replaces its ranges,
-// then the directory follows. Each step may be repeated. It returns nil if the
-// operation ended.
+// runOperation completes a split or merge: first the group replaces its ranges, and then the directory records the result. Both steps
+// are idempotent. It returns nil if the operation has ended.
 func (c *Controller) runOperation(ctx context.Context, operation *clusterv1.Operation) error {
 	picture, _, err := c.picture()
 	if err != nil {
@@ -143,7 +140,7 @@ func (c *Controller) runOperation(ctx context.Context, operation *clusterv1.Oper
 		OperationId: operation.GetOperationId(), Before: operation.GetBefore(), After: operation.GetAfter(),
 	}})
 	if err != nil {
-		return fmt.Errorf("group %d: %w", operation.GetGroupId(), err) // it may have been done: the same again
+		return fmt.Errorf("group %d: %w", operation.GetGroupId(), err) // the call may have succeeded, and will be repeated
 	}
 	_, _, err = Change(ctx, c.group, raft.NewRequestID(), &raftlogv1.DirectoryChange{
 		Actor: "controller", Change: &raftlogv1.DirectoryChange_FinishOperation{

@@ -14,24 +14,24 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// If the load cannot be measured for so long, replicas and leaders are balanced without a new look.
+// unmeasuredTimeout is how long load measurements may fail before replicas and leaders are balanced without fresh weights.
 const unmeasuredPatience = 10 * time.Minute
 
-// balancer evens out the groups. It has a loop of its own, so that neither surveys nor plans hold up repairs.
+// balancer evens out the load and size of the groups. It has its own loop, so that measuring and planning do not delay repairs.
 type balancer struct {
 	*Controller
 	due chan struct{}
 
-	// Held while a plan is made, too.
+	// piloting guards pilot, and is also held while a plan is computed.
 	piloting sync.Mutex
 	pilot    placement.Pilot
-	// Why surveys fail, and since when; nil after one that did not.
+	// unmeasured is the error of the last load survey, or nil. measured is the last time at which there was no such error.
 	unmeasured error
 	measured   time.Time
 
 	weighing sync.Mutex
 	weights  map[uint64]placement.Weight
-	// The version of the map at which they were steady; 0 if they were not.
+	// steadyAt is the map version at which the weights were stable, or 0 if they were not stable.
 	steadyAt uint64
 
 	shown shownPlans
@@ -52,7 +52,7 @@ func (b *balancer) run(ctx context.Context) {
 	}
 }
 
-// balance takes a step, and reports whether the next one may be possible in a moment.
+// balance takes one rebalancing step, and reports whether another step may be possible right away.
 func (b *balancer) balance(ctx context.Context) bool {
 	picture, operations, err := b.picture()
 	if err != nil {
@@ -60,7 +60,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	}
 	ranges := placement.JudgeRanges(picture, b.placement(), b.ledger.tell(operations))
 	var survey placement.Survey
-	looks := b.pilot.Due(ranges) // nobody else changes it
+	looks := b.pilot.Due(ranges) // no lock is needed, because only this goroutine modifies the pilot
 	if looks {
 		survey, err = b.survey(ctx, picture, backgroundSurveyTimeout)
 		b.options.Steps.WithLabelValues("measure load", map[bool]string{true: "ok", false: "failed"}[err == nil]).Inc()
@@ -97,14 +97,14 @@ func (b *balancer) balance(ctx context.Context) bool {
 	return b.count("rebalance", what, what+": "+step.GetReason(), err) && changed
 }
 
-// weigh puts the weights of groups into a picture.
+// weigh adds the groups' weights to a picture of the cluster.
 func (b *balancer) weigh(p *placement.Picture) {
 	b.weighing.Lock()
 	defer b.weighing.Unlock()
 	p.Weights, p.Unsteady = b.weights, b.steadyAt != p.Map.GetCluster().GetMapVersion()
 }
 
-// status tells how it stands.
+// status returns the state of rebalancing, and its findings.
 func (b *balancer) status(p placement.Picture, operations []*clusterv1.Operation) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 	ranges := placement.JudgeRanges(p, b.placement(), operations)
 	spreading, blocked := placement.Spreading(p, b.placement())
@@ -118,13 +118,13 @@ func (b *balancer) status(p placement.Picture, operations []*clusterv1.Operation
 	return status, findings
 }
 
-// BalanceMetrics are those of rebalancing. Only the directory's leader has other values than 0.
+// BalanceMetrics holds the metrics of rebalancing. The values are 0 on every node except the directory's leader.
 type BalanceMetrics struct {
 	skew          *prometheus.GaugeVec
 	advised, left prometheus.Gauge
 }
 
-// NewBalanceMetrics returns those of a node.
+// NewBalanceMetrics returns a node's rebalancing metrics.
 func NewBalanceMetrics() *BalanceMetrics {
 	m := &BalanceMetrics{
 		skew: prometheus.NewGaugeVec(prometheus.GaugeOpts{
@@ -141,7 +141,7 @@ func NewBalanceMetrics() *BalanceMetrics {
 	return m
 }
 
-// Collectors returns all of them.
+// Collectors returns the collectors to register.
 func (m *BalanceMetrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.skew, m.advised, m.left}
 }

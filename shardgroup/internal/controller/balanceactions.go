@@ -18,10 +18,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// So many plans can be started, for so long after they were made.
+// An operator can start any of the last plansKept plans, for up to planLasts after it was made.
 const plansKept, planLasts = 64, time.Hour
 
-// shownPlans are the last ones that operators were shown. Another leader of the directory does not know them.
+// shownPlans holds the latest plans that were shown to operators. The plans are lost when the directory's leader changes.
 type shownPlans struct {
 	mu    sync.Mutex
 	plans []shownPlan
@@ -52,7 +52,7 @@ func (s *shownPlans) find(id string) (shownPlan, bool) {
 	return shownPlan{}, false
 }
 
-// PlanRebalance measures the load, and tells what would even it out.
+// PlanRebalance measures the load, and returns a plan that would even it out.
 func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.RebalanceGoal) (*nodev1.PlanRebalanceResponse, error) {
 	picture, operations, err := c.picture()
 	if err != nil {
@@ -75,7 +75,7 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 	return &nodev1.PlanRebalanceResponse{Plan: plan}, nil
 }
 
-// checkGoal refuses more stream groups than the cluster will have groups, with those that the request adds.
+// checkGoal refuses a goal with more stream groups than the cluster will have, counting the groups that the request adds.
 func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
 	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
@@ -84,7 +84,7 @@ func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int
 	return nil
 }
 
-// rebalance begins one, or changes the one that has not ended.
+// rebalance starts a rebalance, or pauses, resumes or stops the current rebalance.
 func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction) (*nodev1.OperateResponse, error) {
 	limits := &clusterv1.Settings{RebalanceRate: want.GetBytesPerSecond(), RebalanceMoves: want.GetMovesAtOnce()}
 	if err := limits.CheckRebalancing(clusterv1.MaxFormat); err != nil {
@@ -120,12 +120,12 @@ func (o *operating) rebalance(ctx context.Context, want *nodev1.RebalanceAction)
 	return response, err
 }
 
-// begunBefore tells whether the request is a repeat of one that began a rebalance.
+// begunBefore reports whether the request repeats the request that started the last rebalance.
 func (o *operating) begunBefore() bool {
 	return bytes.Equal(o.picture.Rebalance.GetRequestId(), o.request.GetRequestId())
 }
 
-// mayBegin refuses a rebalance beside another one, and in an older data format.
+// mayBegin returns an error if another rebalance is in progress, or if the data format is too old for rebalancing.
 func (o *operating) mayBegin() error {
 	if err := clusterv1.CanRebalance(o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
 		return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
@@ -158,7 +158,7 @@ func (o *operating) startRebalance(ctx context.Context, want *nodev1.RebalanceAc
 	}
 	survey, err := o.survey(ctx, o.picture, surveyTimeout)
 	if err != nil {
-		survey = placement.Survey{} // the map may tell already
+		survey = placement.Survey{} // check the plan against the map alone, which may already show that it is outdated
 	}
 	if err := o.ranges().Outdated(plan.RebalancePlan, plan.of, survey); err != nil {
 		return nil, fmt.Errorf("%w: plan %s is out of date: %w; make another one with skerry rebalance plan", fault.ErrUnwise, plan.GetId(), err)
@@ -174,7 +174,7 @@ func (o *operating) ranges() placement.Ranges {
 	return placement.JudgeRanges(o.picture, o.placement(), o.operations)
 }
 
-// beginRebalance records one, which the balancer carries out.
+// beginRebalance records a new rebalance in the directory. The balancer then carries it out.
 func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) (*nodev1.OperateResponse, error) {
 	if r.Id = o.picture.Rebalance.GetId() + 1; o.begunBefore() {
 		r.Id--
@@ -204,7 +204,7 @@ func rateText(bytesPerSecond uint64) string {
 	return fmt.Sprintf("%.1f MiB/s", float64(bytesPerSecond)/(1<<20))
 }
 
-// besideRebalance adds a warning to the steps of a change that moves ranges, if a rebalance does so, too.
+// besideRebalance appends a warning to the steps of a change that moves ranges, if a rebalance is in progress.
 func (o *operating) besideRebalance(steps []string) []string {
 	if r := o.picture.Rebalance; r.Open() {
 		return append(steps, fmt.Sprintf("rebalance %d has not ended: it skips the moves that this makes pointless", r.GetId()))
@@ -212,7 +212,7 @@ func (o *operating) besideRebalance(steps []string) []string {
 	return steps
 }
 
-// createAndFill creates groups, and begins a rebalance whose plan is made once they are ready.
+// createAndFill creates groups, and starts a rebalance that is planned once the new groups are ready.
 func (o *operating) createAndFill(ctx context.Context, want *nodev1.CreateGroupsAction) (*nodev1.OperateResponse, error) {
 	if err := cmp.Or(o.mayBegin(), checkGoal(want.GetFill(), o.ranges(), int(want.GetCount()))); err != nil {
 		return nil, err

@@ -17,13 +17,14 @@ import (
 )
 
 const (
-	// A replica whose digest has not got on for so many heartbeats is given up: a snapshot may have passed the mark.
+	// digestBeats is the number of heartbeats without progress after which a replica's digest is abandoned. The replica may have
+	// skipped the mark entry by installing a snapshot.
 	digestBeats = 30
-	// Heartbeats after which a comparison that failed is tried again.
+	// compareAgainBeats is the number of heartbeats after which a failed comparison is retried.
 	compareAgainBeats = 30
 )
 
-// compareReplicas compares the groups that are due, one after the other, until the tenure ends.
+// compareReplicas compares the replicas of each group that is due, one group at a time, until the leadership ends.
 func (c *Controller) compareReplicas(ctx context.Context) {
 	notBefore := map[uint64]time.Time{}
 	for ctx.Err() == nil {
@@ -40,7 +41,8 @@ func (c *Controller) compareReplicas(ctx context.Context) {
 	}
 }
 
-// nextComparison returns the complete group that has been due longest, or nil. Replacing a replica comes first.
+// nextComparison returns the fully replicated group whose comparison has been due longest, or nil. If a differing replica must be
+// replaced, it does that instead.
 func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]time.Time) (p placement.Picture, next *clusterv1.Group) {
 	p, _, err := c.picture()
 	if err != nil {
@@ -68,7 +70,7 @@ func (c *Controller) nextComparison(ctx context.Context, notBefore map[uint64]ti
 	return p, next
 }
 
-// compare records whether the voters of a group hold the same after one entry of their log.
+// compare checks whether a group's voters have the same state at the same log entry, and records the result in the directory.
 func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round uint64) error {
 	answers, err := c.digests(ctx, group)
 	if err != nil {
@@ -95,7 +97,8 @@ func (c *Controller) compare(ctx context.Context, group *clusterv1.Group, round 
 	return err
 }
 
-// digests has all voters wait for a mark, and the last one propose it. It then asks them until all are done.
+// digests makes all voters wait for a mark entry, and has the last voter propose that entry. It then polls the voters until all
+// digests are done.
 func (c *Controller) digests(ctx context.Context, group *clusterv1.Group) ([]*nodev1.DigestReplicaResponse, error) {
 	voters, mark := group.Voters(), raft.NewRequestID()
 	answers, advanced := make([]*nodev1.DigestReplicaResponse, len(voters)), make([]time.Time, len(voters))

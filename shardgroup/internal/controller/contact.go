@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// awaitFollowers waits for the next reports while it is unclear whether a voter answers its leader. After a restart or an
-// election, the leader's last report may be older than the voter's first answer.
+// awaitFollowers waits for further reports while it is unclear whether a voter is responding to its leader. After a restart or an
+// election, the leader's last report may predate the voter's first response.
 func (c *Controller) awaitFollowers(ctx context.Context) {
 	deadline := c.now().Add(time.Duration(gatherBeats * float64(max(c.options.HeartbeatInterval, time.Second))))
 	for ctx.Err() == nil && c.now() <= deadline {
@@ -22,7 +22,7 @@ func (c *Controller) awaitFollowers(ctx context.Context) {
 	}
 }
 
-// cutOffGroups returns, by node id, the groups in which the node's replica is cut off.
+// cutOffGroups returns, by node id, the groups in which the node's replica is cut off from its leader.
 func cutOffGroups(judged placement.Judgement) map[string][]uint64 {
 	groups := map[string][]uint64{}
 	for _, g := range judged.Groups {
@@ -35,7 +35,7 @@ func cutOffGroups(judged placement.Judgement) map[string][]uint64 {
 	return groups
 }
 
-// silentFollowers returns the ids of a group's replicas that run but do not answer their leader.
+// silentFollowers returns the ids of a group's replicas that are running but not responding to their leader.
 func silentFollowers(judged placement.Judgement, groupID uint64) map[uint64]bool {
 	silent := map[uint64]bool{}
 	for _, g := range judged.Groups {

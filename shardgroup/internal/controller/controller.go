@@ -1,5 +1,5 @@
-// Package controller is what the leader of the directory does: it brings the cluster step by step to what the
-// directory says, and carries out what operators ask.
+// Package controller runs on the directory's leader. It brings the cluster, step by step, to the state that the directory describes,
+// and carries out operators' requests.
 package controller
 
 import (
@@ -28,24 +28,23 @@ import (
 
 const (
 	controlInterval = time.Second
-	// After something was done, since the next step may be possible already.
+	// controlPause replaces controlInterval after a step, because the next step may already be possible.
 	controlPause = 100 * time.Millisecond
-	// What one answer is waited for.
+	// stepTimeout limits one call to a node or to the directory.
 	stepTimeout = 2 * time.Second
-	// How often the same failure is told, and how many are remembered.
+	// The same failure is logged at most once per logInterval. loggedMax limits the failures that are tracked for this purpose.
 	toldAgain = 30 * time.Second
 	toldMax   = 4096
-	// How many heartbeats' time a question waits for nodes that the leader has not heard of
-	// since it began: routers ask elsewhere after 2 s.
+	// gatherBeats is how many heartbeat intervals a request waits for nodes that have not yet reported to a new leader. It must be
+	// small, because routers try another node after 2 s.
 	gatherBeats = 1.5
-	// A group whose leader was asked to hand over is left alone until it is reported, or for that
-	// long; for twice as long each time that nothing came of it, as the group takes no writes
-	// while its leader tries.
+	// After a leadership transfer is requested, the group is left alone until a new leader is reported or transferTimeout passes. The
+	// timeout doubles after each failed transfer, because the group accepts no writes during an attempt.
 	transferPatience    = 4 * time.Second
 	maxTransferPatience = 2 * time.Minute
 )
 
-// Node is what the controller asks of a node: another one, or its own.
+// Node is the part of the node API that the controller calls, on other nodes or on its own node.
 type Node interface {
 	ChangeMembership(context.Context, *nodev1.ChangeMembershipRequest) (*nodev1.ChangeMembershipResponse, error)
 	GroupMembership(context.Context, *nodev1.GroupMembershipRequest) (*nodev1.GroupMembershipResponse, error)
@@ -57,21 +56,21 @@ type Node interface {
 	DigestReplica(context.Context, *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error)
 }
 
-// Options are what the controller looks at, and what it acts through.
+// Options holds the settings and dependencies of a Controller.
 type Options struct {
 	Cluster *cluster.Cluster
 	Clock   *clock.Clock
-	// Between two reports of a node, and Raft's unit of time.
+	// HeartbeatInterval is the time between two reports of a node. RTT is the length of a Raft tick.
 	HeartbeatInterval, RTT time.Duration
-	// Steps taken, by kind and result.
+	// Steps counts the controller's steps, by kind and result.
 	Steps *prometheus.CounterVec
-	// Moves of ranges that ended, by outcome.
+	// Moves counts the finished range moves, by outcome.
 	Moves     *prometheus.CounterVec
 	Balance   *BalanceMetrics
 	Health    *Health
 	Peers     peers.Peers
 	Placement Placement
-	// SilentBefore is how long nodes had been silent under the leader before, by node id.
+	// SilentBefore is how long each node had been silent under the previous leader, by node id.
 	SilentBefore map[string]time.Duration
 }
 
@@ -80,10 +79,8 @@ type Placement interface {
 	Findings() []*nodev1.Finding
 }
 
-// Controller is what the directory's leader does: it hears what nodes report and
-// brings the cluster step by step to what the directory says. It keeps nothing
-// that a successor could not find out: what is wanted is in the directory, what
-// is there is in the reports.
+// Controller receives the nodes' reports, and brings the cluster step by step to the state that the directory describes. It has no
+// state that a successor could not rebuild: the desired state is in the directory, and the actual state is in the reports.
 //
 //	reports ─► picture ─► planner/placement ─► actions ─► directory, groups
 //	             ▲                                            │
@@ -91,49 +88,49 @@ type Placement interface {
 type Controller struct {
 	options Options
 	group   *raft.Replica
-	// When it began: log time, and a moment that silence is counted from, whatever the
-	// wall clock does.
+	// since is the log time at which the controller started. began is the same moment on the monotonic clock, so that changes of the
+	// wall clock do not affect how long a node counts as silent.
 	since planner.Time
 	began time.Time
-	// What nodes compare their clocks by.
+	// reference is the time reference against which nodes compare their clocks.
 	reference *clock.Reference
 
 	log  *zap.Logger
 	wake chan struct{}
-	// Closed once all nodes have reported.
+	// gathered is closed once all nodes have reported.
 	gathered chan struct{}
 
 	mu    sync.Mutex
 	views map[string]placement.NodeView
-	// Of the last plan.
+	// notes has the explanations from the last plan.
 	notes []string
-	// Groups whose leader was asked to hand over, and when.
+	// transfers has the pending leadership transfers, by group id.
 	transfers map[uint64]transfer
-	// Steps under way.
+	// running has the steps in flight.
 	running   map[work]underway
 	directory raft.Cached[statemachine.Directory]
-	// When a failure was told last.
+	// logged records when each failure was last logged.
 	told map[string]time.Time
-	// Of moves.
+	// ledger tracks the progress of range moves.
 	ledger   *ledger
 	balancer *balancer
 
 	steps sync.WaitGroup
-	// stops is held while one node's wish to stop is decided.
+	// stops is held while the controller decides whether a node may stop.
 	stops sync.Mutex
 }
 
 type transfer struct {
 	at     time.Time
-	leader string // node that was asked: as soon as another one leads, it is over
-	// How long it may take.
+	leader string // the old leader's node; the transfer is over once another node leads
+	// timeout is how long the transfer may take.
 	patience time.Duration
 }
 
-// node returns what carries out steps on a node, which may be this one.
+// node returns the client for a node, which may be the local node.
 func (c *Controller) node(nodeID string) (Node, error) { return c.options.Peers.Node(nodeID) }
 
-// next is a transfer that follows one of the same group.
+// next returns the record of a new transfer in the same group. The timeout doubles if the previous transfer has just failed.
 func (t transfer) next(leader string) transfer {
 	next := transfer{time.Now(), leader, transferPatience}
 	if t.leader == leader && time.Since(t.at) < 2*t.patience {
@@ -142,7 +139,7 @@ func (t transfer) next(leader string) transfer {
 	return next
 }
 
-// New begins with the tenure of a leader of the directory.
+// New returns a controller for one term of directory leadership.
 func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
 	c := &Controller{
 		options: options, group: g, since: planner.Time(g.Clock.Now().UnixNano()), began: time.Now(), reference: options.Clock.Reference(), log: log,
@@ -153,7 +150,7 @@ func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
 	return c
 }
 
-// Run works until the tenure ends.
+// Run runs the controller until the leadership ends.
 func (c *Controller) Run(ctx context.Context) {
 	defer c.steps.Wait()
 	c.steps.Go(func() { c.balancer.run(ctx) })
@@ -171,16 +168,16 @@ func (c *Controller) Run(ctx context.Context) {
 		}
 		wait = controlInterval
 		if c.step(ctx) {
-			loops.Wake(c.balancer.due) // its weights hold for one version of the map
+			loops.Wake(c.balancer.due) // the balancer's weights are valid for one map version only
 			wait = controlPause
 		}
 	}
 }
 
-// now is the time that the controller goes by: it never jumps.
+// now returns the controller's time, which is monotonic.
 func (c *Controller) now() planner.Time { return c.since.Add(time.Since(c.began)) }
 
-// Hear takes a node's report.
+// Hear records a node's report.
 func (c *Controller) Hear(report *nodev1.NodeReport) error {
 	id := report.GetNode().GetNodeId()
 	m := c.options.Cluster.Map()
@@ -206,13 +203,13 @@ func (c *Controller) Hear(report *nodev1.NodeReport) error {
 	return nil
 }
 
-// sameStanding reports whether two reports of a replica agree in everything that a step of placement may wait for.
+// sameStanding reports whether two reports of a replica agree in every field that a placement step may wait for.
 func sameStanding(a, b *nodev1.GroupReplica) bool {
 	return a.GetReplicaId() == b.GetReplicaId() && a.GetState() == b.GetState() && a.GetLeaderReplicaId() == b.GetLeaderReplicaId() &&
 		a.GetInitialised() == b.GetInitialised() && a.GetMembership().GetConfigId() == b.GetMembership().GetConfigId()
 }
 
-// gather tells those who wait once all nodes have reported. The caller holds the lock.
+// gather closes c.gathered once all nodes have reported. The caller holds c.mu.
 func (c *Controller) gather(m *clusterv1.Map) {
 	select {
 	case <-c.gathered:
@@ -227,7 +224,7 @@ func (c *Controller) gather(m *clusterv1.Map) {
 	close(c.gathered)
 }
 
-// awaitReports gives nodes that live the time to say so to a leader that has just begun.
+// awaitReports gives live nodes time to send their first report to a new leader.
 func (c *Controller) awaitReports(ctx context.Context) {
 	patience := time.Duration(gatherBeats * float64(c.options.HeartbeatInterval))
 	timer := time.NewTimer(time.Until(c.began.Add(patience)))
@@ -239,8 +236,8 @@ func (c *Controller) awaitReports(ctx context.Context) {
 	}
 }
 
-// awaitMembers gives groups that elect a leader the time to tell who their members are: after a start of many nodes,
-// or while leaders leave a node that was decommissioned a moment ago.
+// awaitMembers gives groups that are electing a leader time to report their members. Such elections happen after many nodes start, or
+// while leaders move off a node that was just decommissioned.
 func (c *Controller) awaitMembers(ctx context.Context) {
 	deadline := max(c.since.Add(c.placement().AliveWithin), c.now().Add(c.options.HeartbeatInterval))
 	for ctx.Err() == nil && c.now() <= deadline {
@@ -252,8 +249,8 @@ func (c *Controller) awaitMembers(ctx context.Context) {
 	}
 }
 
-// awaitWord waits for a node's next report, or until the node counts as silent: one that ended a moment ago still
-// counts as alive.
+// awaitHeartbeat waits for a node's next report, or until the node counts as silent. The wait is needed because a node that has just
+// stopped still counts as alive.
 func (c *Controller) awaitWord(ctx context.Context, nodeID string) {
 	heard := func() planner.Time {
 		c.mu.Lock()
@@ -265,14 +262,14 @@ func (c *Controller) awaitWord(ctx context.Context, nodeID string) {
 	}
 }
 
-// unheard tells whether nobody can know yet if a node lives: it has not reported, and the
-// leader began a moment ago.
+// unheard reports whether it is too early to know if a node is alive: the node has not reported, and this leader has only just
+// started.
 func (c *Controller) unheard(p placement.Picture, node *clusterv1.Node) bool {
 	_, heard := p.Nodes[node.GetNodeId()]
 	return !heard && !node.Gone() && p.Now.Sub(c.since) <= c.placement().AliveWithin
 }
 
-// Compare tells a node what the clocks of those that live say.
+// Compare returns the clock reference for a node, computed from the clocks of the live nodes.
 func (c *Controller) Compare() *nodev1.ClockReference {
 	now, within := c.now(), c.placement().AliveWithin
 	complete := true
@@ -285,7 +282,7 @@ func (c *Controller) Compare() *nodev1.ClockReference {
 		case node.Gone():
 		case !heard:
 			complete = complete && now.Sub(c.since) > within
-		// The first release tells of no clock.
+		// Nodes of the first release do not report their clocks.
 		case now.Sub(view.LastHeard) <= within && view.Report.GetClock() != nil:
 			clocks = append(clocks, view.Report.GetClock())
 		}
@@ -295,7 +292,7 @@ func (c *Controller) Compare() *nodev1.ClockReference {
 
 func (c *Controller) placement() placement.Config {
 	config := placement.Defaults()
-	// Tests and small clusters report more often.
+	// Scale the timeouts with the heartbeat interval, which is shorter in tests and small clusters.
 	beat := c.options.HeartbeatInterval
 	config.AliveWithin = max(5*beat, 10*raft.ElectionRTT*c.options.RTT/2)
 	if beat < time.Second {
@@ -305,7 +302,7 @@ func (c *Controller) placement() placement.Config {
 	return config
 }
 
-// picture is the cluster as seen now, with the operations that the directory knows.
+// picture returns the current view of the cluster, and the operations in the directory.
 func (c *Controller) picture() (placement.Picture, []*clusterv1.Operation, error) {
 	directory, err := c.directory.Get(c.group, statemachine.ReadDirectory{})
 	if err != nil {
@@ -328,17 +325,17 @@ func (c *Controller) picture() (placement.Picture, []*clusterv1.Operation, error
 	return p, directory.Operations, nil
 }
 
-// step does what can be done now, and reports whether the directory changed.
+// step takes all actions that are possible now, and reports whether the directory changed.
 func (c *Controller) step(ctx context.Context) bool {
 	picture, operations, err := c.picture()
 	if err != nil {
 		return false
 	}
 	if c.takeOver(ctx, picture) {
-		return true // what is planned now would stand on an old map
+		return true // the map has changed, so a plan made now would be outdated
 	}
 	c.ledger.keep(operations)
-	// The oldest first: what has begun ends before more begins.
+	// Go through the operations oldest first, so that started operations finish before new ones start.
 	for _, operation := range slices.Backward(pausedWith(picture, operations)) {
 		switch {
 		case operation.Ended():
@@ -371,7 +368,7 @@ func (c *Controller) step(ctx context.Context) bool {
 				return c.taken(action, err)
 			})
 		default:
-			// One after the other: each stands on the map that the one before left.
+			// Directory changes run one at a time, because each expects the map version that the previous change produced.
 			attempt, cancel := context.WithTimeout(ctx, stepTimeout)
 			next, err := c.act(attempt, picture, action, version)
 			cancel()
@@ -380,23 +377,22 @@ func (c *Controller) step(ctx context.Context) bool {
 				continue
 			}
 			if !errors.Is(err, fault.ErrRefused) && !errors.Is(err, fault.ErrBadRequest) {
-				return done // the directory does not answer
+				return done // the directory is not responding
 			}
 			if now, _, err := c.picture(); err == nil && now.Map.GetCluster().GetMapVersion() != version {
-				return true // others changed it: what was planned stands on an old map
+				return true // another request changed the map, so the plan is outdated
 			}
 		}
 	}
 	return done
 }
 
-// taken counts a step, and reports whether it succeeded. A step that fails again and
-// again is told of now and then.
+// taken counts a placement action, and reports whether it succeeded. Repeated failures are logged only occasionally.
 func (c *Controller) taken(action placement.Action, err error) bool {
 	return c.count(action.Kind.String(), fmt.Sprint(action.Group, action.Replica, action.Node), action.String(), err)
 }
 
-// count counts a step of a kind. The subject tells apart steps of one kind.
+// count counts and logs a step, and reports whether it succeeded. subject distinguishes steps of the same kind.
 func (c *Controller) count(kind, subject, action string, err error) bool {
 	if err == nil {
 		c.options.Steps.WithLabelValues(kind, "ok").Inc()
@@ -404,7 +400,7 @@ func (c *Controller) count(kind, subject, action string, err error) bool {
 		return true
 	}
 	if errors.Is(err, context.Canceled) {
-		return false // the controller is stopping, which is no failure of the step
+		return false // the controller is stopping, so the step does not count as failed
 	}
 	c.options.Steps.WithLabelValues(kind, "failed").Inc()
 	key := kind + subject
@@ -420,8 +416,7 @@ func (c *Controller) count(kind, subject, action string, err error) bool {
 	return false
 }
 
-// settling tells whether a group's leader was asked to hand over, and it is not
-// known yet whether it did.
+// settling reports whether an action is a leadership transfer for a group whose previous transfer is still pending.
 func (c *Controller) settling(picture placement.Picture, action placement.Action) bool {
 	if action.Kind != placement.TransferLeader {
 		return false
@@ -439,7 +434,7 @@ func (c *Controller) settling(picture placement.Picture, action placement.Action
 	return time.Since(t.at) <= t.patience
 }
 
-// State describes the cluster for people.
+// State describes the cluster for operators.
 func (c *Controller) State(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
 	c.awaitReports(ctx)
 	picture, operations, err := c.picture()

@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// A node that hangs holds up its own steps only.
+// A hung node delays only its own steps.
 func TestStepsAreIndependent(t *testing.T) {
 	c := &Controller{running: map[work]underway{}, wake: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -50,8 +50,7 @@ func TestStepsAreIndependent(t *testing.T) {
 	}
 }
 
-// A group that was asked to change its leader is left alone until another one is
-// reported, or patience ends.
+// After a leadership transfer is requested, the group is left alone until a new leader is reported or the timeout passes.
 func TestHandoversSettle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leadBy := func(nodeID string, term uint64) placement.NodeView {
@@ -84,8 +83,8 @@ func TestHandoversSettle(t *testing.T) {
 	})
 }
 
-// Copies of ranges take long: neither brief steps nor a new leader of the directory wait for
-// them, and a node has few at a time.
+// Range copies are slow. Neither brief steps nor a transfer of the directory's leadership wait for them, and each node runs only a few
+// at a time.
 func TestLastingStepsHoldUpNothing(t *testing.T) {
 	c := &Controller{running: map[work]underway{}, wake: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -108,7 +107,7 @@ func TestLastingStepsHoldUpNothing(t *testing.T) {
 		case <-time.After(10 * time.Second):
 			t.Fatalf("%v waits", w)
 		}
-		for ; c.underway(w); <-c.wake { // it is over before the next one begins
+		for ; c.underway(w); <-c.wake { // wait until the step has ended before launching the next
 		}
 	}
 	cancel()

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Who called a node that is gone does not call any more.
+// Old routers listed in a dead node's last report do not block the activation of a data format.
 func TestOldReportsKeepNoFormat(t *testing.T) {
 	now := planner.Time(time.Hour)
 	heard := func(silent time.Duration) error {

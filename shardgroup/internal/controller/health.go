@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// Heartbeats between two looks at the cluster's health.
+// healthBeats is the number of heartbeat intervals between two updates of the health metrics.
 const healthBeats = 2
 
 var (
@@ -40,8 +40,8 @@ var (
 		"Raft entries that a living replica is behind its leader, by reports that are up to a second apart. Steady growth: the replica is stuck.", []string{"group", "node_id", "address"}, nil)
 )
 
-// Health tells what the directory's leader knows of the whole cluster. Other nodes have no such series. Scrapes get the
-// last look, so they never wait for the directory or for a plan.
+// Health exports the cluster-wide metrics of the directory's leader. Other nodes have no such series. Scrapes read cached values, so
+// they never wait for the directory or for a plan.
 type Health struct {
 	last atomic.Pointer[[]prometheus.Metric]
 }
@@ -62,7 +62,7 @@ func (h *Health) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// watchHealth runs until the tenure ends.
+// watchHealth updates the health metrics until the leadership ends.
 func (c *Controller) watchHealth(ctx context.Context) {
 	defer c.options.Health.last.Store(nil)
 	for ; ctx.Err() == nil; loops.Pause(ctx, healthBeats*c.options.HeartbeatInterval) {
@@ -108,7 +108,7 @@ func healthSeries(nodes []*clusterv1.Node, judged placement.Judgement, findings 
 	}
 	for _, g := range judged.Groups {
 		if g.Creating {
-			continue // nobody needs it yet
+			continue // a group that is being created serves no clients yet
 		}
 		group := strconv.FormatUint(g.ID, 10)
 		gauge(ledDesc, truth[g.Leader != 0 && g.Alive >= g.Quorum], group)

@@ -8,8 +8,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// pace bounds steps: how long one may take, and how many may be under way, for all groups and
-// for those that one node leads.
+// pace limits a class of steps: the duration of each step, and the steps in flight in total and on one node.
 type pace struct {
 	timeout         time.Duration
 	atOnce, perNode int
@@ -17,28 +16,29 @@ type pace struct {
 
 var (
 	brief = &pace{stepTimeout, 64, 16}
-	// Steps that copy a range, or remove one: they keep disks busy. A copy is followed by a
-	// change of the directory and a brief step.
+	// lasting is for the disk-heavy steps that copy or remove a range. Its timeout also covers the directory change and the brief step
+	// that follow a copy.
 	lasting = &pace{copyTimeout + 2*stepTimeout, 16, 2}
 )
 
-// work is what at most one step is under way for: a group, or an operation.
+// work identifies a group or an operation. At most one step is in flight for each work value.
 type work struct {
 	group, operation uint64
-	// It need not wait for the operation's other step.
+	// beside marks a step that may run concurrently with the operation's other step.
 	beside bool
 }
 
-// underway is a step under way, by the node that takes it.
+// underway describes a step in flight, and the node that executes it.
 type underway struct {
 	nodeID string
 	pace   *pace
 }
 
-// launch takes a step on a node beside all others, within bounds of time and number,
-// so that a node that hangs holds up its own groups only. A step that is under way
-// already, or finds no room, is left to the next plan. The leader of the directory hands over
-// when no brief step is under way: the controller goes with it. Lasting ones go on with the next.
+// launch runs a step in the background, within the limits of its pace, so that a hung node delays only its own groups. A step that is
+// already in flight, or would exceed the limits, is left to the next plan.
+//
+// A step on the directory group starts only when no brief step is in flight, because a leadership transfer would end this controller.
+// Lasting steps are continued by the next controller.
 func (c *Controller) launch(ctx context.Context, p *pace, w work, nodeID string, take func(context.Context) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

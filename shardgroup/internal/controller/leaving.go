@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// removeGroup has the ranges of a group go to others. The controller removes it once it is empty.
+// removeGroup marks a group as leaving, so that its ranges move to other groups. The controller removes the group once it is empty.
 func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAction) (*nodev1.OperateResponse, error) {
 	id := want.GetGroupId()
 	i := slices.IndexFunc(o.picture.Map.GetGroups(), func(g *clusterv1.Group) bool { return g.GetGroupId() == id })
@@ -35,8 +35,8 @@ func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAct
 		LeaveGroup: &raftlogv1.LeaveGroup{GroupId: id, Stays: want.GetKeep()}}})
 }
 
-// emptyGroups takes a step for groups that are to be removed: it begins to move a range of each, or
-// removes one that is empty. It reports whether the directory has changed.
+// emptyGroups takes the next step for a leaving group: it starts to move one of the group's ranges, or removes the group if it is
+// empty. It reports whether the directory has changed.
 func (c *Controller) emptyGroups(ctx context.Context, picture placement.Picture, operations []*clusterv1.Operation) bool {
 	for _, group := range picture.Map.GetGroups() {
 		if group.GetState() != clusterv1.GroupState_GROUP_STATE_LEAVING {
@@ -57,8 +57,7 @@ func (c *Controller) emptyGroups(ctx context.Context, picture placement.Picture,
 	return false
 }
 
-// emptying returns the next change for a group that is to be removed, nil if its turn has not come: a
-// range of it moves, or something else holds it up.
+// emptying returns the next change for a leaving group, or nil if the group must wait, for example for a move in progress.
 func emptying(picture placement.Picture, operations []*clusterv1.Operation, id uint64) *raftlogv1.DirectoryChange {
 	for _, op := range operations {
 		about := op.GetGroupId() == id || slices.ContainsFunc(op.GetAfter(), func(r *clusterv1.Range) bool { return r.GetGroupId() == id })
@@ -77,7 +76,8 @@ func emptying(picture placement.Picture, operations []*clusterv1.Operation, id u
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 			StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: target}}}
 	}
-	// A report with ranges or moves is too old to tell of strays. Older formats cannot hand them over.
+	// Wait for the handover of stray tombstones, if the data format supports it. A report that still lists ranges or moves is too old
+	// to show whether any strays are left.
 	r := leading(picture)[id]
 	if picture.Map.GetCluster().Supports(clusterv1.FeatureStrayHandover) && (r.GetStrays() || len(r.GetRanges())+len(r.GetMoves()) > 0) {
 		return nil
@@ -85,8 +85,7 @@ func emptying(picture placement.Picture, operations []*clusterv1.Operation, id u
 	return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_RemoveGroup{RemoveGroup: &raftlogv1.RemoveGroup{GroupId: id}}}
 }
 
-// lightest returns the group that has the least, of those that take ranges and have a leader; 0 if
-// there is none.
+// lightest returns the active data group with the fewest blocks, among the groups that have a leader. It returns 0 if there is none.
 func lightest(picture placement.Picture) uint64 {
 	ranges := map[uint64]int{}
 	for _, r := range picture.Map.GetRanges() {

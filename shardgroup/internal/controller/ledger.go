@@ -10,8 +10,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ledger is what the directory's leader remembers of moves that have not ended. Another leader
-// finds out again: it is told with the next call, and settles moves twice.
+// ledger holds the controller's in-memory state of unfinished moves. A new leader rebuilds that state: it learns the progress from its
+// next call, and repeats the settle step.
 type ledger struct {
 	mu    sync.Mutex
 	moves map[uint64]*remembered
@@ -19,17 +19,17 @@ type ledger struct {
 
 type remembered struct {
 	progress *clusterv1.MoveProgress
-	// The decision that the range's group has followed.
+	// settled is the move's decision that the range's owner has applied.
 	settled clusterv1.Operation_State
-	// The range takes writes while the move is paused: no copy has gone on since that was asked for.
+	// held is set if the move is paused and the range is known to accept writes, because no copy has run since the pause took effect.
 	held bool
-	// Why the last step failed; empty if it did not.
+	// failure is the error of the last step, or empty if that step succeeded.
 	failure string
 }
 
 func newLedger() *ledger { return &ledger{moves: map[uint64]*remembered{}} }
 
-// of returns what is remembered of a move. The caller holds the lock.
+// of returns the state of a move, and creates it if necessary. The caller holds l.mu.
 func (l *ledger) of(move *clusterv1.Operation) *remembered {
 	known := l.moves[move.GetOperationId()]
 	if known == nil {
@@ -39,14 +39,14 @@ func (l *ledger) of(move *clusterv1.Operation) *remembered {
 	return known
 }
 
-// hear takes how far a copy is.
+// hear records the progress of a copy.
 func (l *ledger) hear(move *clusterv1.Operation, progress *clusterv1.MoveProgress) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.of(move).progress = proto.CloneOf(progress)
 }
 
-// begin notes that a copy is under way, of which nothing was heard yet.
+// begin records that a copy has started but has not reported progress yet.
 func (l *ledger) begin(move *clusterv1.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +55,7 @@ func (l *ledger) begin(move *clusterv1.Operation) {
 	}
 }
 
-// hold notes whether the range is known to take writes.
+// hold records whether the range of a paused move is known to accept writes.
 func (l *ledger) hold(move *clusterv1.Operation, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +69,7 @@ func (l *ledger) isHeld(move *clusterv1.Operation) bool {
 	return known != nil && known.held
 }
 
-// waited adds the time for which writes waited after the copy was complete.
+// waited adds the time for which writes were blocked after the copy was complete.
 func (l *ledger) waited(move *clusterv1.Operation, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -93,8 +93,7 @@ func (l *ledger) isSettled(move *clusterv1.Operation) bool {
 	return known != nil && known.settled == move.GetState()
 }
 
-// took notes how a step ended. It reports whether it is the first one that failed after one
-// that did not.
+// took records the result of a step. It reports whether the step is the first failure after a success.
 func (l *ledger) took(move *clusterv1.Operation, err error) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,7 +105,7 @@ func (l *ledger) took(move *clusterv1.Operation, err error) (first bool) {
 	return err != nil && was == ""
 }
 
-// keep forgets all moves but those that have not ended.
+// keep drops the state of all moves that have ended.
 func (l *ledger) keep(operations []*clusterv1.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,7 +118,7 @@ func (l *ledger) keep(operations []*clusterv1.Operation) {
 	l.moves = kept
 }
 
-// tell returns the operations with the progress of those that move ranges.
+// withProgress returns the operations, with the progress of unfinished moves filled in.
 func (l *ledger) tell(operations []*clusterv1.Operation) []*clusterv1.Operation {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,7 +132,7 @@ func (l *ledger) tell(operations []*clusterv1.Operation) []*clusterv1.Operation 
 		if known == nil {
 			known = &remembered{}
 		}
-		told[i] = proto.CloneOf(op) // the directory's record is shared
+		told[i] = proto.CloneOf(op) // clone, because the directory's record is shared
 		told[i].Progress = known.describe(op)
 	}
 	return told
@@ -145,7 +144,7 @@ func (r *remembered) describe(move *clusterv1.Operation) *clusterv1.MoveProgress
 		progress = proto.CloneOf(r.progress)
 	}
 	if state := move.GetState(); state != clusterv1.Operation_STATE_RUNNING {
-		progress.Waits = "" // the copy did
+		progress.Waits = "" // that reason applied to the copy, which is over
 		if progress.Phase = "handing over"; r.settled == state {
 			progress.Phase = "removing the other copy"
 		}

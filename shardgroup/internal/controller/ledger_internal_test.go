@@ -9,7 +9,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// People hear how far moves are, and why they wait. The directory's own records stay.
+// Operators see the progress of moves and the reason for any wait. The directory's own records are not modified.
 func TestProgressIsTold(t *testing.T) {
 	l := newLedger()
 	op := func(id uint64, state clusterv1.Operation_State) *clusterv1.Operation {

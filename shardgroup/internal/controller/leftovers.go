@@ -11,7 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// leading returns what a replica that takes itself for the leader has reported of each group, of the highest term.
+// leading returns, for each group, the report of the replica that claims leadership in the highest term.
 func leading(p placement.Picture) map[uint64]*nodev1.GroupReplica {
 	found := map[uint64]*nodev1.GroupReplica{}
 	for _, view := range p.Nodes {
@@ -24,12 +24,12 @@ func leading(p placement.Picture) map[uint64]*nodev1.GroupReplica {
 	return found
 }
 
-// clearLeftovers removes what groups have of moves that are over: a RECEIVE may arrive after its move was cancelled.
-// Nobody compacts the points of such a move there, and retention cannot be undone.
+// clearLeftovers removes the state that ended moves have left in groups, for example when a RECEIVE step arrives after its move was
+// cancelled. Such state would block compaction of the move's points in that group, and the undoing of retention.
 func (c *Controller) clearLeftovers(ctx context.Context, picture placement.Picture, operations []*clusterv1.Operation) {
 	for group, report := range leading(picture) {
 		for _, move := range report.GetMoves() {
-			// A report from before the end of a move still has it.
+			// Skip moves that are running or have just ended, because the report may predate the end.
 			if slices.ContainsFunc(operations, func(op *clusterv1.Operation) bool {
 				return op.GetOperationId() == move.GetOperationId() && (!op.Ended() || int64(picture.Now)-op.GetEndedAt() < int64(c.placement().AliveWithin))
 			}) {
@@ -39,7 +39,7 @@ func (c *Controller) clearLeftovers(ctx context.Context, picture placement.Pictu
 				m := &mover{look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.node}
 				_, err := m.makeWay(ctx, group, &raftlogv1.MoveOutcome{Obstacle: move.GetOperationId(), Move: move})
 				c.count("operation", fmt.Sprint(move.GetOperationId()), fmt.Sprintf("clear group %d of operation %d", group, move.GetOperationId()), err)
-				return false // the next report tells whether more is to be done
+				return false // the group's next report shows whether more work is left
 			})
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// namesKnown refuses data format 2 while processes call that would be refused in it.
+// namesKnown refuses to activate data format 2 while routers of older releases are still calling, because that format would reject
+// their calls.
 func (o *operating) namesKnown(format uint32) error {
 	if o.request.GetForce() || !clusterv1.FeatureNamedCalls.In(format) || o.picture.Map.GetCluster().Supports(clusterv1.FeatureNamedCalls) {
 		return nil
@@ -18,7 +19,7 @@ func (o *operating) namesKnown(format uint32) error {
 	var hosts []string
 	for _, node := range o.picture.Map.GetNodes() {
 		view := o.picture.Nodes[node.GetNodeId()]
-		if o.picture.Now.Sub(view.LastHeard) <= cluster.NamelessPatience { // a dead node's last report stays
+		if o.picture.Now.Sub(view.LastHeard) <= cluster.NamelessPatience { // ignore old reports, because a dead node's last report is kept
 			hosts = append(hosts, view.Report.GetNamelessCallers()...)
 		}
 	}

@@ -13,13 +13,13 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// moveRange begins to move a range to another group.
+// moveRange starts to move a range to another group.
 func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*nodev1.OperateResponse, error) {
 	if format := o.picture.Map.GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(format) {
 		return nil, fmt.Errorf("%w: ranges move from data format %d on, the cluster uses %d: once all nodes run this release, run skerry upgrade finalize",
 			fault.ErrUnwise, clusterv1.FeatureMoves.Format(), format)
 	}
-	// The range of a move that was begun may not be there any more when the request is repeated.
+	// Check for a repeated request first, because the range may no longer exist once its move has started.
 	if i := slices.IndexFunc(o.operations, func(op *clusterv1.Operation) bool { return bytes.Equal(op.GetRequestId(), o.request.GetRequestId()) }); i >= 0 {
 		known := o.operations[i]
 		return &nodev1.OperateResponse{
@@ -62,7 +62,7 @@ func moveSteps(r *clusterv1.Range, target uint64) []string {
 	}
 }
 
-// controlOperation pauses, resumes or cancels a move that is not decided yet.
+// controlOperation pauses, resumes or cancels a move whose outcome is not decided yet.
 func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOperationAction) (*nodev1.OperateResponse, error) {
 	i := slices.IndexFunc(o.operations, func(op *clusterv1.Operation) bool { return op.GetOperationId() == want.GetOperationId() })
 	if i < 0 {
@@ -92,7 +92,7 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 		return nil, fmt.Errorf("%w: operation %d moves no range: it ends by itself", fault.ErrUnwise, id)
 	case held && !op.GetPaused() && want.GetAction() == nodev1.ControlOperationAction_ACTION_RESUME:
 		return nil, fmt.Errorf("%w: operation %d pauses with its rebalance: run skerry rebalance resume", fault.ErrUnwise, id)
-	case op.GetState() == clusterv1.Operation_STATE_RUNNING || cancels && owner == source: // a repeat changes nothing
+	case op.GetState() == clusterv1.Operation_STATE_RUNNING || cancels && owner == source: // cancelling a move that was already given up changes nothing
 	case owner == source:
 		return nil, fmt.Errorf("%w: operation %d was given up: begin another one instead", fault.ErrUnwise, id)
 	default:
@@ -101,7 +101,7 @@ func (o *operating) controlOperation(ctx context.Context, want *nodev1.ControlOp
 	return o.change(ctx, []string{step}, change)
 }
 
-// cancellation words who cancelled a move, and why.
+// cancellation returns the text that records who cancelled a move, and why.
 func (o *operating) cancellation() string {
 	text := "cancelled"
 	if o.request.GetActor() != "" {

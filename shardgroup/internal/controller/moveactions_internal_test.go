@@ -27,7 +27,7 @@ func errorText(err error) string {
 	return ""
 }
 
-// movesOperated is a cluster whose groups 2, 3 and 5 have leaders; 4 has none.
+// movesOperated returns a cluster in which groups 2, 3 and 5 have leaders, and group 4 has none.
 func movesOperated() *operating {
 	report := &nodev1.NodeReport{}
 	for _, group := range []uint64{1, 2, 3, 5} {
@@ -76,7 +76,7 @@ func TestMoveRangeIsChecked(t *testing.T) {
 		{1, 4, nil, "the group is not ready: group 4 has no leader"},
 		{3, 2, nil, "the group is not ready: group 4 has no leader"},
 		{1, 3, func(o *operating) { o.picture.Map.Cluster.ActiveVersion = clusterv1.ThirdFormat }, "run skerry upgrade finalize"},
-		// It was begun, and its range is gone.
+		// A repeated request succeeds even though the range no longer exists.
 		{9, 3, func(o *operating) { o.request.DryRun, o.request.RequestId = false, []byte{6} }, "range 9 moves from group 2 to group 3"},
 	} {
 		o := movesOperated()
@@ -108,7 +108,7 @@ func TestControlOfMovesIsChecked(t *testing.T) {
 		{2, cancel, "refused by a check: operation 2 moves no range"},
 		{6, cancel, "refused by a check: operation 6 cannot be stopped, it was decided: move the range back instead"},
 		{4, pause, "it was decided: move the range back instead"},
-		{5, cancel, "operation 5 is given up"}, // a repeat
+		{5, cancel, "operation 5 is given up"}, // cancelling twice is allowed
 		{3, cancel, "operation 3 is given up"},
 		{5, resume, "refused by a check: operation 5 was given up"},
 	} {

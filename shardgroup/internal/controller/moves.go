@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	// How long one call may copy a range, or one step remove what is left of it. Then it is due again.
+	// copyTimeout limits one call that copies a range, or one step that removes its leftovers. The step is then scheduled again.
 	copyTimeout = 10 * time.Second
-	// How long a call is meant to copy. Then people hear how far it is, and the pace is set anew.
+	// copySlice is the intended duration of one copy call. After each call the progress is updated and the pace is adjusted.
 	copySlice = time.Second
 )
 
-// move has the next step of a move taken, unless one is under way.
+// move launches the next step of a move, unless a step is already in flight.
 func (c *Controller) move(ctx context.Context, picture placement.Picture, all []*clusterv1.Operation, operation *clusterv1.Operation) {
 	_, rate := recorded(picture, all).Pace(operation)
 	m := &mover{
@@ -47,7 +47,7 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, all []
 		first := m.ledger.took(operation, err)
 		id := fmt.Sprint(operation.GetOperationId())
 		if err == nil && !m.urgent && operation.GetState() == clusterv1.Operation_STATE_RUNNING {
-			if m.waits != "" { // else a slice of the copy is no news
+			if m.waits != "" { // a successful slice of the copy is not worth logging, but a blocked copy is
 				c.count("operation", id, "operation "+id, errors.New(m.waits))
 			}
 			return true
@@ -56,48 +56,47 @@ func (c *Controller) move(ctx context.Context, picture placement.Picture, all []
 	})
 }
 
-// mover takes a step of a range's move to another group. The directory's record says how far
-// the move is, and each step may be repeated, so any leader of the directory goes on where
-// another one stopped:
+// mover takes one step of a range's move to another group. The directory records the move's state, and every step is idempotent, so a
+// new leader of the directory continues where the old leader stopped:
 //
 //	RUNNING   copy: CopyRange at the source; once that is complete, decide and settle at once.
-//	          If the move is paused, the copy before may have left the range without writes, so
-//	          one more call sees to that.
+//	          If the move is paused, the previous copy may have left the range fenced, so
+//	          one more call lifts the fence.
 //	MOVED     settle: OWN at the target.   tidy: LEAVE and PURGE at the source, then end
 //	GIVEN_UP  settle: KEEP at the source.  tidy: LEAVE and PURGE at the target, then end
 //
-// Clients may wait until a move is settled. Nobody waits for the rest.
+// Clients may be blocked until a move is settled. The later steps block no clients.
 type mover struct {
 	operation *clusterv1.Operation
 	ledger    *ledger
-	// Of the copy; 0 for no limit.
+	// bytesPerSecond limits the rate of the copy; 0 means no limit.
 	bytesPerSecond uint64
-	// What the mover found out: the next step must not wait.
+	// urgent is set by a step if the next step must follow immediately.
 	urgent bool
-	// Why the copy does not go on.
+	// waits is the reason why the copy is not making progress.
 	waits string
 
-	// look returns the cluster and all operations that the directory knows, as they are now.
+	// look returns the current view of the cluster, and all operations in the directory.
 	look func() (placement.Picture, []*clusterv1.Operation, error)
-	// Nodes that are silent for longer are not asked.
+	// aliveWithin is how long a node may be silent before the mover stops calling it.
 	aliveWithin time.Duration
 	node        func(nodeID string) (Node, error)
-	// change reports false if nothing had to change.
+	// change proposes a directory change, and returns false if nothing had to change.
 	change func(context.Context, *raftlogv1.DirectoryChange) (bool, error)
-	// ended counts moves that this mover ended.
+	// ended is called when this mover has ended a move, to count it.
 	ended func(*clusterv1.Operation)
 }
 
-// errand is a step that is due.
+// dueStep is a step of a move that is due.
 type errand struct {
 	work
 	*pace
-	// Whose leader is busy with it.
+	// group is the group whose leader does the work.
 	group uint64
 	take  func(context.Context) error
 }
 
-// next returns what is due; false if nothing is.
+// next returns the step that is due, or false if there is none.
 func (m *mover) next() (errand, bool) {
 	id := m.operation.GetOperationId()
 	switch owner, other := sides(m.operation); {
@@ -106,14 +105,14 @@ func (m *mover) next() (errand, bool) {
 	case m.ledger.isSettled(m.operation):
 		return errand{work{operation: id}, lasting, other, m.tidy}, true
 	default:
-		// A cancelled move is settled beside the call that still copies it. One that moved is
-		// settled by the step that copied it, and only if that failed by another one.
+		// A cancelled move is settled concurrently with any call that is still copying. A completed move is normally settled by the
+		// step that finished the copy, and gets here only if that failed.
 		beside := m.operation.GetState() == clusterv1.Operation_STATE_GIVEN_UP
 		return errand{work{operation: id, beside: beside}, brief, owner, m.settle}, true
 	}
 }
 
-// sides returns the group that has the range, as far as it is decided, and the other one.
+// sides returns the group that owns the range according to the move's current state, and the move's other group.
 func sides(move *clusterv1.Operation) (owner, other uint64) {
 	source, target := move.GetGroupId(), one(move.GetAfter()).GetGroupId()
 	if move.GetState() == clusterv1.Operation_STATE_MOVED || move.GetState() == clusterv1.Operation_STATE_DONE {
@@ -122,24 +121,24 @@ func sides(move *clusterv1.Operation) (owner, other uint64) {
 	return source, target
 }
 
-// recorded is what the directory says of ranges, without the health of groups.
+// recorded returns the directory's view of the ranges, without the health of the groups.
 func recorded(p placement.Picture, operations []*clusterv1.Operation) placement.Ranges {
 	return placement.Ranges{Map: p.Map, Operations: operations, Rebalance: p.Rebalance}
 }
 
-// pausedWith returns the operations with those paused whose rebalance does not run.
+// pausedWith returns the operations, with moves marked as paused if their rebalance is not running.
 func pausedWith(p placement.Picture, operations []*clusterv1.Operation) []*clusterv1.Operation {
 	with := slices.Clone(operations)
 	for i, op := range operations {
 		if paused, _ := recorded(p, operations).Pace(op); paused {
-			with[i] = proto.CloneOf(op) // the directory's record is shared
+			with[i] = proto.CloneOf(op) // clone, because the directory's record is shared
 			with[i].Paused = true
 		}
 	}
 	return with
 }
 
-// movingGroups returns the groups between which ranges move. Those of paused moves may wait for long.
+// movingGroups returns the source and target groups of active moves. Paused moves are excluded, because they may stay paused for long.
 func movingGroups(operations []*clusterv1.Operation) map[uint64]bool {
 	groups := map[uint64]bool{}
 	for _, op := range operations {
@@ -151,7 +150,8 @@ func movingGroups(operations []*clusterv1.Operation) map[uint64]bool {
 	return groups
 }
 
-// copy has the source copied. Once that is complete, clients wait for all that follows.
+// copy asks the source group's leader to copy the next slice of the range. Once the copy is complete, clients are blocked, so copy
+// also decides and settles the move at once.
 func (m *mover) copy(ctx context.Context) error {
 	picture, _, err := m.look()
 	if err != nil {
@@ -204,7 +204,7 @@ func (m *mover) copy(ctx context.Context) error {
 	return nil
 }
 
-// rest returns the longest rest that a node of the groups asks for: each of them applies what a move writes.
+// rest returns the longest pause that any node of the groups requests, because every replica has to apply the move's writes.
 func (m *mover) rest(p placement.Picture, groups ...uint64) (rest float64) {
 	for _, group := range groups {
 		for _, id := range replicasOf(p, group, m.aliveWithin) {
@@ -214,7 +214,7 @@ func (m *mover) rest(p placement.Picture, groups ...uint64) (rest float64) {
 	return rest
 }
 
-// decide records what becomes of the move; the mover goes on by that.
+// decide records the outcome of the move in the directory, and in the mover's own copy of the operation.
 func (m *mover) decide(ctx context.Context, refusal string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -231,7 +231,7 @@ func (m *mover) decide(ctx context.Context, refusal string) error {
 	return nil
 }
 
-// settle tells the group that has the range from now on to serve it.
+// settle tells the range's final owner to serve the range.
 func (m *mover) settle(ctx context.Context) error {
 	m.urgent = true
 	step := raftlogv1.MoveStep_STEP_KEEP
@@ -246,7 +246,7 @@ func (m *mover) settle(ctx context.Context) error {
 	return nil
 }
 
-// tidy removes what the other group has of the range, and then ends the move.
+// tidy removes the range's data from the group that does not own it, and then ends the move.
 func (m *mover) tidy(ctx context.Context) error {
 	_, other := sides(m.operation)
 	if err := m.ask(ctx, other, raftlogv1.MoveStep_STEP_LEAVE); err != nil {

@@ -21,26 +21,25 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// moving is a cluster in which range 1 moves from group 2 to group 3: the directory is a real
-// one, the groups only say what they are told. Both have replicas on the nodes a and b.
+// moving simulates a cluster in which range 1 moves from group 2 to group 3. The directory is real, and the groups are scripted. Both
+// groups have replicas on the nodes a and b.
 type moving struct {
 	t       *testing.T
 	machine *machines.Machine
 	index   uint64
 	nodes   map[string]placement.NodeView
 
-	// Calls that the source needs to copy the range, and why it cannot; what the groups have
-	// to purge, in steps.
+	// These fields script the groups: the calls needed to copy the range, the source's refusal if any, and the number of purge steps.
 	copies  int
 	refusal string
 	purges  int
-	// An operator cancels the move during the first call.
+	// cancelled makes an operator cancel the move during the first call.
 	cancelled bool
 
-	// Of all calls those from failAt on, so many, fail; or their answers are lost.
+	// calls counts all calls. Starting at call failAt, the next `failing` calls fail or lose their responses.
 	calls, failAt, failing int
 	lost                   bool
-	// What was done, without repeats.
+	// done lists the steps that were carried out, without repeats.
 	done []string
 }
 
@@ -122,7 +121,7 @@ func (w *moving) look() (placement.Picture, []*clusterv1.Operation, error) {
 	return placement.Picture{Map: directory.Map, Nodes: w.nodes}, directory.Operations, nil
 }
 
-// operation returns the move as it is now.
+// operation returns the move's current record.
 func (w *moving) operation() *clusterv1.Operation {
 	w.t.Helper()
 	_, operations, err := w.look()
@@ -132,7 +131,7 @@ func (w *moving) operation() *clusterv1.Operation {
 	return operations[0]
 }
 
-// call has something done, or not, and tells of it, or not. It is noted unless it is refused.
+// call runs take, unless it injects a failure, and may inject a lost response. It records the step unless the step is refused.
 func (w *moving) call(what string, take func() (refused bool)) error {
 	w.calls++
 	fails := w.failAt <= w.calls && w.calls < w.failAt+w.failing
@@ -166,7 +165,7 @@ func (w *moving) change(_ context.Context, change *raftlogv1.DirectoryChange) (c
 	return result.GetStatus() == raftlogv1.Result_STATUS_OK, nil
 }
 
-// movingNode is one of the nodes.
+// movingNode is a fake node of the simulated cluster.
 type movingNode struct {
 	Node
 	*moving
@@ -217,7 +216,7 @@ func (n movingNode) StepMove(_ context.Context, request *nodev1.StepMoveRequest)
 	})
 }
 
-// mover is what a leader of the directory makes of the move as it is now.
+// mover returns the mover that a leader of the directory would create for the move's current state.
 func (w *moving) mover(l *ledger) *mover {
 	return &mover{
 		operation: w.operation(), ledger: l, look: w.look, aliveWithin: time.Second, change: w.change, ended: func(*clusterv1.Operation) {},
@@ -225,7 +224,7 @@ func (w *moving) mover(l *ledger) *mover {
 	}
 }
 
-// drive takes steps until the move has ended. If one fails, another leader may go on.
+// drive takes steps until the move has ended. After a failed step, a new leader may take over.
 func (w *moving) drive(successors bool) {
 	w.t.Helper()
 	l := newLedger()
@@ -245,9 +244,8 @@ func (w *moving) drive(successors bool) {
 	w.t.Errorf("the move does not end: %v", w.operation())
 }
 
-// Whatever call fails, or is answered in vain, each leader of the directory brings a move to
-// its end, in the right order. The groups are told nothing that the directory did not decide,
-// and nothing after the end.
+// A move ends with its steps in the right order, whichever call fails or loses its response, and even if the directory's leader
+// changes. The groups get only steps that the directory has decided, and none after the end.
 func TestMovesEnd(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -255,7 +253,7 @@ func TestMovesEnd(t *testing.T) {
 		state clusterv1.Operation_State
 		why   string
 		order string
-		// Of the group that has the range at last.
+		// group is the final owner of the range.
 		group uint64
 	}{
 		{"moved", func(*moving) {}, clusterv1.Operation_STATE_DONE, "", "copy decide own leave purge end", 3},
@@ -265,7 +263,7 @@ func TestMovesEnd(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			calls := 0
-			for i := 0; i <= calls; i++ { // 0: none fails
+			for i := 0; i <= calls; i++ { // with i == 0 no call fails
 				for way := range 8 {
 					w := newMoving(t)
 					test.setup(w)
@@ -300,8 +298,8 @@ func TestMovesEnd(t *testing.T) {
 	}
 }
 
-// A move that is paused needs one more call, as the last one may have left the range without writes.
-// If its copy was complete, it is decided. Then nothing is due until it goes on.
+// A paused move needs one more copy call, because the previous call may have left the range fenced. If the copy was complete, the move
+// is decided. Otherwise no step is due until the move is resumed.
 func TestPausedMovesAreHeld(t *testing.T) {
 	pause := func(w *moving, paused bool) {
 		w.mustChange(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_PauseMove{PauseMove: &raftlogv1.PauseMove{OperationId: 1, Paused: paused}}})
@@ -330,7 +328,7 @@ func TestPausedMovesAreHeld(t *testing.T) {
 		if due, ok := w.mover(l).next(); ok {
 			t.Errorf("%+v is due for a move that is paused", due)
 		}
-		// The copy is complete when the move is paused again, and nobody has heard of it.
+		// The copy completes just as the move is paused again, before the controller has learned of the completion.
 		pause(w, false)
 		w.copies, w.failAt, w.failing, w.lost = 1, 4, 1, true
 		if err := take(); err == nil {

@@ -16,11 +16,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 )
 
-// A replica that does not answer for that long is passed over for another one.
+// replicaTimeout is how long a replica may take to respond before the next replica is tried.
 const replicaTimeout = stepTimeout / 2
 
-// ask has a group take a step of the move. What is left there of a move that is over, and in
-// the way, goes first.
+// ask sends a step of the move to a group. If leftovers of an ended move block the step, it removes them and sends the step again.
 func (m *mover) ask(ctx context.Context, group uint64, step raftlogv1.MoveStep_Step) error {
 	outcome, refusal := m.send(ctx, group, step, m.operation)
 	if refusal == nil || outcome.GetObstacle() == 0 {
@@ -33,7 +32,7 @@ func (m *mover) ask(ctx context.Context, group uint64, step raftlogv1.MoveStep_S
 	return err
 }
 
-// makeWay removes what is in the way of a refused step. It reports whether the way is free.
+// makeWay removes the leftovers that caused a step to be refused. It reports whether they are completely gone.
 func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.MoveOutcome) (free bool, err error) {
 	left, err := m.leftover(group, outcome)
 	if left == nil || err != nil {
@@ -46,8 +45,7 @@ func (m *mover) makeWay(ctx context.Context, group uint64, outcome *raftlogv1.Mo
 	return !more && err == nil, err
 }
 
-// leftover returns the move that is in the way, if it is over and its range is not the
-// group's; else nil.
+// leftover returns the move that blocks a step, if that move has ended and the group does not own its range. Otherwise it returns nil.
 func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*clusterv1.Operation, error) {
 	picture, operations, err := m.look()
 	if err != nil {
@@ -64,7 +62,7 @@ func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*cluster
 	if id >= picture.Map.GetCluster().GetNextOperationId() {
 		return nil, nil
 	}
-	// It ended so long ago that only the group knows its ranges.
+	// The directory has already dropped the move's record, so take the ranges from the group's response.
 	op := &clusterv1.Operation{OperationId: id}
 	if known := outcome.GetMove(); known.GetOperationId() == id {
 		op.Before, op.After = []*clusterv1.Range{known.GetBefore()}, []*clusterv1.Range{known.GetAfter()}
@@ -72,8 +70,7 @@ func (m *mover) leftover(group uint64, outcome *raftlogv1.MoveOutcome) (*cluster
 	return op, nil
 }
 
-// purge removes what a group has of a range that it left. It reports whether there is more
-// than it had time for.
+// purge removes a group's data of a range that the group has left. It reports whether data remains because the time ran out.
 func (m *mover) purge(ctx context.Context, group uint64, operation *clusterv1.Operation) (more bool, err error) {
 	for began := time.Now(); time.Since(began) < copyTimeout; {
 		sent := time.Now()
@@ -90,15 +87,15 @@ func (m *mover) purge(ctx context.Context, group uint64, operation *clusterv1.Op
 	return true, nil
 }
 
-// send sends a step to a group: to its leader, and if that does not answer, to other replicas.
-// A refusal is an error with an outcome.
+// send sends a step to a group's leader, and tries the other replicas if the leader does not respond. If the group refuses the step,
+// send returns both the outcome and an error.
 func (m *mover) send(ctx context.Context, group uint64, step raftlogv1.MoveStep_Step, operation *clusterv1.Operation) (*raftlogv1.MoveOutcome, error) {
 	picture, _, err := m.look()
 	if err != nil {
 		return nil, err
 	}
 	if !slices.ContainsFunc(picture.Map.GetGroups(), func(g *clusterv1.Group) bool { return g.GetGroupId() == group }) {
-		return &raftlogv1.MoveOutcome{}, nil // it lost its majority, and its successor knows of no move
+		return &raftlogv1.MoveOutcome{}, nil // the group was replaced after losing its majority, and its successor has no state of the move
 	}
 	request := &nodev1.StepMoveRequest{GroupId: group, Step: &raftlogv1.MoveStep{
 		Step: step, OperationId: operation.GetOperationId(),
@@ -134,7 +131,7 @@ func (m *mover) sendTo(ctx context.Context, nodeID string, request *nodev1.StepM
 	return answer, nil
 }
 
-// one returns the only range, nil if there is none.
+// one returns the first range, or nil if there is none.
 func one(ranges []*clusterv1.Range) *clusterv1.Range {
 	if len(ranges) == 0 {
 		return nil
@@ -142,7 +139,7 @@ func one(ranges []*clusterv1.Range) *clusterv1.Range {
 	return ranges[0]
 }
 
-// replicasOf returns the nodes that live and run a replica of a group, the leader's first.
+// replicasOf returns the live nodes that run a replica of a group, with the leader's node first.
 func replicasOf(p placement.Picture, group uint64, aliveWithin time.Duration) []string {
 	var nodes []string
 	for id, view := range p.Nodes {

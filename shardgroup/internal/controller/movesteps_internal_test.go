@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// blocked is a group that refuses all steps while it has something of another move.
+// blocked is a fake group that refuses all steps while it has leftovers of another move.
 type blocked struct {
 	Node
 	obstacle uint64
@@ -36,7 +36,7 @@ func (b *blocked) StepMove(_ context.Context, request *nodev1.StepMoveRequest) (
 	return &nodev1.StepMoveResponse{}, nil
 }
 
-// What a move that is over left in a group goes; nothing else does.
+// The leftovers of an ended move are removed from a group, and nothing else is removed.
 func TestLeftoversGo(t *testing.T) {
 	move := func(id, from, to uint64, state clusterv1.Operation_State) *clusterv1.Operation {
 		return &clusterv1.Operation{

@@ -20,16 +20,16 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// createGroupsMax bounds the groups that one request makes.
+// createGroupsMax limits the groups that one request creates.
 const createGroupsMax = 256
 
-// Operate carries out what an operator wants, or says what would happen. A repeat
-// with the same request id changes nothing more.
+// Operate carries out an operator's request, or describes its effect in a dry run. Repeating a request with the same id has no further
+// effect.
 func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	if len(request.GetRequestId()) != raft.RequestIDBytes {
 		return nil, fmt.Errorf("%w: the request id has %d bytes, want %d", fault.ErrBadRequest, len(request.GetRequestId()), raft.RequestIDBytes)
 	}
-	judges := false // who lives decides
+	judges := false // whether the action depends on which nodes are alive
 	switch request.GetAction().(type) {
 	case *nodev1.OperateRequest_SetNodeState, *nodev1.OperateRequest_CreateGroups, *nodev1.OperateRequest_TransferLeader, *nodev1.OperateRequest_ActivateFormat,
 		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups:
@@ -104,16 +104,16 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	}
 }
 
-// operating is one request of an operator.
+// operating holds the state of one operator request.
 type operating struct {
 	*Controller
 	request *nodev1.OperateRequest
 	picture placement.Picture
-	// All that the directory knows.
+	// operations has all operations in the directory.
 	operations []*clusterv1.Operation
 }
 
-// allHeard puts off, and does not refuse, what depends on who lives, until that is known.
+// allHeard returns a retryable error until the leader knows which nodes are alive.
 func (o *operating) allHeard() error {
 	for _, node := range o.picture.Map.GetNodes() {
 		if o.unheard(o.picture, node) {
@@ -123,7 +123,7 @@ func (o *operating) allHeard() error {
 	return nil
 }
 
-// change makes one change of the directory.
+// change proposes one directory change, unless the request is a dry run.
 func (o *operating) change(ctx context.Context, steps []string, change *raftlogv1.DirectoryChange) (*nodev1.OperateResponse, error) {
 	if o.request.GetDryRun() {
 		return &nodev1.OperateResponse{Steps: steps, MapVersion: o.picture.Map.GetCluster().GetMapVersion()}, nil
@@ -137,8 +137,8 @@ func (o *operating) change(ctx context.Context, steps []string, change *raftlogv
 	return &nodev1.OperateResponse{Changed: changed, Steps: steps, MapVersion: outcome.GetMapVersion(), OperationId: outcome.GetOperationId()}, nil
 }
 
-// refusal words what the directory refused for the operator: it is no fault of the
-// node, and if only the map moved on, the same again is judged anew.
+// refusal converts a refusal by the directory into an error for the operator, since the node itself has not failed. If the map version
+// has changed meanwhile, the error is retryable, so that the request is checked again.
 func (o *operating) refusal(err error, expected uint64) error {
 	if !errors.Is(err, fault.ErrRefused) {
 		return err
@@ -161,7 +161,7 @@ func (o *operating) setNodeState(ctx context.Context, want *raftlogv1.SetNodeSta
 		return nil, fmt.Errorf("%w: %s (-force if you know better)", fault.ErrUnwise, strings.Join(verdict.Obstacles, "; "))
 	}
 	return o.change(ctx, verdict.Steps, &raftlogv1.DirectoryChange{
-		// Judged on this map; another change since may have made it unwise.
+		// The safety check used this map version, and a later change may invalidate it.
 		ExpectedMapVersion: o.picture.Map.GetCluster().GetMapVersion(),
 		Change:             &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: want},
 	})
@@ -182,7 +182,7 @@ func (o *operating) createGroups(ctx context.Context, want *nodev1.CreateGroupsA
 		if o.request.GetDryRun() {
 			continue
 		}
-		// Each group has a request id of its own, the same in every repeat.
+		// Derive a request id for each group that is the same if the request is repeated.
 		id := append([]byte(nil), o.request.GetRequestId()...)
 		id[0], id[1] = id[0]^byte(i), id[1]^byte(i>>8)
 		outcome, changed, err := Change(ctx, o.Controller.group, id, &raftlogv1.DirectoryChange{
@@ -216,8 +216,7 @@ func (o *operating) split(ctx context.Context, want *nodev1.SplitAction) (*nodev
 		StartSplit: &raftlogv1.StartSplit{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), At: at}}})
 }
 
-// middle is the point that halves a range. The end of the space is 2^64, which 0
-// stands for: so is the width of the whole space.
+// middle returns the midpoint of a range. An upper bound of 0 stands for 2^64, so the whole keyspace is a special case.
 func middle(r *clusterv1.Range) uint64 {
 	if r.GetLo() == 0 && r.GetHi() == 0 {
 		return 1 << 63
@@ -296,8 +295,8 @@ func (o *operating) transferLeader(ctx context.Context, want *nodev1.TransferLea
 	return response, err
 }
 
-// heir returns the voter that is to lead a group: that of the named node, or one on another
-// node than the leader's. It is one that can take it, or there is an obstacle.
+// nextLeader picks the voter that should take over a group: the voter on the named node, or else any voter other than the leader. If
+// no candidate is able to lead, it returns one of them together with the obstacle.
 func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *clusterv1.Replica, obstacle string) {
 	silent := silentFollowers(placement.Judge(o.picture, o.placement()), group.GetGroupId())
 	for _, replica := range group.GetReplicas() {
@@ -320,7 +319,7 @@ func (o *operating) heir(group *clusterv1.Group, leader, named string) (heir *cl
 	return heir, obstacle
 }
 
-// settingsChanged tells what becomes different, with the names of skerry settings.
+// settingsChanged describes the changed settings, under the names that `skerry settings` uses.
 func settingsChanged(before, after *clusterv1.Settings) []string {
 	period := func(wait time.Duration) string {
 		if wait != math.MaxInt64 {

@@ -9,9 +9,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// The first release took each change of the directory for one kind of command, and those
-// that it does not know for invalid ones. Its replicas must not get behind the moment from
-// which on there are some: the rows would differ for ever.
+// The first release has one command kind for all directory changes, and treats unknown changes as invalid. Its replicas must stop at
+// the entry that enables new changes, or their rows would diverge permanently.
 func TestFirstReleaseStopsWhereItsFormatEnds(t *testing.T) {
 	activate := func(format uint32) *raftlogv1.DirectoryChange {
 		return &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: format}}}

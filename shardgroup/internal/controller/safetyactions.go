@@ -23,8 +23,8 @@ func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, err
 	case *nodev1.OperateRequest_RecoverGroups:
 		return o.recoverGroups(ctx, action.RecoverGroups)
 	case *nodev1.OperateRequest_RecordBackup:
-		// With a schedule the record describes only the schedule's backups, so that one by hand cannot hide their failure.
-		// Commands name an actor, the schedule does not.
+		// If a schedule is set, record only scheduled backups, so that a manual backup cannot hide their failure. Requests from
+		// commands have an actor, and those from the schedule do not.
 		if cluster := o.picture.Map.GetCluster(); cluster.GetSettings().GetBackupTo() != "" && o.request.GetActor() != "" {
 			return &nodev1.OperateResponse{MapVersion: cluster.GetMapVersion()}, nil
 		}
@@ -37,7 +37,7 @@ func (o *operating) safeguard(ctx context.Context) (*nodev1.OperateResponse, err
 	return o.change(ctx, nil, change)
 }
 
-// recoverGroups finds successors for groups that cannot serve any more.
+// recoverGroups replaces groups that have lost their majority with new groups.
 func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restoration) (*nodev1.OperateResponse, error) {
 	cluster := o.picture.Map.GetCluster()
 	if last := cluster.GetRestoration(); last != nil && last.GetBackupId() == want.GetBackupId() {
@@ -71,8 +71,8 @@ func (o *operating) recoverGroups(ctx context.Context, want *clusterv1.Restorati
 	})
 }
 
-// beyondRepair demands a group without a majority, and returns the nodes of its voters that are silent. A group whose
-// restore was given up may be replaced by force.
+// beyondRepair checks that a group has lost its majority, and returns the nodes of its silent voters. With -force it also accepts a
+// group whose restore was abandoned.
 func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 	group := o.findGroup(id)
 	if group == nil || id == clusterv1.DirectoryGroup {
@@ -101,7 +101,7 @@ func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 	return nil, fmt.Errorf("group %d has a majority, %d of %d voters: it needs no recovery; see skerry doctor", id, working, len(group.Voters()))
 }
 
-// halfRestored tells whether a group is being filled: it has its ranges only at the end.
+// halfRestored reports whether a group is still being restored. Such a group gets its ranges only in the last step.
 func (o *operating) halfRestored(id uint64) bool {
 	for _, view := range o.picture.Nodes {
 		for _, replica := range view.Report.GetReplicas() {
@@ -114,8 +114,8 @@ func (o *operating) halfRestored(id uint64) bool {
 	return r.Loading() && slices.Contains(r.GetGroupIds(), id)
 }
 
-// staysForRestore tells whether a step has to wait: who fills groups calls the replicas that they began with, and in a
-// new cluster those of the directory.
+// staysForRestore reports whether a placement action must wait for a restore. The restoring process calls the groups' initial
+// replicas, and in a new cluster also the directory's initial replicas, so these must not move.
 func staysForRestore(cluster *clusterv1.Cluster, a placement.Action) bool {
 	r := cluster.GetRestoration()
 	return r.Loading() && a.Kind != placement.TransferLeader && (r.GetClusterId() != cluster.GetClusterId() || slices.Contains(r.GetGroupIds(), a.Group))

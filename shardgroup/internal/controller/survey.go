@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// Of calls and of sizes each: for a group, and in all.
+	// groupSamples and samplesMost limit the samples per group and in total. The limits apply separately to traffic and to sizes.
 	groupSamples, samplesMost = 128, 1 << 15
-	// Routers ask elsewhere after 2 s.
+	// surveyTimeout is short because routers try another node after 2 s.
 	surveyTimeout = 1500 * time.Millisecond
-	// Nobody waits for the balancer's own surveys, so busy nodes get more time.
+	// backgroundSurveyTimeout gives busy nodes more time, because no client waits for the balancer's own surveys.
 	backgroundSurveyTimeout = 10 * time.Second
-	// Nodes that are asked at a time.
+	// surveyAtOnce limits the nodes that are queried in parallel.
 	surveyAtOnce = 64
 )
 
 var errOldNode = errors.New("it runs a release that measures no load: upgrade it")
 
-// survey asks all nodes that live for their calls, and then one replica of each group for its sizes: shard by shard of
-// the tenants that have turned out to be hot.
+// survey collects traffic samples from all live nodes, and then data sizes from each group's leader. For tenants with heavy traffic,
+// it requests the size of each shard.
 func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout time.Duration) (survey placement.Survey, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -49,7 +49,7 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 	if err != nil {
 		return survey, err
 	}
-	// Leaders count: they have the ranges that the map names.
+	// Ask the leaders for the sizes, because their ranges match the map.
 	leaders, blocks := map[uint64]string{}, uint64(0)
 	for _, g := range placement.Judge(p, c.placement()).Groups {
 		for _, r := range g.Replicas {
@@ -76,7 +76,7 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 	return survey, err
 }
 
-// hotTenants returns the first points of those that have a quarter of a group's share of the load.
+// hotTenants returns the first point of each tenant whose load exceeds a quarter of the mean load of a group.
 func hotTenants(samples []*nodev1.LoadSample, groups int) (hot []uint64) {
 	by, all := map[uint64]float64{}, 0.0
 	for _, s := range samples {
@@ -92,7 +92,7 @@ func hotTenants(samples []*nodev1.LoadSample, groups int) (hot []uint64) {
 	return hot
 }
 
-// measure returns the answers of all nodes, or none: a part would look like an imbalance.
+// measure queries the nodes in parallel. It fails if any node fails, because partial data would look like an imbalance.
 func (c *Controller) measure(ctx context.Context, requests map[string]*nodev1.MeasureLoadRequest) (samples []*nodev1.LoadSample, err error) {
 	var mu sync.Mutex
 	var asking errgroup.Group

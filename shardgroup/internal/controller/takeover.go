@@ -10,15 +10,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// A new cluster may share the bucket of a metastore that lives, and that it is to replace.
-// Dead letters and placement rules there belong to that one until clients add blocks here:
+// A new cluster may share a bucket with the running metastore that it will replace. The dead letters and placement rules in that
+// bucket belong to the old metastore until clients add blocks to the new cluster:
 //
 //	a client's add ─► serving ─► report ─► controller ─► directory: taken over ─► map ─► all nodes
 //
-// Nobody waits for it. If a process ends before it could report, the next add tells again.
+// The add does not wait for the takeover. If a process exits before it can report the add, the next add triggers a new report.
 
-// takeOver records that the cluster serves clients, as soon as a node says so. It reports
-// whether the directory changed.
+// takeOver records in the directory that the cluster serves clients, as soon as any node reports so. It returns whether the directory
+// changed.
 func (c *Controller) takeOver(ctx context.Context, p placement.Picture) bool {
 	if p.Map.GetCluster().TakenOver() || !servesClients(p) {
 		return false
@@ -40,8 +40,8 @@ func servesClients(p placement.Picture) bool {
 	return false
 }
 
-// holdsBlocks tells whether the cluster has blocks, as far as the groups' leaders say. A
-// group of which none says anything may have some.
+// holdsBlocks reports whether the cluster may have blocks, according to the groups' leaders. A group without a leader's report is
+// assumed to have blocks.
 func holdsBlocks(p placement.Picture) bool {
 	empty := map[uint64]bool{clusterv1.DirectoryGroup: true}
 	for _, view := range p.Nodes {

@@ -11,7 +11,7 @@ import (
 // Call is a kind of call that clients wait for.
 type Call int
 
-// Each kind has a p99 of its own.
+// The Brake tracks a separate p99 latency for each kind of call.
 const (
 	Add Call = iota
 	Query
@@ -19,20 +19,21 @@ const (
 )
 
 const (
-	// The usual p99 is that of so many calls, with at least that time between them. Of fewer than the least
-	// it is not known.
+	// The baseline p99 is computed from up to usualCalls calls, sampled at least usualEach apart. With fewer than usualLeast calls the
+	// baseline is unknown.
 	usualCalls, usualLeast = 1000, 20
 	usualEach              = 10 * time.Millisecond
-	// A call is slow if it takes half as long again as the usual p99.
+	// A call counts as slow if it takes slowBy times as long as the baseline p99.
 	slowBy = 1.5
-	// Rests, as multiples of the time of work. The longest leaves a move a tenth of the time, so it ends.
+	// These pauses are multiples of the working time. Even the longest pause lets a move work a tenth of the time, so that it
+	// finishes.
 	restLeast, restFirst, restMost = 1, 3, 9
-	// A rest shrinks by that after a look at which all was well, and doubles otherwise.
+	// restEases shrinks the pause after an interval with normal latency. After an interval with high latency the pause doubles.
 	restEases = 0.8
 )
 
-// Brake tells how long moves of ranges have to rest, so that the node's clients do not notice them. It compares
-// calls during moves with those before. The zero value works; it is safe for concurrent use.
+// Brake computes how long range moves must pause so that they do not slow down the node's clients. It compares the latency during
+// moves with a baseline from before. The zero value is ready to use, and is safe for concurrent use.
 type Brake struct {
 	mu     sync.Mutex
 	kinds  [calls]latencies
@@ -41,26 +42,26 @@ type Brake struct {
 }
 
 type latencies struct {
-	// A ring, and when it was written last.
+	// usual is a ring buffer of baseline latencies. noted is the time of its last write.
 	usual []time.Duration
 	next  int
 	noted time.Time
-	// What is slow; 0 if that is not known.
+	// bound is the latency above which a call is slow, or 0 if the baseline is unknown.
 	bound time.Duration
-	// Since the last look.
+	// calls and slow count the calls since the last Look.
 	calls, slow int
 	// all counts every call since the start, by its latency.
 	all [nodev1.LatencyBuckets]uint64
 }
 
-// Latencies returns the number of calls in each bucket of latency, since the start.
+// Latencies returns the number of calls in each latency bucket since the process started.
 func (b *Brake) Latencies(call Call) []uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.kinds[call].all[:])
 }
 
-// Took counts a call that was answered.
+// Took records the latency of a completed call.
 func (b *Brake) Took(call Call, began, ended time.Time) {
 	took := ended.Sub(began)
 	bucket := nodev1.LatencyBucket(took)
@@ -72,7 +73,7 @@ func (b *Brake) Took(call Call, began, ended time.Time) {
 	if l.bound > 0 && took > l.bound {
 		l.slow++
 	}
-	// What stays slow although moves hardly work is not slow because of them: it becomes usual.
+	// If calls stay slow although moves pause as long as possible, moves are not the cause, so those latencies join the baseline.
 	if (!b.moving || b.rest == restMost || l.bound == 0) && ended.Sub(l.noted) >= usualEach {
 		if len(l.usual) < usualCalls {
 			l.usual = append(l.usual, 0)
@@ -81,8 +82,8 @@ func (b *Brake) Took(call Call, began, ended time.Time) {
 	}
 }
 
-// Look judges the calls since the last look, about a second ago, and returns how many times as long as they work
-// moves are to rest; 0 if nobody calls. It is told whether ranges move.
+// Look evaluates the calls since the previous Look, which should be about a second ago. It returns how long moves must pause, as a
+// multiple of their working time, or 0 if there were no calls. moving says whether any range is being moved.
 func (b *Brake) Look(moving bool) float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -109,7 +110,7 @@ func (b *Brake) Look(moving bool) float64 {
 	return b.rest
 }
 
-// Rest returns what the last look did.
+// Rest returns the result of the last Look.
 func (b *Brake) Rest() float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

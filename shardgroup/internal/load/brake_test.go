@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// callers add in 2 ms and query in 50 ms, 100 times a second each.
+// callers simulates clients whose adds take 2 ms and whose queries take 50 ms, each 100 times per second.
 type callers struct {
 	Brake
 	now time.Time
 }
 
-// seconds has so many calls of a kind take three times as long in each second, and returns the last rest.
+// seconds simulates n seconds, in each of which `slow` calls of the given kind take three times as long. It returns the last pause.
 func (c *callers) seconds(n int, moving bool, kind Call, slow int) (rest float64) {
 	for range n {
 		for i := range 100 {

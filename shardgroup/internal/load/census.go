@@ -15,58 +15,58 @@ import (
 )
 
 const (
-	// Index shards that are read in one state; a rest of the same time follows.
+	// shardsAtOnce is the number of index shards read in one transaction. A pause of the same duration follows each transaction.
 	shardsAtOnce = 256
-	// Points of a range that are told apart. When there are more, neighbours are joined.
+	// pointsMost limits the points that are counted separately in a range. Beyond that, neighbouring points are merged.
 	pointsMost = 1 << 17
-	// A range is counted again when the blocks of its group differ by one in so many, or after some time; but counting
-	// takes no more than one in so many seconds.
+	// A range is recounted when its group's block count has changed by 1/driftOneIn, or after countLasts. Recounting uses at most
+	// 1/busyOneIn of the time.
 	driftOneIn, busyOneIn = 50, 50
 	countLasts            = time.Hour
-	// A count that nobody asks for any more is forgotten.
+	// countKept is how long a count is cached after its last request.
 	countKept = 10 * time.Minute
 )
 
-// Replica is what is counted.
+// Replica is the part of a Raft replica that the Census reads.
 type Replica interface {
 	Inspect(func(statemachine.View) error) error
 	Describe() *nodev1.GroupReplica
 }
 
-// Census counts the size of ranges, one at a time and in the background, and keeps the counts while they hold. A
-// count reads two rows of each index shard. It is safe for concurrent use.
+// Census measures the size of ranges in the background, one at a time, and caches the results while they are valid. A count reads two
+// rows of each index shard. A Census is safe for concurrent use.
 type Census struct {
-	// Returns nil for a group that is not here.
+	// replica returns nil for a group that has no replica on this node.
 	replica func(group uint64) Replica
 	wake    chan struct{}
 
 	mu sync.Mutex
-	// By id: a range with other bounds, or in another group, has another one.
+	// ranges is keyed by range id. A range gets a new id when its bounds or its group change.
 	ranges map[uint64]*counted
 	due    []*counted
-	// No range is counted again before then.
+	// rests is the time before which no range is recounted.
 	rests time.Time
 }
 
 type counted struct {
 	of     *clusterv1.Range
 	points []point
-	// Of the group, when they were counted; at is zero before.
+	// blocks is the group's block count at the time of the count. at is that time, or zero before the first count.
 	blocks    uint64
 	at, asked time.Time
-	// Closed after the count that is due; nil while none is.
+	// done is closed when the pending count ends. It is nil if no count is pending.
 	done chan struct{}
 }
 
 type point struct{ at, blocks, bytes uint64 }
 
-// NewCensus returns one for the replicas of a node. Run must follow.
+// NewCensus returns a Census for a node's replicas. The caller must start Run.
 func NewCensus(replica func(group uint64) Replica) *Census {
 	return &Census{replica: replica, wake: make(chan struct{}, 1), ranges: map[uint64]*counted{}}
 }
 
-// Samples returns the sizes that a request asks for, and of how many ranges they are not known. It waits for counts
-// until the context ends; they go on afterwards.
+// Samples returns the requested sizes, and the number of ranges whose size is still unknown. It waits for pending counts until the
+// context ends; those counts then continue in the background.
 func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest) (samples []*nodev1.LoadSample, uncounted uint32) {
 	var pending []chan struct{}
 	for _, r := range request.GetRanges() {
@@ -95,7 +95,8 @@ func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest
 		coarse := coarsener{grain: float64(request.GetGrain())}
 		for _, p := range known.points {
 			weight := float64(p.blocks)
-			// Reads are divided by the blocks of points, and each query reads all streams.
+			// Keep the points of hot tenants and of streams separate. Query load is apportioned by each point's blocks, and every
+			// query reads all streams.
 			if _, exact := slices.BinarySearch(hot, clusterv1.TenantStart(p.at)); (exact || r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM) && len(coarse.samples) < exactMost {
 				weight = math.Inf(1)
 			}
@@ -106,7 +107,7 @@ func (c *Census) Samples(ctx context.Context, request *nodev1.MeasureLoadRequest
 	return samples, uncounted
 }
 
-// Bytes returns the size of a range without waiting: 0 until it is counted.
+// Bytes returns the size of a range without waiting. The size is 0 until the range has been counted.
 func (c *Census) Bytes(r *clusterv1.Range) (bytes uint64) {
 	ended, end := context.WithCancel(context.Background())
 	end()
@@ -117,10 +118,11 @@ func (c *Census) Bytes(r *clusterv1.Range) (bytes uint64) {
 	return bytes
 }
 
-// Beyond so many samples of a range only the grain decides.
+// exactMost limits the points of a range that get a sample of their own. Further points are merged according to the grain.
 const exactMost = 4096
 
-// want has a range counted unless its count holds, and returns what is closed then; nil if it holds.
+// want schedules a count of a range unless the cached count is still valid. It returns a channel that is closed after the count, or
+// nil if none is needed.
 func (c *Census) want(r *clusterv1.Range, blocks uint64) chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,11 +151,11 @@ func (c *Census) Run(ctx context.Context) {
 		for _, known := range c.takeDue() {
 			points, blocks, err := c.count(ctx, known.of)
 			c.mu.Lock()
-			if err == nil { // else whoever asks hears that it is not known, and has it counted again
+			if err == nil { // after an error, the next request schedules the count again
 				known.points, known.blocks, known.at = points, blocks, time.Now()
 			}
 			close(known.done)
-			known.done, c.rests = nil, began.Add(busyOneIn*time.Since(began)/2) // half of it was rest
+			known.done, c.rests = nil, began.Add(busyOneIn*time.Since(began)/2) // halved because half of the elapsed time was pauses
 			c.mu.Unlock()
 		}
 	}
@@ -226,7 +228,7 @@ func withUnindexed(ctx context.Context, v statemachine.View, r *clusterv1.Range,
 	return all, nil
 }
 
-// tally adds an index shard to the points before it. If these are too many, light neighbours become one.
+// tally adds an index shard's size to the sorted points. If there are too many points, it merges small neighbours.
 func tally(points []point, p point) []point {
 	if n := len(points); n > 0 && points[n-1].at == p.at {
 		points[n-1].blocks, points[n-1].bytes = points[n-1].blocks+p.blocks, points[n-1].bytes+p.bytes

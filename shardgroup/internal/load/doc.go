@@ -1,4 +1,4 @@
-// Package load measures what clients ask of a node, for the directory's leader. Nothing of it is stored.
+// Package load measures a node's traffic and data sizes for the directory's leader. The measurements are kept only in memory.
 //
 //	Meter    calls a second, by point
 //	Census   blocks and bytes, by point

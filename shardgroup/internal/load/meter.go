@@ -13,20 +13,20 @@ import (
 )
 
 const (
-	// Spans that are told apart. When there are more, the light ones are counted by the high bits of their points.
+	// spansMost limits the spans that are counted separately. Beyond that, spans with little load are merged by the high bits of their
+	// points.
 	spansMost  = 1 << 15
 	coarseMask = 1<<(64-12) - 1
-	// A span with less left of a call is forgotten.
+	// A span is dropped once its decayed number of calls falls below faded.
 	faded = 1e-3
 )
 
-// Meter averages the calls that a node takes, by the points that they are for. Each call is taken by one node, so the
-// meters of all nodes add up to the load of the cluster, whichever group had the points then. It is safe for
-// concurrent use.
+// Meter keeps a moving average of a node's calls, by the points that they address. Each call is counted on one node only, so the
+// meters of all nodes add up to the cluster's load, whichever group owned the points. A Meter is safe for concurrent use.
 type Meter struct {
 	mu    sync.Mutex
 	spans map[span]sums
-	// Of the last fading, and the seconds that the sums stand for since then: they fade alike.
+	// at is the time of the last Fade. seconds is the length of time that the sums covered at that moment, and decays with them.
 	at      time.Time
 	seconds float64
 }
@@ -46,10 +46,10 @@ func (s sums) load() *nodev1.Load {
 	return &nodev1.Load{Adds: s.adds, AddedBytes: s.bytes, Queries: s.queries, QuerySeconds: s.seconds, Results: s.results}
 }
 
-// NewMeter returns one that counts from a moment on.
+// NewMeter returns a Meter that starts counting at now.
 func NewMeter(now time.Time) *Meter { return &Meter{spans: map[span]sums{}, at: now} }
 
-// Added counts blocks of a tenant's shard, or with an empty name segments.
+// Added counts blocks that were added to a tenant's shard. An empty tenant means segments.
 func (m *Meter) Added(tenant string, shard uint32, blocks, bytes int) {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
 	m.mu.Lock()
@@ -57,8 +57,8 @@ func (m *Meter) Added(tenant string, shard uint32, blocks, bytes int) {
 	m.count(span{keyspace, point, point}, sums{adds: float64(blocks), bytes: float64(bytes)})
 }
 
-// Compacted counts a block that a compaction job reported as a result. It counts where the job's sources lie: a block of
-// level 1 is made of segments, so it is load of its shard's stream.
+// Compacted counts a result block of a compaction job. The load is attributed to the job's sources: a level 1 block is made from
+// segments, so it counts for its shard's stream.
 func (m *Meter) Compacted(tenant string, shard, level uint32) {
 	if level <= 1 {
 		tenant = ""
@@ -75,8 +75,8 @@ type Effort [clusterv1.Keyspace_KEYSPACE_STREAM + 1]float64
 // Add counts work, in any unit.
 func (e *Effort) Add(keyspace clusterv1.Keyspace, work uint64) { e[keyspace] += float64(work) }
 
-// Read counts a read of valid spans that has worked for some time: for the keyspaces by its effort, and within each
-// by the spans' widths. So a tenant weighs the same whether its group has streams, too, or not.
+// Read counts a read of valid spans that ran for the given time. The time is divided among the keyspaces by effort, and within a
+// keyspace by the width of the spans. A tenant's load is therefore the same whether or not its group also has streams.
 func (m *Meter) Read(spans []*clusterv1.RangeRef, effort *Effort, worked time.Duration) {
 	width := func(ref *clusterv1.RangeRef) float64 { return float64(ref.GetHi()-1-ref.GetLo()) + 1 }
 	var widths Effort
@@ -99,7 +99,7 @@ func (m *Meter) count(at span, s sums) {
 	if m.spans[at] = m.spans[at].plus(s, 1); len(m.spans) <= spansMost {
 		return
 	}
-	// At most a quarter of them weigh four times the mean.
+	// At most a quarter of the spans can exceed four times the mean load, so merging the others frees enough room.
 	light, fewer := 4*total(m.spans)/float64(len(m.spans)), make(map[span]sums, spansMost)
 	for at, s := range m.spans {
 		if s.load().Processors() <= light {
@@ -117,7 +117,7 @@ func total(spans map[span]sums) (all float64) {
 	return all
 }
 
-// Fade lets calls count less as they get older: by 1/e in each window. It is to be called several times in one.
+// Fade decays the counts by a factor of 1/e per window. It must be called several times per window.
 func (m *Meter) Fade(now time.Time, window time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -134,7 +134,7 @@ func (m *Meter) Fade(now time.Time, window time.Duration) {
 	}
 }
 
-// Samples returns the calls of a second, in about so many samples and twice as many at most.
+// Samples returns the per-second call rates in about count samples, and at most twice that many.
 func (m *Meter) Samples(now time.Time, count int) []*nodev1.LoadSample {
 	m.mu.Lock()
 	spans, seconds := maps.Clone(m.spans), m.seconds+now.Sub(m.at).Seconds()

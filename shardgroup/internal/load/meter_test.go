@@ -49,7 +49,7 @@ func TestReadsCountWhereTheyWorked(t *testing.T) {
 	}
 }
 
-// However many tenants there are, memory and samples are bounded, nothing is lost, and a hot one that comes late is found.
+// With any number of tenants, memory and samples are bounded, no load is lost, and a hot tenant that appears late is still found.
 func TestManyTenants(t *testing.T) {
 	m := NewMeter(time.Unix(1, 0))
 	for i := range 4 * spansMost {

@@ -5,12 +5,12 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// coarsener takes samples in order, and adds each to the one before while both weigh no more than the grain. So
-// what is heavy stays exact, and the number of samples is bounded by twice the whole weight in grains.
+// coarsener merges consecutive samples as long as their combined weight does not exceed grain. Heavy samples therefore stay exact, and
+// the number of samples is at most twice the total weight divided by grain.
 type coarsener struct {
 	grain   float64
 	samples []*nodev1.LoadSample
-	weight  float64 // of the last one
+	weight  float64 // weight of the last sample
 }
 
 func (c *coarsener) add(keyspace clusterv1.Keyspace, first, last uint64, load *nodev1.Load, weight float64) {
