@@ -1,8 +1,9 @@
-// Package check tells whether answers of a metastore are right: what it returned
-// must be, block for block and byte for byte, what the asker knows.
+// Package check verifies the responses of a metastore: the returned blocks must match the expected blocks exactly.
 //
-// It shares no code with what answers: selecting datasets and labels is written
-// again here, for the few kinds of selectors that are asked.
+// It shares no code with the server, so that the same bug cannot occur on both sides. It has its own implementation of dataset and
+// label selection, for the few kinds of selectors that the benchmark uses.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package check
 
 import (
@@ -15,18 +16,17 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// Digest stands for a set of items, in any order. An item that is there twice
-// counts twice.
+// Digest is a checksum of a set of items that does not depend on their order. A duplicate item counts twice.
 type Digest struct {
 	Count uint64 `json:"count"`
-	// The sum of the items' hashes.
+	// Sum is the sum of the items' hashes.
 	Sum uint64 `json:"sum"`
 }
 
-// String is the same for equal digests only.
+// String formats the digest. Different digests give different strings.
 func (d Digest) String() string { return fmt.Sprintf("%d/%016x", d.Count, d.Sum) }
 
-// Add puts an item's hash in.
+// Add adds an item's hash to the digest.
 func (d *Digest) Add(hash uint64) {
 	d.Count++
 	d.Sum += hash
@@ -38,15 +38,14 @@ type Hasher struct {
 	scratch [binary.MaxVarintLen64]byte
 }
 
-// NewHasher makes one.
+// NewHasher returns a new Hasher.
 func NewHasher() *Hasher {
 	h := &Hasher{}
 	h.hash.Reset()
 	return h
 }
 
-// Block hashes all that a block says, with references resolved: blocks with other
-// string tables that mean the same have the same hash.
+// Block hashes all fields of a block. It resolves string references first, so the order of the string table does not affect the hash.
 func (h *Hasher) Block(b *metastorev1.BlockMeta) uint64 {
 	h.hash.Reset()
 	h.text(b.GetId())
@@ -86,7 +85,7 @@ func (h *Hasher) Labels(set *typesv1.Labels) uint64 {
 	return h.hash.Sum64()
 }
 
-// Blocks is the digest of an answer.
+// Blocks returns the digest of the blocks in a response.
 func (h *Hasher) Blocks(blocks []*metastorev1.BlockMeta) Digest {
 	var d Digest
 	for _, b := range blocks {
@@ -95,7 +94,7 @@ func (h *Hasher) Blocks(blocks []*metastorev1.BlockMeta) Digest {
 	return d
 }
 
-// LabelSets is the digest of an answer.
+// LabelSets returns the digest of the label sets in a response.
 func (h *Hasher) LabelSets(sets []*typesv1.Labels) Digest {
 	var d Digest
 	for _, set := range sets {
@@ -115,8 +114,8 @@ func (h *Hasher) numbers(all ...uint64) {
 	}
 }
 
-// setRefs returns the references of the first set of a list; a list that ends too
-// early, as only a wrong answer has it, is one set with all that is left.
+// setRefs returns the string references of the first label set in a list. If the list is truncated, which happens only in a wrong
+// response, setRefs returns the rest of the list as one set.
 func setRefs(list []int32) []int32 {
 	pairs := int64(list[0])
 	if pairs < 0 || 2*pairs > int64(len(list)-1) {

@@ -9,20 +9,20 @@ import (
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
-// Matcher demands that a label is present and has a value.
+// Matcher requires a label to be present with the given value.
 type Matcher struct{ Name, Value string }
 
-// Query is what the metastore is asked: for blocks, or for sets of labels.
+// Query is a query for blocks or for label sets.
 type Query struct {
 	Tenants []string
-	// Unix milliseconds, inclusive.
+	// From and To are Unix milliseconds, both inclusive.
 	From, To int64
 	Matchers []Matcher
-	// Names of labels that are kept.
+	// Labels names the labels to keep in the response.
 	Labels []string
 }
 
-// Selector is the query in Prometheus' words.
+// Selector returns the query's matchers as a Prometheus selector.
 func (q *Query) Selector() string {
 	var parts []string
 	for _, m := range q.Matchers {
@@ -31,9 +31,9 @@ func (q *Query) Selector() string {
 	return "{" + strings.Join(parts, ",") + "}"
 }
 
-// Select returns what an answer has of a block, or nil: the datasets of the
-// tenants that overlap the time and have a set of labels with all that is demanded,
-// and of these sets the labels that are kept. It shares the block's string table.
+// Select returns the part of a block that belongs in the response, or nil if there is none. It keeps the datasets that belong to the
+// query's tenants, overlap its time range, and have a matching label set. Matching sets are reduced to the requested labels. The
+// result shares the block's string table.
 func (q *Query) Select(b *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 	if b.GetMinTime() > q.To || b.GetMaxTime() < q.From {
 		return nil
@@ -83,7 +83,7 @@ func (q *Query) matches(b *metastorev1.BlockMeta, refs []int32) bool {
 	return true
 }
 
-// project adds a set with those labels that are kept, in the order asked for.
+// project appends a label set that holds only the requested labels, in the requested order.
 func (q *Query) project(b *metastorev1.BlockMeta, labels, refs []int32) []int32 {
 	if len(q.Labels) == 0 {
 		return labels
@@ -111,18 +111,18 @@ func lookup(b *metastorev1.BlockMeta, refs []int32, name string) (value string, 
 	return "", false
 }
 
-// LabelSets collects distinct answers to a query for labels.
+// LabelSets collects the distinct label sets that a label query should return.
 type LabelSets struct {
 	query Query
 	known map[string]*typesv1.Labels
 }
 
-// NewLabelSets begins without any.
+// NewLabelSets returns an empty collection for a query.
 func NewLabelSets(q Query) *LabelSets {
 	return &LabelSets{query: q, known: map[string]*typesv1.Labels{}}
 }
 
-// Add puts in what a block has. Labels that a set lacks have empty values.
+// Add collects the matching label sets of a block. A requested label that is missing from a set gets an empty value.
 func (s *LabelSets) Add(b *metastorev1.BlockMeta) {
 	for _, d := range b.GetDatasets() {
 		if !s.query.asksFor(b, d) {
@@ -156,8 +156,8 @@ func (s *LabelSets) put(b *metastorev1.BlockMeta, refs []int32) {
 	s.known[key.String()] = set
 }
 
-// All is the right answer, in no order.
+// All returns the expected label sets, in no particular order.
 func (s *LabelSets) All() []*typesv1.Labels { return slices.Collect(maps.Values(s.known)) }
 
-// Digest is that of the right answer.
+// Digest returns the digest of the expected label sets.
 func (s *LabelSets) Digest() Digest { return NewHasher().LabelSets(s.All()) }

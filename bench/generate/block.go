@@ -8,7 +8,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// The footer of an object, and the index of a tenant in it: as in the capture.
+// The sizes of an object's footer and of a tenant's index dataset, as captured from a real Pyroscope.
 const (
 	footerBytes       = 1_000
 	indexDatasetBytes = 1_200
@@ -21,14 +21,14 @@ var writerNames = func() (names [writers]string) {
 	return names
 }()
 
-// Block makes the i-th one, which is valid and the caller's. Its strings are in the order in which a
-// producer meets them, so that it comes back byte for byte.
+// Block generates block number i. The block is valid, and the caller owns it. Its string table is ordered by first use, as real
+// writers order it, so a server returns the block byte for byte.
 func (g *Generator) Block(i uint64) *metastorev1.BlockMeta {
 	p := g.plan(i)
 	return g.block(&p)
 }
 
-// ID is that of the i-th block.
+// ID returns the ID of block number i.
 func (g *Generator) ID(i uint64) string {
 	p := g.plan(i)
 	return p.ulid()
@@ -37,7 +37,7 @@ func (g *Generator) ID(i uint64) string {
 func (p *plan) ulid() string {
 	var id ulid.ULID
 	if err := id.SetTime(uint64(p.at)); err != nil {
-		panic(err) // settings are checked
+		panic(err) // cannot happen: the settings were validated
 	}
 	copy(id[6:], p.id[:])
 	return id.String()
@@ -67,16 +67,17 @@ func (g *Generator) block(p *plan) *metastorev1.BlockMeta {
 	return w.block
 }
 
-// writing is a block that is being made.
+// writing is a block under construction.
 type writing struct {
 	g      *Generator
 	p      *plan
 	block  *metastorev1.BlockMeta
 	offset uint64
-	types  [len(ProfileTypes)]int32 // references, once there are any
+	types  [len(ProfileTypes)]int32 // string references of the profile types; 0 until first used
 }
 
-// ref finds a string, or puts it at the end. Tables are short.
+// ref returns the index of a string in the string table, and appends the string if it is new. Tables are short, so a linear search is
+// enough.
 func (w *writing) ref(text string) int32 {
 	for at := len(w.block.StringTable) - 1; at > 0; at-- {
 		if w.block.StringTable[at] == text {

@@ -6,15 +6,14 @@ import (
 	"sort"
 )
 
-// draw is a sequence of numbers that a seed and an index begin (SplitMix64): small
-// enough to make one for each block.
+// draw is a random number generator (SplitMix64), initialized from a seed and an index. It is cheap enough to create for each block.
 type draw struct{ state uint64 }
 
 const goldenGamma = 0x9e3779b97f4a7c15
 
 func newDraw(seed, index uint64) draw { return draw{mix(mix(seed+goldenGamma) + index)} }
 
-// mix is a bijection that leaves no pattern.
+// mix scrambles the bits of x. Different inputs give different outputs.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
@@ -26,13 +25,13 @@ func (d *draw) next() uint64 {
 	return mix(d.state)
 }
 
-// below returns a number less than n, which is at least 1.
+// below returns a random number less than n. n must be at least 1.
 func (d *draw) below(n uint64) uint64 {
 	high, _ := bits.Mul64(d.next(), n)
 	return high
 }
 
-// weights draws numbers from 0 on, each as often as its weight says.
+// weights picks random indexes, each with a probability proportional to its weight.
 type weights struct{ limits []uint64 }
 
 func newWeights(all []float64) weights {
@@ -50,7 +49,7 @@ func newWeights(all []float64) weights {
 	return w
 }
 
-// zipf makes the k-th of n as frequent as (k+1)^-skew; with 0 all are alike.
+// zipf returns n weights, where index k has the weight (k+1)^-skew. A skew of 0 gives a uniform distribution.
 func zipf(n int, skew float64) weights {
 	all := make([]float64, n)
 	for k := range all {
@@ -64,8 +63,8 @@ func (w weights) pick(d *draw) int {
 	return sort.Search(len(w.limits)-1, func(i int) bool { return x <= w.limits[i] })
 }
 
-// spread draws a number between neighbours of a table of quantiles: the first is
-// the least, the last the most, the others divide what is between alike.
+// spread is a distribution, given as evenly spaced quantiles from the minimum to the maximum. pick chooses two adjacent quantiles and
+// returns a random number between them.
 type spread []uint64
 
 func (s spread) pick(d *draw) uint64 {

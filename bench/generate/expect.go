@@ -9,8 +9,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Matching makes those blocks of indexes from first to last-1 that a query finds
-// anything in, by index, each with what the answer has of it.
+// Matching yields the blocks with indexes in [first, last) that match a query. Each block is reduced to the part that belongs in the
+// response.
 func (g *Generator) Matching(q *check.Query, first, last uint64) iter.Seq2[uint64, *metastorev1.BlockMeta] {
 	return func(yield func(uint64, *metastorev1.BlockMeta) bool) {
 		for i, block := range g.candidates(q, first, last) {
@@ -21,7 +21,7 @@ func (g *Generator) Matching(q *check.Query, first, last uint64) iter.Seq2[uint6
 	}
 }
 
-// candidates makes all blocks that may matter, and few others.
+// candidates yields all blocks that may match the query, and only a few that do not.
 func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uint64, *metastorev1.BlockMeta] {
 	return func(yield func(uint64, *metastorev1.BlockMeta) bool) {
 		tenants := g.indexes(g.names, q.Tenants)
@@ -34,7 +34,7 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 				unsymbolized = true
 			}
 		}
-		// A block's profiles begin before it by lateMax at most, and end spanMax after it at most.
+		// A block's profiles start at most lateMax before its creation time, and end at most spanMax after it.
 		first = max(first, g.search(q.From-spanMax, last))
 		last = min(last, g.search(q.To+lateMax+1, last))
 		for i := first; i < last; i++ {
@@ -51,7 +51,7 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 	}
 }
 
-// search returns the first index, up to last, that is created at a time or later.
+// search returns the index of the first block created at or after the given time, or last if there is none.
 func (g *Generator) search(millisecond int64, last uint64) uint64 {
 	return uint64(sort.Search(int(last), func(i int) bool { return g.At(uint64(i)) >= millisecond }))
 }
@@ -66,8 +66,7 @@ func (g *Generator) indexes(all, some []string) []int {
 	return found
 }
 
-// Blocks is the digest of the answer to a query when the blocks up to last-1 are
-// there.
+// Blocks returns the digest of the expected response to a query, given that the blocks [0, last) are stored.
 func (g *Generator) Blocks(q *check.Query, last uint64) check.Digest {
 	var d check.Digest
 	h := check.NewHasher()
@@ -77,7 +76,7 @@ func (g *Generator) Blocks(q *check.Query, last uint64) check.Digest {
 	return d
 }
 
-// Labels has the answer to a query for labels when the blocks up to last-1 are there.
+// Labels returns the expected response to a label query, given that the blocks [0, last) are stored.
 func (g *Generator) Labels(q check.Query, last uint64) *check.LabelSets {
 	sets := check.NewLabelSets(q)
 	for _, block := range g.candidates(&q, 0, last) {
@@ -86,8 +85,8 @@ func (g *Generator) Labels(q check.Query, last uint64) *check.LabelSets {
 	return sets
 }
 
-// Bytes are the sizes of all datasets of the blocks up to last-1, by tenant and
-// service; the index datasets have no service. Compaction adds them up and loses none.
+// Bytes returns the total dataset sizes of the blocks [0, last), by tenant and service. Index datasets count under an empty service
+// name. Compaction preserves these totals.
 func (g *Generator) Bytes(last uint64) map[string]map[string]uint64 {
 	sums := map[string]map[string]uint64{}
 	put := func(tenant int, service string, size uint64) {

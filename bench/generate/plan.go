@@ -7,18 +7,18 @@ import (
 
 const (
 	datasetsMax = 10
-	// A late block's profiles are older than the block by so much at most. Pyroscope
-	// does not find what is later than a day.
+	// lateMax is the maximum age of a late block's profiles when the block is created. Pyroscope does not find profiles that arrive
+	// more than a day late.
 	lateMax = int64(12 * time.Hour / time.Millisecond)
-	// The longest block, see the spans of forms.
+	// spanMax is an upper bound on the time range of a block; see form.span.
 	spanMax = int64(100 * time.Second / time.Millisecond)
 )
 
-// plan is what a block will hold, as numbers: enough to tell whether a query wants it.
+// plan describes a block in numbers. It is enough to decide whether the block matches a query, without building the block.
 type plan struct {
 	id       [10]byte // the ULID's entropy
-	at       int64    // creation
-	min, max int64    // of profiles
+	at       int64    // creation time
+	min, max int64    // time range of the profiles
 	shard    uint32
 	level    uint32
 	writer   uint64
@@ -26,7 +26,7 @@ type plan struct {
 	datasets [datasetsMax]planned
 }
 
-// planned is one dataset.
+// planned describes one dataset of a plan.
 type planned struct {
 	tenant, service int
 	profiles        profiles
@@ -35,8 +35,7 @@ type planned struct {
 	size            uint64
 }
 
-// At is the creation time of a block, Unix milliseconds; it never falls from one
-// index to the next.
+// At returns the creation time of block i in Unix milliseconds. The time never decreases as i grows.
 func (g *Generator) At(i uint64) int64 {
 	if i >= g.settings.Blocks {
 		return g.settings.End + int64(i-g.settings.Blocks)
@@ -65,7 +64,7 @@ func (g *Generator) plan(i uint64) plan {
 
 const writers = 8
 
-// assign gives datasets to tenants, each a service that the tenant has once.
+// assign picks a tenant and a service for each dataset. No pair of tenant and service occurs twice in a block.
 func (g *Generator) assign(p *plan, d *draw) {
 	var members [datasetsMax]int
 	candidates := g.tenants
@@ -77,7 +76,7 @@ func (g *Generator) assign(p *plan, d *draw) {
 		tenants = min(1+g.members.pick(d), p.count, len(candidates.limits))
 	}
 	if large := g.settings.LargeTenant; large > 0 && float64(d.below(1<<32)) < large*(1<<32) {
-		tenants = 1 // members[0] is the first
+		tenants = 1 // members[0] stays 0, which is the large tenant
 	} else {
 		for k := range tenants {
 			members[k] = candidates.another(d, members[:k])
@@ -113,7 +112,7 @@ func (g *Generator) assign(p *plan, d *draw) {
 	})
 }
 
-// another draws a tenant that is not among those there are.
+// another picks a random tenant that is not in taken.
 func (w weights) another(d *draw, taken []int) int {
 	tenant := w.pick(d)
 	for tries := 0; slices.Contains(taken, tenant); tries++ {

@@ -1,11 +1,12 @@
-// Package generate makes blocks out of nothing: the i-th one is a function of
-// settings and i alone, so that ten millions take no memory, every machine makes
-// the same, and what an answer must hold is calculated rather than remembered.
+// Package generate generates synthetic blocks. Block i depends only on the settings and on i. So ten million blocks need no memory,
+// every machine generates the same blocks, and expected responses can be calculated instead of stored.
 //
 //	0 … Blocks-1           spread evenly over Span, up to End: what is there before
 //	Blocks, Blocks+1, …    one each millisecond from End on: what is written now
 //
-// It knows no server and does no input or output.
+// The package does no I/O and does not depend on the server.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package generate
 
 import (
@@ -19,23 +20,24 @@ import (
 type Settings struct {
 	Seed  uint64 `json:"seed"`
 	Shape Shape  `json:"shape"`
-	// Blocks before the fresh ones, 1 to 10^9.
+	// Blocks is the number of initial blocks, from 1 to 10^9. Blocks with higher indexes represent fresh writes.
 	Blocks uint64 `json:"blocks"`
-	// Days over which they are spread, 0.001 to 200.
+	// Days is the time span of the initial blocks, from 0.001 to 200.
 	Days float64 `json:"days"`
-	// Their end, Unix milliseconds.
+	// End is the end of that time span, in Unix milliseconds.
 	End int64 `json:"end_ms"`
-	// 0 for those of the shape.
+	// Tenants and Shards may be 0 for the defaults of the shape.
 	Tenants int `json:"tenants"`
 	Shards  int `json:"shards"`
-	// The share of blocks that are the first tenant's alone, beside those that it has as others do: 0 to 1.
+	// LargeTenant is the fraction of blocks (0 to 1) that belong only to the first tenant. That tenant also gets its normal share of
+	// the other blocks.
 	LargeTenant float64 `json:"large_tenant,omitempty"`
 	// TenantShards is the number of shards that each tenant writes to, or 0 for all.
 	TenantShards int `json:"tenant_shards,omitempty"`
 }
 
-// DefaultEnd is the begin of the present day: it stays the same for a day, and
-// fresh blocks are not in the future for long.
+// DefaultEnd returns the start of the current UTC day. This keeps the workload the same for a day, and keeps fresh blocks from being
+// dated far into the future.
 func DefaultEnd(now time.Time) int64 { return now.UTC().Truncate(24 * time.Hour).UnixMilli() }
 
 const (
@@ -46,7 +48,7 @@ const (
 	tenantShardsMax = 64
 )
 
-// WithDefaults fills in what is zero.
+// WithDefaults returns the settings with defaults in place of zero values.
 func (s Settings) WithDefaults(now time.Time) Settings {
 	if s.Shape == "" {
 		s.Shape = Standard
@@ -70,7 +72,7 @@ func (s Settings) WithDefaults(now time.Time) Settings {
 	return s
 }
 
-// Validate reports every fault of settings with defaults filled in.
+// Validate reports all invalid settings. Call WithDefaults first.
 func (s Settings) Validate() error {
 	var faults []error
 	demand := func(ok bool, format string, args ...any) {
@@ -95,7 +97,7 @@ func (s Settings) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Generator makes blocks. It is safe for concurrent use.
+// Generator generates blocks. It is safe for concurrent use.
 type Generator struct {
 	settings Settings
 	form     form
@@ -129,7 +131,7 @@ func placeTenants(s Settings, skew float64) []residents {
 	return shards
 }
 
-// New demands settings that are valid.
+// New returns a generator, or an error if the settings are invalid.
 func New(settings Settings) (*Generator, error) {
 	if err := settings.Validate(); err != nil {
 		return nil, err
@@ -157,14 +159,14 @@ func New(settings Settings) (*Generator, error) {
 
 var trades = []string{"checkout", "catalog", "payment", "search", "gateway", "billing", "session", "shipping", "profile", "reports"}
 
-// Settings returns those that it was made with.
+// Settings returns the generator's settings.
 func (g *Generator) Settings() Settings { return g.settings }
 
-// Tenants are the names that blocks may have, the most frequent first.
+// Tenants returns the tenant names, the most frequent first.
 func (g *Generator) Tenants() []string { return g.names[:len(g.names):len(g.names)] }
 
-// Services are the names of services of each tenant, the most frequent first.
+// Services returns the service names, the most frequent first. All tenants use the same names.
 func (g *Generator) Services() []string { return g.services[:len(g.services):len(g.services)] }
 
-// Begin is the time of the first block, Unix milliseconds.
+// Begin returns the creation time of the first block, in Unix milliseconds.
 func (g *Generator) Begin() int64 { return g.settings.End - int64(g.span) }

@@ -1,19 +1,21 @@
 package generate
 
-// Shape names what blocks look like.
+// Shape selects the statistical distribution of the generated blocks.
 type Shape string
 
 const (
-	// Standard blocks are all alike: segments of 1.6 KB with 10 datasets of 8
-	// tenants. Figures of different versions are compared with them.
+	// Standard blocks are uniform: segments of 1.6 KB with 10 datasets of 8 tenants. Use this shape to compare versions.
 	Standard Shape = "standard"
-	// Real blocks are distributed as in a capture of a Pyroscope that 17,602
-	// profiles of Go programs were pushed to: 2,647 segments, 662 blocks of level 1,
-	// 60 of level 2.
+	// Real blocks follow the distributions of a capture from a real Pyroscope, which had ingested 17,602 profiles of Go programs. The
+	// capture has 2,647 segments, 662 blocks of level 1 and 60 of level 2.
+	//
+	// The distributions cover datasets and tenants per block, profile types, time ranges, sizes, string order and index datasets. The
+	// capture had only 5 tenants and 17 services. So these values are assumptions: the Zipf exponents, the span of 30 days, and the
+	// fractions of late and unsymbolized blocks.
 	Real Shape = "real"
 )
 
-// Names that Pyroscope gives.
+// Label names and values that Pyroscope uses.
 const (
 	LabelService      = "service_name"
 	LabelType         = "__profile_type__"
@@ -22,8 +24,7 @@ const (
 	valueIndex        = "dataset_tsdb_index"
 )
 
-// ProfileTypes are those of Go programs: two of a CPU profile, four of the heap, one of
-// goroutines.
+// ProfileTypes are the profile types of a Go program: two for CPU, four for the heap, and one for goroutines.
 var ProfileTypes = [7]string{
 	"process_cpu:cpu:nanoseconds:cpu:nanoseconds", "process_cpu:samples:count:cpu:nanoseconds",
 	"memory:alloc_objects:count:space:bytes", "memory:alloc_space:bytes:space:bytes",
@@ -31,34 +32,35 @@ var ProfileTypes = [7]string{
 	"goroutine:goroutine:count:goroutine:count",
 }
 
-// profiles is a span of ProfileTypes that a dataset has, and bytes of its region.
+// profiles describes a dataset's content: a range of ProfileTypes, and the dataset's size in bytes.
 type profiles struct {
 	first, last int
 	size        uint64
 }
 
-// form is the numbers behind a shape.
+// form holds the parameters of a Shape.
 type form struct {
 	tenants, shards, services int
 	tenantSkew, serviceSkew   float64
-	// Of the name of a service: its trade, its number.
+	// serviceFormat builds a service name from a word in trades and a number.
 	serviceFormat string
-	// Whether the services of a block are all different: one, and those that follow.
+	// inTurn gives the datasets of a block consecutive services, so that they all differ.
 	inTurn bool
-	// Of blocks of level 0, 1, 2.
+	// levels holds the relative frequencies of blocks of levels 0, 1 and 2.
 	levels []float64
-	// By level: how many datasets a block has, and of a segment how many tenants; the weight at index n is that of n+1.
+	// datasets weights the number of datasets per block, by level. members weights the number of tenants per segment. In both, index n
+	// holds the weight of the count n+1.
 	datasets [3][]float64
 	members  []float64
-	// By level: what a dataset has, all alike often.
+	// profiles lists the possible contents of a dataset, by level. All are equally likely.
 	profiles [3][]profiles
-	// By level: from the first to the last profile of a block, milliseconds.
+	// span is the distribution of a block's time range in milliseconds, by level.
 	span [3]spread
-	// Whether each tenant's datasets are closed by their index.
+	// index adds an index dataset after each tenant's datasets.
 	index bool
-	// One block of so many is late, by up to lateMax.
+	// One in lateEach blocks is late, by up to lateMax.
 	lateEach uint64
-	// One dataset of so many has profiles without symbols.
+	// One in unsymbolizedEach datasets has profiles without symbols.
 	unsymbolizedEach uint64
 }
 

@@ -14,7 +14,7 @@ type Saved struct {
 	NewBytes    uint64 `json:"new_bytes"`
 }
 
-// Backup makes one in a folder of that name.
+// Backup writes a backup to the named subdirectory of Options.Dir.
 func (c *Cluster) Backup(ctx context.Context, name string) (saved Saved, err error) {
 	said, err := c.output(ctx, "backup", "-addr", c.nodes[0].public, "-to", filepath.Join(c.options.Dir, name), "-o", "json")
 	if err == nil {
@@ -23,12 +23,12 @@ func (c *Cluster) Backup(ctx context.Context, name string) (saved Saved, err err
 	return saved, err
 }
 
-// Compare has the replicas of all groups compared.
+// Compare runs skerry check replicas, which compares the replicas of all groups.
 func (c *Cluster) Compare(ctx context.Context) error {
 	return c.command(ctx, "check", "replicas", "-addr", c.nodes[0].public)
 }
 
-// Restore kills all nodes, removes their data, and has them serve the newest backup of a folder.
+// Restore kills all nodes, deletes their data, and restarts them from the newest backup in the named subdirectory.
 func (c *Cluster) Restore(ctx context.Context, name string) error {
 	from := filepath.Join(c.options.Dir, name)
 	err := errors.Join(c.Kill(), c.all((*node).remove))

@@ -17,43 +17,43 @@ import (
 	"github.com/skerrydb/skerry/internal/subprocess"
 )
 
-// Options say what runs.
+// Options describe the processes to run.
 type Options struct {
-	// The skerry command.
+	// Executable is the path of the skerry binary.
 	Executable string
-	// Folder of everything that the processes write.
+	// Dir is the directory for all files that the processes write.
 	Dir string
-	// One node is a server, more are a cluster: 3 or 5. Groups may be 0 for skerry's choice.
+	// Nodes is 1 for a single server, or 3 or 5 for a cluster. Groups is the number of data groups, or 0 for the default.
 	Nodes, Groups int
-	// Nodes go to this many zones in turn; 0 gives each node a zone of its own.
+	// Zones is the number of zones, to which nodes are assigned round-robin. 0 gives each node a zone of its own.
 	Zones int
-	// Environment variables of all, as NAME=VALUE.
+	// Env holds extra environment variables for all processes, as NAME=VALUE.
 	Env []string
-	// Groups that share the streams, to which segments go; 0 for skerry's choice.
+	// StreamGroups is the number of groups that receive segments, or 0 for the default.
 	StreamGroups int
-	// Further arguments of all.
+	// Args holds extra arguments for all processes.
 	Args []string
-	// Where a single server has its data already; empty for a folder in Dir.
+	// DataDir is the existing data directory of a single server. If it is empty, a new directory in Dir is used.
 	DataDir string
 }
 
-// Cluster is the processes. It is not safe for concurrent use.
+// Cluster is a set of local server processes. It is not safe for concurrent use.
 type Cluster struct {
 	options Options
 	nodes   []*node
-	made    int // nodes, also those that were replaced
+	made    int // number of nodes created so far, including replaced ones
 	founded bool
-	given   map[string]bool // addresses
+	given   map[string]bool // addresses already assigned to nodes
 }
 
-// node is one process with its addresses, which are part of its data.
+// node is one server process. Its addresses stay the same across restarts, because they are stored in its data.
 type node struct {
 	*process
 	name, dir              string
 	api, raft, public, web string
 }
 
-// New prepares processes; nothing runs yet. Close must be called.
+// New prepares the processes without starting them. The caller must call Close.
 func New(o Options) (*Cluster, error) {
 	c := &Cluster{options: o, founded: o.Nodes == 1, given: map[string]bool{}}
 	if o.Nodes < 1 || o.Nodes%2 == 0 {
@@ -67,7 +67,7 @@ func New(o Options) (*Cluster, error) {
 	return c, nil
 }
 
-// addNode prepares one more.
+// addNode prepares another node without starting it.
 func (c *Cluster) addNode() (*node, error) {
 	c.made++
 	number := c.made
@@ -101,9 +101,9 @@ func (c *Cluster) addNode() (*node, error) {
 	return n, nil
 }
 
-// freeAddress is one that nobody uses, and that no other node was given: the system may offer a port again as soon as it
-// is closed. Each node has an IP of its own, where the system has them: connections that go out take ports of another, so
-// that a node finds its own free when it comes back.
+// freeAddress returns an unused address that no other node has. That check is needed because the OS may offer a port again as soon as
+// it is closed. Where possible, each node gets its own loopback IP. Outgoing connections use another IP, so a node's ports stay free
+// while it is down.
 func (c *Cluster) freeAddress(number int) (string, error) {
 	for {
 		listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.%d:0", 1+number))
@@ -123,7 +123,7 @@ func (c *Cluster) freeAddress(number int) (string, error) {
 	}
 }
 
-// Start starts what does not run and waits until all are ready; the first time it makes nodes a cluster.
+// Start starts all stopped nodes and waits until they are ready. The first call also creates the cluster.
 func (c *Cluster) Start(ctx context.Context) error {
 	for _, n := range c.nodes {
 		if n.running() {
@@ -150,7 +150,7 @@ func (c *Cluster) layout() []string {
 	return args
 }
 
-// Ready waits until all processes that run are ready.
+// Ready waits until all running processes are ready.
 func (c *Cluster) Ready(ctx context.Context) error {
 	for _, n := range c.nodes {
 		if !n.running() {
@@ -171,14 +171,14 @@ func (c *Cluster) join() string {
 	return strings.Join(list, ",")
 }
 
-// command runs another command of the binary to its end.
+// command runs a skerry subcommand and waits for it to exit.
 func (c *Cluster) command(ctx context.Context, args ...string) error {
 	_, err := c.output(ctx, args...)
 	return err
 }
 
 func (c *Cluster) output(ctx context.Context, args ...string) ([]byte, error) {
-	// As a subprocess.Process, the command ends with this process, as the nodes do.
+	// subprocess.Process ensures that the command is killed when this process exits, as the nodes are.
 	var stdout, stderr bytes.Buffer
 	command := &subprocess.Process{Name: "skerry " + args[0], Path: c.options.Executable, Args: args, Stdout: &stdout, Stderr: &stderr}
 	if err := command.Start(); err != nil {
@@ -195,10 +195,10 @@ func (c *Cluster) output(ctx context.Context, args ...string) ([]byte, error) {
 	return stdout.Bytes(), nil
 }
 
-// Stop asks all to stop, at once.
+// Stop stops all nodes gracefully, in parallel.
 func (c *Cluster) Stop() error { return c.all(func(n *node) error { return n.stop() }) }
 
-// Kill kills all, at once.
+// Kill kills all nodes in parallel.
 func (c *Cluster) Kill() error { return c.all(func(n *node) error { return n.kill() }) }
 
 func (c *Cluster) all(do func(*node) error) error {
@@ -215,13 +215,13 @@ func (c *Cluster) all(do func(*node) error) error {
 	return errors.Join(faults...)
 }
 
-// KillNode kills one, by its index.
+// KillNode kills the node with the given index.
 func (c *Cluster) KillNode(at int) error { return c.nodes[at].kill() }
 
-// StartNode starts one, and does not wait until it is ready.
+// StartNode starts the node with the given index. It does not wait until the node is ready.
 func (c *Cluster) StartNode(at int) error { return c.nodes[at].start() }
 
-// Addresses are where those that run serve clients.
+// Addresses returns the client addresses of the running nodes.
 func (c *Cluster) Addresses() []string {
 	var list []string
 	for _, n := range c.nodes {
@@ -232,13 +232,13 @@ func (c *Cluster) Addresses() []string {
 	return list
 }
 
-// HTTPAddress is the -http.address of a node, by its index.
+// HTTPAddress returns the -http.address of the node with the given index.
 func (c *Cluster) HTTPAddress(at int) string { return c.nodes[at].web }
 
-// Size is the number of nodes, including those that do not run.
+// Size returns the number of nodes, including stopped ones.
 func (c *Cluster) Size() int { return len(c.nodes) }
 
-// PIDs are the ids of the processes that run.
+// PIDs returns the process IDs of the running nodes.
 func (c *Cluster) PIDs() []int {
 	var list []int
 	for _, n := range c.nodes {
@@ -249,7 +249,7 @@ func (c *Cluster) PIDs() []int {
 	return list
 }
 
-// Commands are how all were started.
+// Commands returns the command lines of all nodes, separated by "&".
 func (c *Cluster) Commands() (all []string) {
 	for i, n := range c.nodes {
 		if i > 0 {
@@ -260,7 +260,7 @@ func (c *Cluster) Commands() (all []string) {
 	return all
 }
 
-// Usage is what all take together.
+// Usage returns the total resource usage of all running nodes.
 func (c *Cluster) Usage() (usage.Usage, error) {
 	var sum usage.Usage
 	for _, n := range c.nodes {
@@ -278,7 +278,7 @@ func (c *Cluster) Usage() (usage.Usage, error) {
 	return sum, err
 }
 
-// CPU is the time of processors that each process took so far, by its id.
+// CPU returns the CPU seconds that each node has used so far, by process ID.
 func (c *Cluster) CPU() map[int]float64 {
 	taken := map[int]float64{}
 	for _, n := range c.nodes {
@@ -289,7 +289,7 @@ func (c *Cluster) CPU() map[int]float64 {
 	return taken
 }
 
-// ResetPeak lets the most memory begin anew.
+// ResetPeak resets the peak memory counter of each node.
 func (c *Cluster) ResetPeak() {
 	for _, n := range c.nodes {
 		if n.running() {
@@ -298,13 +298,13 @@ func (c *Cluster) ResetPeak() {
 	}
 }
 
-// forget takes a node out of the list, whose place another has taken.
+// forget removes a replaced node from the list.
 func (c *Cluster) forget(n *node) {
 	c.nodes = slices.DeleteFunc(c.nodes, func(other *node) bool { return other == n })
 }
 
-// Close kills what runs. Folders stay.
+// Close kills the running nodes. It does not delete their directories.
 func (c *Cluster) Close() error { return c.Kill() }
 
-// remove removes a node's data.
+// remove deletes the node's data directory.
 func (n *node) remove() error { return os.RemoveAll(n.dir) }

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// Replicas and leaders are spread once none has moved for so long.
+	// The cluster counts as balanced once no replica or leader has moved for this long.
 	calm = 5 * time.Second
-	// Looks at a cluster that grows: they must not be much of its load.
+	// The poll interval and the timeout while a cluster grows. Polls are infrequent so that they add little load.
 	growthPoll, growthLimit = 250 * time.Millisecond, 6 * time.Hour
 )
 
-// Grow adds nodes, and then groups, which are filled. It returns once the cluster has spread its ranges, replicas and
-// leaders, with the moment of the last change.
+// Grow adds nodes, and then creates groups and moves ranges to them. It waits until ranges, replicas and leaders are balanced, and
+// returns the time of the last change.
 func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster is not even within %s", growthLimit))
 	defer cancel()
@@ -61,7 +61,7 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 	return even, nil
 }
 
-// ScaleOut grows the cluster as the manual says: it starts more nodes, and runs skerry rebalance start -wait.
+// ScaleOut grows the cluster as the manual describes: it starts more nodes, and runs skerry rebalance start -wait.
 func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
 	if err := c.Join(ctx, nodes); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
 	return c.command(ctx, "rebalance", "start", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
 }
 
-// spread is a text that changes with the map, and with each leader.
+// spread returns a fingerprint of the cluster state, which changes whenever the map or a leader changes.
 func spread(state *nodev1.ClusterStateResponse) string {
 	text := fmt.Sprint(state.GetMap().GetCluster().GetMapVersion())
 	for _, live := range state.GetNodes() {

@@ -20,7 +20,7 @@ const (
 	stateBytesMax = 100 << 20
 )
 
-// state is the cluster as its directory sees it, asked of nodes that run until one knows.
+// state returns the cluster state from the first running node that responds.
 func (c *Cluster) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
 	last := errors.New("no node runs")
 	for _, n := range c.nodes {
@@ -49,7 +49,7 @@ func (n *node) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) 
 	return answer.GetState(), err
 }
 
-// await looks at the cluster until something is so.
+// await polls the cluster state until a condition holds.
 func (c *Cluster) await(ctx context.Context, what string, is func(*nodev1.ClusterStateResponse) bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("not within %s: %s", startLimit, what))
 	defer cancel()
@@ -66,8 +66,8 @@ func (c *Cluster) await(ctx context.Context, what string, is func(*nodev1.Cluste
 	}
 }
 
-// Leader is the index of the node that leads most of the groups that segments are added to. It waits until each of them
-// has a leader that lives.
+// Leader returns the index of the node that leads the most stream groups (the groups that receive segments). It waits until each of
+// these groups has a live leader.
 func (c *Cluster) Leader(ctx context.Context) (at int, err error) {
 	err = c.await(ctx, "each group has a leader", func(state *nodev1.ClusterStateResponse) bool {
 		streams := map[uint64]bool{}
@@ -96,8 +96,8 @@ func (c *Cluster) Leader(ctx context.Context) (at int, err error) {
 	return at, err
 }
 
-// Replace gives up the last node, whose process is killed and whose data are removed, and has a new one take its
-// place. It returns when the new one has caught up: all replicas are voters there, and the old node is removed.
+// Replace kills the last node, deletes its data, and replaces it with a new node. It returns when the new node has caught up: all its
+// replicas are voters, and the old node has been removed.
 func (c *Cluster) Replace(ctx context.Context) error {
 	if c.options.Nodes == 1 {
 		return errors.New("a single server cannot be replaced")
@@ -118,7 +118,7 @@ func (c *Cluster) Replace(ctx context.Context) error {
 	if err := errors.Join(old.kill(), old.remove()); err != nil {
 		return err
 	}
-	// As soon as it is a member there is a place for replicas.
+	// The new node must be a member first, so that the replicas have a node to move to.
 	if err := c.joinNode(ctx); err != nil {
 		return err
 	}

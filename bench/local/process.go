@@ -1,5 +1,7 @@
-// Package local runs what is measured on this machine: a server of its own, or a cluster of nodes, as processes of
-// the binary that measures. They are started, stopped, killed, and looked at from outside.
+// Package local runs a single server or a cluster on this machine, as child processes of the benchmark's own binary. It starts, stops
+// and kills them, and observes them only from outside.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package local
 
 import (
@@ -20,24 +22,24 @@ const (
 	readyPoll   = 2 * time.Millisecond
 )
 
-// StopLimit is how long a process may take to stop.
+// StopLimit is the timeout for a graceful stop of a process.
 const StopLimit = time.Minute
 
-// process is a server that is started again and again. Its errors quote the end of its standard error.
+// process is a server that can be restarted. Its errors include the last part of the server's standard error.
 type process struct {
 	executable string
 	args       []string
-	// Variables beside those of this process.
+	// env holds environment variables in addition to the inherited ones.
 	env []string
-	// Of its HTTP server, which says whether it is ready.
+	// http is the address of the HTTP server that reports readiness.
 	http string
 
-	// It is nil before the start, and after stop or kill. It stays if the server ends by itself, so that stop reports why.
+	// child is nil before start, and after stop or kill. It stays set if the server exits by itself, so that stop can report why.
 	child  *subprocess.Process
 	stderr *tailBuffer
 }
 
-// start does not wait until the process is ready.
+// start starts the process. It does not wait until the process is ready.
 func (p *process) start() error {
 	p.stderr = &tailBuffer{}
 	child := &subprocess.Process{
@@ -55,7 +57,7 @@ func (p *process) running() bool { return p.child != nil }
 
 func (p *process) pid() int { return p.child.PID() }
 
-// ready waits until the process says that it is.
+// ready waits until the process reports that it is ready.
 func (p *process) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("not ready within %s", startLimit))
 	defer cancel()
@@ -73,7 +75,7 @@ func (p *process) ready(ctx context.Context) error {
 
 var errEarly = errors.New("nobody asked it to")
 
-// stop asks the process to stop; it is killed if it does not.
+// stop stops the process gracefully, and kills it after StopLimit.
 func (p *process) stop() error {
 	if !p.running() {
 		return nil
@@ -90,7 +92,7 @@ func (p *process) stop() error {
 	return nil
 }
 
-// kill ends the process as kill -9 does.
+// kill sends SIGKILL to the process.
 func (p *process) kill() error {
 	if !p.running() {
 		return nil
@@ -100,7 +102,7 @@ func (p *process) kill() error {
 	return err
 }
 
-// tailBuffer keeps the end of what is written. It is safe for concurrent use.
+// tailBuffer keeps the last stderrBytes bytes written to it. It is safe for concurrent use.
 type tailBuffer struct {
 	mu      sync.Mutex
 	content []byte

@@ -6,7 +6,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Join adds a measurement of the same calls that followed, as if there had been but one. Both have ended.
+// Join appends a later measurement of the same kind of calls, as if both were one run. Both runs must have ended.
 func (m *Measurement) Join(next *Measurement) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

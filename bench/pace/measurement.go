@@ -10,25 +10,25 @@ import (
 )
 
 const (
-	// Latencies are kept in microseconds, to three digits.
+	// Latencies are recorded in microseconds, with three significant digits.
 	latencyMax = int64(time.Hour / time.Microsecond)
 	digits     = 3
-	// Examples of wrong answers and of errors that are kept.
+	// examplesMax limits the number of wrong responses and of errors that are kept as examples.
 	examplesMax = 10
-	// Points of a series, before two of them become one.
+	// pointsMax limits the length of a time series. Beyond it, adjacent points are merged.
 	pointsMax = 600
 )
 
-// Measurement is what came of calls.
+// Measurement holds the counts and latencies of the calls of one run.
 type Measurement struct {
 	mu sync.Mutex
-	// From when a call was to begin, and, of an open loop, from when it really did;
-	// of calls that were answered or timed out. Refusals, which are fast, are left
-	// out. The first has what was not sent, too: as late as it was when that was clear.
+	// latency counts from a call's scheduled start. service counts from its actual start, and exists only in an open loop. Both cover
+	// calls that succeeded or timed out. Rejected calls are left out, because they are fast. latency also covers unsent calls, with
+	// the delay that they had when they were dropped.
 	latency, service *hdrhistogram.Histogram
 	elapsed          time.Duration
 	answered         uint64
-	// By code, and how long such calls took.
+	// errors holds the durations of failed calls, by gRPC code.
 	errors          map[string]*hdrhistogram.Histogram
 	failed          uint64
 	notSent, wrongs uint64
@@ -54,7 +54,7 @@ func (m *Measurement) record(at, latency, service time.Duration, err error) {
 	defer m.mu.Unlock()
 	code := status.Code(err)
 	if err == nil || code == codes.DeadlineExceeded {
-		_ = m.latency.RecordValue(micros(latency)) // within bounds
+		_ = m.latency.RecordValue(micros(latency)) // cannot fail: micros clamps the value
 		if m.service != nil {
 			_ = m.service.RecordValue(micros(service))
 		}
@@ -70,18 +70,18 @@ func (m *Measurement) record(at, latency, service time.Duration, err error) {
 		took = hdrhistogram.New(1, latencyMax, digits)
 		m.errors[code.String()] = took
 	}
-	_ = took.RecordValue(micros(service)) // within bounds
+	_ = took.RecordValue(micros(service)) // cannot fail: micros clamps the value
 	if len(m.errorExamples) < examplesMax {
 		m.errorExamples = append(m.errorExamples, err.Error())
 	}
 }
 
-// unsent counts a call that came too late to be begun.
+// unsent counts a call that was dropped because it could not start in time.
 func (m *Measurement) unsent(at, late time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.notSent++
-	_ = m.latency.RecordValue(micros(late)) // within bounds
+	_ = m.latency.RecordValue(micros(late)) // cannot fail: micros clamps the value
 }
 
 func (m *Measurement) wrong(err error) {
@@ -99,7 +99,7 @@ func (m *Measurement) end(elapsed time.Duration) {
 	m.elapsed = elapsed
 }
 
-// Answered is the number of calls without an error.
+// Answered returns the number of successful calls.
 func (m *Measurement) Answered() uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -112,15 +112,15 @@ func (m *Measurement) progress(elapsed time.Duration) Progress {
 	return Progress{Elapsed: elapsed, Answered: m.answered, Failed: m.failed, Wrong: m.wrongs, Unsent: m.notSent}
 }
 
-// Point is one interval of a series.
+// Point is one interval of a time series.
 type Point struct {
 	Answered uint64 `json:"answered"`
 	Failed   uint64 `json:"failed,omitempty"`
-	// The longest of calls that ended in it.
+	// MaxMicros is the highest latency of the calls that ended in the interval.
 	MaxMicros int64 `json:"max_us"`
 }
 
-// series is what happened over time, in a bounded number of intervals.
+// series is a time series of call results, with at most pointsMax intervals.
 type series struct {
 	interval time.Duration
 	points   []Point
@@ -134,7 +134,7 @@ func (s *series) add(at, latency time.Duration, failed bool) {
 	s.at(at).join(p)
 }
 
-// at is the point of a time, which may be beyond the last one.
+// at returns the point for a time, and extends the series if necessary.
 func (s *series) at(at time.Duration) *Point {
 	for int(at/s.interval) >= pointsMax {
 		s.halve()

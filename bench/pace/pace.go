@@ -1,10 +1,11 @@
-// Package pace makes calls and measures them: at a fixed rate of arrival (open
-// loop), or as fast as a number of callers can (closed loop).
+// Package pace makes calls and measures their latency. Calls start either at a fixed rate (open loop), or as fast as a fixed number of
+// callers can make them (closed loop).
 //
-// In an open loop a call's latency counts from when it was to begin, however late
-// it really did: a server that stalls for a second makes all calls of that second
-// late, also those that nobody could send. What is not begun in time is counted,
-// never left out.
+// In an open loop, latency counts from a call's scheduled start, even if the call starts late. So a server that stalls for a second
+// delays all calls of that second, including those for which no caller was free. Calls that cannot start in time are counted as
+// unsent, never ignored.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package pace
 
 import (
@@ -21,42 +22,41 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Call makes the n-th call, on behalf of one of the callers. The function that it
-// returns, which may be nil, looks at the answer after the clock has stopped; its
-// error is a wrong answer.
+// Call makes call number n for the given caller. It may return a check function, which runs after the latency has been recorded. An
+// error from the check function counts as a wrong response.
 type Call func(ctx context.Context, caller int, n uint64) (check func() error, err error)
 
-// Options are a run's. Duration, Calls or Stop must end it.
+// Options configure a run. At least one of Duration, Calls and Stop must be set, so that the run ends.
 type Options struct {
-	// Calls under way at once: of a closed loop always, of an open one at most.
+	// Callers is the number of concurrent calls in a closed loop, and their upper limit in an open loop.
 	Callers int
-	// Calls begun each second; 0 for a closed loop.
+	// Rate is the number of calls started per second, or 0 for a closed loop.
 	Rate float64
-	// No call is to begin later.
+	// No call is scheduled after Duration has passed.
 	Duration time.Duration
-	// Calls in all.
+	// Calls limits the total number of calls.
 	Calls uint64
-	// No call begins once it returns true, if set.
+	// Stop is optional. Once it returns true, no more calls start.
 	Stop func() bool
-	// How long an open loop works off what is late after Duration.
+	// Grace is how long an open loop keeps starting overdue calls after Duration.
 	Grace time.Duration
-	// How long a caller of a closed loop waits after a refusal, as clients do: otherwise one that is
-	// refused at once would do nothing but call.
+	// Pause is how long a caller in a closed loop backs off after a rejected call, as real clients do. Without it, a caller that is
+	// rejected immediately would spin.
 	Pause time.Duration
-	// Called each ProgressEach, if set, from one goroutine.
+	// Progress is optional. One goroutine calls it at intervals of ProgressEach.
 	Progress     func(Progress)
 	ProgressEach time.Duration
 }
 
-// Progress is what a run has done so far.
+// Progress holds the counters of a run so far.
 type Progress struct {
 	Elapsed                     time.Duration
 	Answered, Failed, Wrong     uint64
-	Calls, Unsent               uint64 // of Options; not begun in time
+	Calls, Unsent               uint64 // Calls is Options.Calls; Unsent counts calls that could not start in time
 	RecentRate, RecentErrorRate float64
 }
 
-// Validate reports every fault.
+// Validate reports all invalid options.
 func (o *Options) Validate() error {
 	var faults []error
 	if o.Callers < 1 || o.Callers > 1<<16 {
@@ -71,8 +71,8 @@ func (o *Options) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Run makes calls until it is done or the context ends. The error is one of
-// options; what became of calls is in the measurement.
+// Run makes calls until the run is complete or the context ends. It returns an error only for invalid options. Failed calls are
+// recorded in the measurement.
 func Run(ctx context.Context, o Options, call Call) (*Measurement, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ type run struct {
 	call    Call
 	began   time.Time
 	next    atomic.Uint64
-	// Full while a caller of an open loop waits for the next call's time.
+	// turn is a lock. In an open loop, the caller that waits for the next scheduled call holds it.
 	turn chan struct{}
 	m    *Measurement
 }
@@ -113,7 +113,7 @@ func (r *run) work(ctx context.Context, caller int) {
 		check, err := r.call(ctx, caller, n)
 		ended := time.Now()
 		if err != nil && ctx.Err() != nil {
-			return // it was ended, and tells nothing
+			return // the run was canceled, so this failure says nothing about the server
 		}
 		r.m.record(ended.Sub(r.began), ended.Sub(intended), ended.Sub(begun), err)
 		if err == nil && check != nil {
@@ -133,7 +133,7 @@ func (r *run) work(ctx context.Context, caller int) {
 	}
 }
 
-// With these a server says that it has too much to do.
+// refusals are the codes with which a server reports overload.
 var refusals = []codes.Code{codes.Unavailable, codes.ResourceExhausted}
 
 // sleep returns false if the context ended.
@@ -151,8 +151,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// take waits until the next call is to begin. Only one caller waits for that: others would hold numbers of
-// calls that are far off, and notice late that the run is over.
+// take waits until the next call is due. Only one caller waits at a time. Otherwise callers would reserve calls far in the future, and
+// would notice the end of the run late.
 func (r *run) take(ctx context.Context) (n uint64, intended time.Time, more bool) {
 	if r.options.Rate > 0 {
 		r.turn <- struct{}{}
@@ -169,8 +169,7 @@ func (r *run) take(ctx context.Context) (n uint64, intended time.Time, more bool
 	return n, intended, more
 }
 
-// arrival waits until the n-th call is to begin. There are no more calls after the
-// duration.
+// arrival waits until call number n is due. It reports false if that time is after the run's duration.
 func (r *run) arrival(ctx context.Context, n uint64) (intended time.Time, more bool) {
 	if r.options.Rate == 0 {
 		now := time.Now()

@@ -7,23 +7,23 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Summary is a measurement for files.
+// Summary is the form of a Measurement that is stored in result files.
 type Summary struct {
 	Seconds  float64 `json:"seconds"`
 	Answered uint64  `json:"answered"`
 	Failed   uint64  `json:"failed"`
 	// Failures by gRPC code.
 	Errors map[string]uint64 `json:"errors,omitempty"`
-	// How long failures took, by gRPC code, from the real start.
+	// ErrorLatency holds the durations of failed calls by gRPC code, counted from their actual start.
 	ErrorLatency map[string]Distribution `json:"error_latency,omitempty"`
-	// Calls of an open loop that nobody had time to begin.
+	// Unsent counts the calls of an open loop that could not start in time.
 	Unsent uint64 `json:"unsent,omitempty"`
 	Wrong  uint64 `json:"wrong"`
-	// Answered calls each second.
+	// Throughput is the number of successful calls per second.
 	Throughput float64 `json:"throughput"`
-	// From the intended start.
+	// Latency counts from each call's scheduled start.
 	Latency Distribution `json:"latency"`
-	// From the real one; only of an open loop.
+	// Service counts from each call's actual start. Only an open loop has it.
 	Service       *Distribution `json:"service,omitempty"`
 	SeriesSeconds float64       `json:"series_seconds"`
 	Series        []Point       `json:"series"`
@@ -31,7 +31,7 @@ type Summary struct {
 	ErrorExamples []string      `json:"error_examples,omitempty"`
 }
 
-// Refused is how many calls the server had no room for.
+// Refused returns the number of calls that the server rejected because of overload.
 func (s *Summary) Refused() (n uint64) {
 	for _, code := range refusals {
 		n += s.Errors[code.String()]
@@ -44,20 +44,20 @@ type Distribution struct {
 	Count     uint64     `json:"count"`
 	Mean      float64    `json:"mean_us"`
 	Quantiles []Quantile `json:"quantiles"`
-	// All of it, as HdrHistogram's V2 compressed encoding in base64.
+	// HDR is the full histogram, in HdrHistogram's V2 compressed encoding and base64.
 	HDR string `json:"hdr"`
 }
 
-// Quantile is a value that a share of all do not exceed.
+// Quantile is the latency that a given fraction (Share) of the calls did not exceed.
 type Quantile struct {
 	Share  float64 `json:"q"`
 	Micros int64   `json:"us"`
 }
 
-// shares are those of files and plots.
+// shares lists the quantiles that are stored in result files and plotted.
 var shares = []float64{0, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.75, 0.8, 0.85, 0.9, 0.925, 0.95, 0.975, 0.99, 0.995, 0.999, 0.9995, 0.9999, 1}
 
-// At returns the value of a share that is among those kept; 0 without any.
+// At returns the latency at the first stored quantile that is at least share, or 0 if there is none.
 func (d *Distribution) At(share float64) int64 {
 	for _, q := range d.Quantiles {
 		if q.Share >= share {
@@ -67,8 +67,8 @@ func (d *Distribution) At(share float64) int64 {
 	return 0
 }
 
-// Tells is whether enough calls were measured for a share: so many that one is beyond it. Of 50
-// calls the 99th percentile is but the longest.
+// Tells reports whether there are enough samples for a quantile: at least one sample must lie above it. With 50 calls, for example,
+// the 99th percentile would just be the maximum.
 func (d *Distribution) Tells(share float64) bool {
 	return d.Count > 0 && float64(d.Count)*(1-share) > 0.999
 }
@@ -88,7 +88,7 @@ func distribution(h *hdrhistogram.Histogram) (Distribution, error) {
 	return d, nil
 }
 
-// Summary is the measurement when the run has ended.
+// Summary summarizes the measurement. Call it after the run has ended.
 func (m *Measurement) Summary() (Summary, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,5 +1,7 @@
-// Package page writes comparisons as one HTML file that needs no other: plots are
-// SVG in it, styles too, there are no scripts, and nothing is fetched.
+// Package page writes a comparison of results as one self-contained HTML file. Plots (SVG) and styles are inline. The file has no
+// scripts and loads nothing from the network.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package page
 
 import (
@@ -21,7 +23,7 @@ td:first-child,th:first-child,td:nth-child(2),th:nth-child(2){text-align:left}.p
 svg{width:100%}.grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.8}.tick{font-size:11px;fill:#555}.title{font-size:13px;font-weight:600}
 .legend span{margin-right:1em;font-size:12px}.legend i{display:inline-block;width:.8em;height:.8em;margin-right:.3em}.bad{color:#b00}.ratio{font-weight:600}`
 
-// Write writes the report of sides, the first of which is the one that others are compared with.
+// Write writes the HTML report. The first side is the baseline for the others.
 func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 	var b strings.Builder
 	b.WriteString("<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>skerry bench</title><style>" + style + "</style></head><body>\n<h1>skerry bench</h1>\n")
@@ -92,7 +94,7 @@ func writeRows(b *strings.Builder, sides []result.Side, rows []result.Row) {
 	b.WriteString("</table>\n")
 }
 
-// Median writes a cell: 1.2 [1.1, 1.3].
+// Median formats a cell's median and its confidence interval, such as "1.2 [1.1, 1.3]".
 func Median(c result.Cell) string {
 	if c.Repetitions == 0 {
 		return "-"
@@ -109,7 +111,8 @@ func Median(c result.Cell) string {
 	return text
 }
 
-// Ratio writes a cell: 1.20 [1.10, 1.30], with "~" if 1 is in the interval.
+// Ratio formats a cell's ratio and its confidence interval, such as "1.20 [1.10, 1.30]". A leading "~" means that the interval
+// contains 1.
 func Ratio(c result.Cell) string {
 	switch r := c.Ratio; {
 	case c.Repetitions == 0 || math.IsNaN(r.Estimate):
@@ -155,7 +158,7 @@ func throughput(sides []result.Side, key result.Key) *plot {
 		l := line{name: sides[i].Name}
 		for _, r := range sides[i].Runs()[key][:min(1, len(sides[i].Runs()[key]))] {
 			for at, point := range r.Series {
-				// The last interval is not whole.
+				// The last interval may be shorter than the others.
 				span := min(r.SeriesSeconds, r.Seconds-float64(at)*r.SeriesSeconds)
 				if span > r.SeriesSeconds/4 || at == 0 {
 					l.points = append(l.points, [2]float64{float64(at) * r.SeriesSeconds, float64(point.Answered) / max(span, 1e-3)})
@@ -167,8 +170,8 @@ func throughput(sides []result.Side, key result.Key) *plot {
 	return p
 }
 
-// costs are plots over the number of blocks. What is drawn as one line is of one
-// server: files of it with several sizes make it long.
+// costs plots disk, memory and latency against the number of blocks. Each line belongs to one server, and has a point for each
+// workload size at which that server was measured.
 func costs(sides []result.Side) []*plot {
 	disk := &plot{title: "Disk", x: "blocks", y: "bytes"}
 	memory := &plot{title: "Resident memory", x: "blocks", y: "bytes"}
@@ -185,7 +188,7 @@ func costs(sides []result.Side) []*plot {
 		for _, key := range result.Keys(group) {
 			bySize := map[uint64][]float64{}
 			for i := range group {
-				// Repetitions of writes have more blocks each time: they count as of one size.
+				// Each repetition of a write run starts with more blocks, but all are plotted at the workload's size.
 				size := group[i].File.Workload.Blocks
 				for _, r := range group[i].Runs()[key] {
 					if r.Latency.Count > 0 {

@@ -14,11 +14,11 @@ type line struct {
 	points [][2]float64
 }
 
-// plot draws lines as SVG. Axes are from 0, or logarithmic.
+// plot draws lines as SVG. An axis either starts at 0 or is logarithmic.
 type plot struct {
 	title, x, y string
 	logX, logY  bool
-	// Names places of the x axis; without it they are numbers.
+	// ticks holds custom labels for the x axis. If it is nil, the axis is labeled with numbers.
 	ticks []tick
 	lines []line
 }
@@ -33,10 +33,10 @@ const (
 	left, right, top, bottom = 64.0, 12.0, 30.0, 44.0
 )
 
-// Colours that also those tell apart who see few.
+// colours is a palette that is safe for colour-blind readers.
 var colours = []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#999933"}
 
-// add puts a point into the line of a name.
+// add appends a point to the named line, and creates the line if necessary.
 func (p *plot) add(name string, x, y float64) {
 	at := slices.IndexFunc(p.lines, func(l line) bool { return l.name == name })
 	if at < 0 {
@@ -45,7 +45,7 @@ func (p *plot) add(name string, x, y float64) {
 	p.lines[at].points = append(p.lines[at].points, [2]float64{x, y})
 }
 
-// svg draws the plot; it is empty without points.
+// svg renders the plot. It returns "" if the plot has no points.
 func (p *plot) svg() string {
 	x, y := p.axis(0, p.logX), p.axis(1, p.logY)
 	if math.IsInf(x.low, 0) || math.IsInf(y.low, 0) {
@@ -103,7 +103,7 @@ func (p *plot) legend() string {
 	return b.String()
 }
 
-// axis is the span of values of a dimension.
+// axis is the range of values in one dimension.
 type axis struct {
 	low, high float64
 	log       bool
@@ -163,7 +163,7 @@ func (a axis) ticks() []tick {
 	return all
 }
 
-// number is short: 1.5k, 2M.
+// number formats a value in a short form, such as 1.5k or 2M.
 func number(v float64) string {
 	for _, unit := range []struct {
 		size float64

@@ -1,4 +1,6 @@
-// Package ranges has a cluster move the range that segments are added to, by its operators' API.
+// Package ranges uses the admin API to move a range that receives segments from one group to another.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package ranges
 
 import (
@@ -17,24 +19,25 @@ import (
 )
 
 const (
-	// Progress is told only until the old data is removed, which may take no longer than that.
+	// lookEach is the poll interval. It is short because the cluster reports a move's progress only until the old data is deleted,
+	// which can happen this quickly.
 	lookEach = 50 * time.Millisecond
-	// Of one call.
+	// callLimit is the timeout of one call.
 	callLimit = 10 * time.Second
-	// How long nobody may know how far a move is, as when leaders change.
+	// silenceLimit is how long a move's status may be unavailable, for example during a leader change.
 	silenceLimit = time.Minute
 )
 
-// Range is one that can be moved to and fro. It is for one goroutine at a time.
+// Range is a range that can be moved back and forth between two groups. It is not safe for concurrent use.
 type Range struct {
 	admin adminv1.AdminServiceClient
 	now   *clusterv1.Range
-	// The group that it goes to next.
+	// other is the destination group of the next move.
 	other uint64
 }
 
-// Find chooses, among the ranges that segments are added to, the one with most of the shards from 1 on, and
-// a group for it that has none of these ranges, if there is one.
+// Find picks the stream range that contains the most of the shards 1 to shards. It also picks a destination group, preferably one that
+// has no stream range.
 func Find(ctx context.Context, conn grpc.ClientConnInterface, shards int) (*Range, error) {
 	r := &Range{admin: adminv1.NewAdminServiceClient(conn)}
 	state, err := r.state(ctx)
@@ -78,7 +81,7 @@ func holds(r *clusterv1.Range, shards int) (n int) {
 	return n
 }
 
-// Holds tells whether segments of a shard are in the range.
+// Holds reports whether the range contains the segments of a shard.
 func (r *Range) Holds(shard uint32) bool { return r.now.Contains(clusterv1.StreamPoint(shard)) }
 
 func (r *Range) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
@@ -88,15 +91,15 @@ func (r *Range) state(ctx context.Context) (*nodev1.ClusterStateResponse, error)
 	return answer.GetState(), err
 }
 
-// Moved is what came of a move.
+// Moved is the result of a move.
 type Moved struct {
-	// As the cluster counts what it sends.
+	// Rows and Bytes are the amount of copied data, as the cluster reports it.
 	Rows, Bytes uint64
-	// Until the range was the other group's, and until the old one had removed its data.
+	// Copied is the time until the new group owned the range. Ended is the time until the old group had deleted its data.
 	Copied, Ended time.Duration
 }
 
-// Move moves the range to the other group, and returns when the move has ended. The next one brings it back.
+// Move moves the range to the other group, and waits until the move has ended. The next call moves the range back.
 func (r *Range) Move(ctx context.Context) (Moved, error) {
 	began := time.Now()
 	id, err := r.begin(ctx)
@@ -138,7 +141,7 @@ func (r *Range) begin(ctx context.Context) (operation uint64, err error) {
 	return answer.GetOutcome().GetOperationId(), err
 }
 
-// follow takes how far the move is.
+// follow records the progress of the operation in moved, and reports whether the move has ended.
 func (r *Range) follow(o *clusterv1.Operation, elapsed time.Duration, moved *Moved) (ended bool, err error) {
 	if p := o.GetProgress(); p.GetRows() > 0 {
 		moved.Rows, moved.Bytes = p.GetRows(), p.GetBytes()

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// Side is a target in a file.
+// Side is one party to a comparison: a target in a result file.
 type Side struct {
 	Name string
 	File *File
-	// Its name in the file.
+	// Target is the target's name in the file.
 	Target string
 }
 
-// Sides are all targets of files, which are named as their paths are.
+// Sides returns a side for each target in the files, named after the file's path.
 func Sides(paths []string, files []*File) []Side {
 	var sides []Side
 	for at, f := range files {
@@ -33,14 +33,14 @@ func Sides(paths []string, files []*File) []Side {
 	return sides
 }
 
-// Key is what must be equal for runs to be compared.
+// Key identifies comparable runs: only runs with equal keys are compared.
 type Key struct {
 	Scenario string
 	Callers  int
 	Rate     float64
 }
 
-// String tells people.
+// String formats the key for display.
 func (k Key) String() string {
 	if k.Rate > 0 {
 		return fmt.Sprintf("%s, %g/s", k.Scenario, k.Rate)
@@ -48,7 +48,7 @@ func (k Key) String() string {
 	return fmt.Sprintf("%s, %d callers", k.Scenario, k.Callers)
 }
 
-// Runs are a side's, by key.
+// Runs returns the side's runs, grouped by key.
 func (s *Side) Runs() map[Key][]Run {
 	all := map[Key][]Run{}
 	for _, r := range s.File.Runs {
@@ -60,7 +60,7 @@ func (s *Side) Runs() map[Key][]Run {
 	return all
 }
 
-// Keys are those of any side, in the order of the first that has them.
+// Keys returns the keys of all sides, in order of first appearance.
 func Keys(sides []Side) []Key {
 	var keys []Key
 	for _, s := range sides {
@@ -73,14 +73,14 @@ func Keys(sides []Side) []Key {
 	return keys
 }
 
-// Metric is a number of a run.
+// Metric is a figure that is calculated from a run, such as its throughput.
 type Metric struct {
 	Name, Unit string
-	// Not a number for runs that do not tell it.
+	// Of returns the metric's value, or NaN if the run has too few samples.
 	Of func(*Run) float64
 }
 
-// Metrics are those that are compared.
+// Metrics returns the metrics that comparisons show.
 func Metrics() []Metric {
 	quantile := func(share float64) func(*Run) float64 {
 		return func(r *Run) float64 {
@@ -103,18 +103,18 @@ type Row struct {
 	Cells  []Cell
 }
 
-// Cell is one side's; Repetitions is 0 if it has none.
+// Cell holds one side's values in a row. Repetitions is 0 if the side has no such runs.
 type Cell struct {
 	Repetitions int
 	Median      Interval
-	// To the first side; not known for itself.
+	// Ratio is relative to the first side. It has no meaning for the first side itself.
 	Ratio Interval
-	// Failed, unsent and wrong calls.
+	// Failed counts failed, unsent and wrong calls.
 	Failed uint64
 }
 
-// Compare makes a row for each scenario and metric. Files of other workloads are
-// refused: their ratios would say nothing.
+// Compare returns a row for each scenario and metric. It rejects files with different workloads, because their ratios would be
+// meaningless.
 func Compare(sides []Side) ([]Row, error) {
 	for _, s := range sides[min(1, len(sides)):] {
 		a, b := sides[0].File.Workload, s.File.Workload
@@ -153,7 +153,7 @@ func Compare(sides []Side) ([]Row, error) {
 	return rows, nil
 }
 
-// Warnings are what makes ratios of sides say less than they seem to.
+// Warnings lists the conditions that make the ratios less reliable, such as a busy machine or different seeds.
 func Warnings(sides []Side) []string {
 	var all []string
 	first := sides[0].File
@@ -177,7 +177,7 @@ func Warnings(sides []Side) []string {
 	return slices.Compact(all)
 }
 
-// values are those of runs that tell them.
+// values returns the metric's sorted values from the runs that have enough samples, and the number of bad calls in all runs.
 func values(runs []Run, metric Metric) (sample []float64, failed uint64) {
 	for i := range runs {
 		failed += runs[i].Failed + runs[i].Unsent + runs[i].Wrong

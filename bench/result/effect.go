@@ -5,25 +5,25 @@ import (
 	"slices"
 )
 
-// Effect is what questions did to other calls: a metric of the same callers beside them, and without them
-// in the same file. Medians, if there are repetitions.
+// Effect shows how a background load, such as large queries, affected other calls. It compares one metric with and without that load,
+// within one result file. If there are repetitions, the values are medians.
 type Effect struct {
-	// Of the calls.
+	// Scenario names the affected calls.
 	Scenario string `json:"scenario"`
-	// The kind of questions.
+	// Beside names the background load.
 	Beside string  `json:"beside"`
 	Target string  `json:"target"`
 	Metric string  `json:"metric"`
 	Unit   string  `json:"unit"`
 	Alone  float64 `json:"alone"`
 	Mixed  float64 `json:"mixed"`
-	// Mixed to alone, and where the truth is with 95 % certainty; 0 if there are too few repetitions.
+	// Ratio is Mixed relative to Alone. Low and High bound its 95 % confidence interval, and are 0 if there are too few repetitions.
 	Ratio float64 `json:"ratio"`
 	Low   float64 `json:"ratio_low,omitempty"`
 	High  float64 `json:"ratio_high,omitempty"`
 }
 
-// Effects compares runs with their baselines. What cannot be told is left out.
+// Effects compares runs with their baselines. It omits metrics for which there are too few samples.
 func Effects(runs []Run) []Effect {
 	var effects []Effect
 	type pair struct{ scenario, beside, target string }

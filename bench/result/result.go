@@ -1,4 +1,6 @@
-// Package result keeps what was measured in files, and compares files.
+// Package result reads, writes and compares the benchmark's result files.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package result
 
 import (
@@ -18,26 +20,26 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 )
 
-// Format is the version of files. Fields are only added to it.
+// Format is the version of the result file format. Within a version, fields are only ever added.
 const Format = 1
 
-// File is what one command measured.
+// File holds the results of one bench command.
 type File struct {
 	Format  int       `json:"format"`
 	Command []string  `json:"command"`
 	Began   time.Time `json:"began"`
-	// Of the binary that measured.
+	// Version is the version of the benchmark binary.
 	Version  string            `json:"version"`
 	Machine  Machine           `json:"machine"`
 	Workload generate.Settings `json:"workload"`
 	Targets  []Target          `json:"targets"`
 	Runs     []Run             `json:"runs"`
-	// What runs with a baseline come to.
+	// Effects compares the runs that have a baseline with that baseline.
 	Effects []Effect `json:"effects,omitempty"`
 	Steps   []Step   `json:"steps,omitempty"`
-	// What steps with several rounds come to.
+	// Rounds summarizes the steps that were repeated.
 	Rounds []Rounds `json:"rounds,omitempty"`
-	// What clusters of several sizes could do, run by run, and the medians of these runs.
+	// Capacities holds the rate that each cluster size reached in each run. Scaling holds the medians of these runs.
 	Capacities []Capacity `json:"capacities,omitempty"`
 	Scaling    []Scaling  `json:"scaling,omitempty"`
 }
@@ -46,11 +48,11 @@ type File struct {
 type Target struct {
 	Name      string   `json:"name"`
 	Addresses []string `json:"addresses,omitempty"`
-	// How it was started, if the measurer did it.
+	// Command is the target's command line, if the benchmark started it.
 	Command []string `json:"command,omitempty"`
-	// Blocks of the workload that were added in the end: those with lower indexes.
+	// Added is the number of workload blocks stored at the end. The target has the blocks with indexes below Added.
 	Added uint64 `json:"added"`
-	// Whether blocks were replaced by compaction: answers about blocks cannot be checked then.
+	// Compacted is set if compaction has replaced blocks. Block queries can then no longer be checked.
 	Compacted bool `json:"compacted,omitempty"`
 }
 
@@ -60,48 +62,48 @@ type Run struct {
 	Target     string  `json:"target"`
 	Repetition int     `json:"repetition"`
 	Callers    int     `json:"callers"`
-	Rate       float64 `json:"rate,omitempty"` // of an open loop
-	// Blocks that were there when it began.
+	Rate       float64 `json:"rate,omitempty"` // calls per second; only in an open loop
+	// Blocks is the number of blocks stored when the run started.
 	Blocks uint64 `json:"blocks"`
-	// Blocks or sets of labels of a mean answer.
+	// ItemsPerAnswer is the mean number of blocks or label sets in a response.
 	ItemsPerAnswer float64 `json:"items_per_answer,omitempty"`
-	// Of a mean answer for blocks, as it is sent.
+	// BytesPerAnswer is the mean encoded size of a response to a block query.
 	BytesPerAnswer float64 `json:"bytes_per_answer,omitempty"`
-	// Count and hash of what the answers had to be.
+	// Digest is the count and the hash of the expected responses.
 	Digest string `json:"digest,omitempty"`
-	// The kind of question that was asked meanwhile, and the scenario that is the same without it.
+	// Beside names the background load during the run. Baseline names the same scenario without that load.
 	Beside   string `json:"beside,omitempty"`
 	Baseline string `json:"baseline,omitempty"`
-	// Whether how often calls are refused is what is measured, and no fault.
+	// MayRefuse is set if rejected calls are an expected result of the run, and not an error.
 	MayRefuse bool `json:"may_refuse,omitempty"`
 	pace.Summary
 }
 
-// Step is what a target took at some moment.
+// Step holds the duration of one benchmark step, and the target's resource usage in it.
 type Step struct {
 	Name   string `json:"name"`
 	Target string `json:"target"`
 	Blocks uint64 `json:"blocks"`
 	// How long the step took.
 	Seconds float64 `json:"seconds"`
-	// Resident, now and at most since the step began.
+	// Resident memory at the end of the step, and its peak during the step.
 	MemoryBytes     float64 `json:"memory_bytes,omitempty"`
 	PeakMemoryBytes float64 `json:"peak_memory_bytes,omitempty"`
-	// Of the files of the data folder.
+	// DiskBytes is the total size of the files in the data directory.
 	DiskBytes float64 `json:"disk_bytes,omitempty"`
-	// Of the processor, in the step.
+	// CPUSeconds is the CPU time used during the step.
 	CPUSeconds float64           `json:"cpu_seconds,omitempty"`
 	Details    map[string]uint64 `json:"details,omitempty"`
 }
 
-// NewRun is a run of a measurement.
+// NewRun returns r with the summary of a measurement filled in.
 func NewRun(r Run, m *pace.Measurement) (Run, error) {
 	summary, err := m.Summary()
 	r.Summary = summary
 	return r, err
 }
 
-// Machine is where the measurer ran.
+// Machine describes the machine on which the benchmark ran.
 type Machine struct {
 	Host        string `json:"host"`
 	OS          string `json:"os"`
@@ -109,11 +111,11 @@ type Machine struct {
 	CPU         string `json:"cpu"`
 	CPUs        int    `json:"cpus"`
 	MemoryBytes uint64 `json:"memory_bytes"`
-	// Processes that waited for a processor, over a minute, when it began: other work disturbs.
+	// Load is the one-minute load average at the start. A high value means that other work disturbed the benchmark.
 	Load float64 `json:"load"`
 }
 
-// ThisMachine describes it as far as the system tells.
+// ThisMachine describes the local machine. Values that the OS does not provide stay zero.
 func ThisMachine() Machine {
 	m := Machine{OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: runtime.NumCPU()}
 	m.Host, _ = os.Hostname()
@@ -141,10 +143,11 @@ func procField(path, name string) string {
 	return ""
 }
 
-// ErrWrong is a run with answers that were not right.
+// ErrWrong reports that a run got wrong responses.
 var ErrWrong = errors.New("wrong answers")
 
-// Err tells whether all answers were right, and that there were any in each run; or at the target, if it may refuse.
+// Err returns an error if any response was wrong, or if all calls of a run failed. A run with MayRefuse may have all its calls
+// rejected, as long as the target served some call in another run.
 func (f *File) Err() error {
 	var faults []error
 	for _, r := range f.Runs {
@@ -159,7 +162,7 @@ func (f *File) Err() error {
 	return errors.Join(faults...)
 }
 
-// Write writes a file, whole or not at all.
+// Write writes the result file atomically.
 func (f *File) Write(path string) error {
 	content, err := json.MarshalIndent(f, "", " ")
 	if err != nil {
@@ -182,7 +185,7 @@ func (f *File) Write(path string) error {
 
 const fileBytesMax = 1 << 30
 
-// Read reads a file.
+// Read reads a result file.
 func Read(path string) (*File, error) {
 	file, err := os.Open(path)
 	if err != nil {

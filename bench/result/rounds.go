@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Rounds is one detail of a step that was done again and again.
+// Rounds summarizes one figure of a step over all repetitions of the step.
 type Rounds struct {
 	Step   string `json:"step"`
 	Target string `json:"target"`
@@ -19,7 +19,7 @@ type Rounds struct {
 
 var numbered = regexp.MustCompile(`^(.+) [0-9]+$`)
 
-// AllRounds sums up details of steps whose names differ only in the number at the end.
+// AllRounds summarizes the details of repeated steps. Steps count as repetitions if their names differ only in a trailing number.
 func AllRounds(steps []Step) []Rounds {
 	var all []Rounds
 	values := map[Rounds][]uint64{}

@@ -37,11 +37,11 @@ type Scaling struct {
 	Most  float64 `json:"most_per_second"`
 	// The rate divided by that of the first target.
 	Ratio float64 `json:"ratio"`
-	// Of all runs together.
+	// Jobs counts the compaction jobs of all runs together, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
 }
 
-// Scalings sums up runs. Loads, and the targets of each load, keep the order of their first runs.
+// Scalings summarizes runs by load and target. Loads and targets are ordered by their first run.
 func Scalings(runs []Capacity) []Scaling {
 	var loads, targets []string
 	for _, run := range runs {

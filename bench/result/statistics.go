@@ -5,17 +5,16 @@ import (
 	"slices"
 )
 
-// Interval is an estimate and where the truth is with 95 % certainty. If there are
-// too few repetitions for that, Low and High are not numbers.
+// Interval is an estimate with its 95 % confidence interval. Low and High are NaN if there are too few repetitions.
 type Interval struct{ Estimate, Low, High float64 }
 
-// Known tells whether there is an interval.
+// Known reports whether there were enough repetitions for a confidence interval.
 func (i Interval) Known() bool { return !math.IsNaN(i.Low) }
 
 const tail = 0.025
 
-// Median estimates it with an interval of order statistics, for which no
-// distribution is assumed: 6 repetitions are the fewest that give one.
+// Median estimates the median of a sample. Its confidence interval comes from order statistics, and assumes no particular
+// distribution. An interval needs at least 6 repetitions.
 func Median(sample []float64) Interval {
 	if len(sample) == 0 {
 		return Interval{math.NaN(), math.NaN(), math.NaN()}
@@ -23,7 +22,7 @@ func Median(sample []float64) Interval {
 	s := slices.Sorted(slices.Values(sample))
 	n := len(s)
 	found := Interval{middle(s), math.NaN(), math.NaN()}
-	// The k-th least and the k-th most enclose it unless k-1 or fewer lie on one side.
+	// The k-th smallest and k-th largest values enclose the true median, unless fewer than k values lie on one side of it.
 	below, chance := 0.0, math.Pow(0.5, float64(n))
 	for k := 0; k < n/2; k++ {
 		if below += chance; below > tail {
@@ -40,9 +39,8 @@ func middle(sorted []float64) float64 {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// Ratio estimates how many times larger the second sample is: the median of all
-// ratios of pairs, with the interval that belongs to the rank test of Mann and
-// Whitney. Twice 4 repetitions are the fewest that give one. Values must be above 0.
+// Ratio estimates the ratio of the second sample to the first, as the median of all pairwise ratios (Hodges-Lehmann). The confidence
+// interval comes from the Mann-Whitney rank test, and needs at least 4 repetitions in each sample. All values must be positive.
 func Ratio(first, second []float64) Interval {
 	unknown := math.NaN()
 	var logs []float64
@@ -69,18 +67,18 @@ func Ratio(first, second []float64) Interval {
 	return found
 }
 
-// rankChances is how likely it is, if nothing differs, that k pairs of two samples
-// are in one order.
+// rankChances returns the distribution of the Mann-Whitney U statistic for sample sizes n and m, assuming that the samples do not
+// differ. Element k is the probability that the first sample's value is the larger one in exactly k pairs.
 func rankChances(n, m int) []float64 {
-	// ways[i][k]: of i of the first sample and, in turn, more of the second.
+	// ways[i][k] counts the orderings with U = k of i values from the first sample and j from the second. The loop below increases j.
 	ways := make([][]float64, n+1)
 	for i := range ways {
 		ways[i] = make([]float64, n*m+1)
-		ways[i][0] = 1 // with none of the second
+		ways[i][0] = 1 // the case j = 0
 	}
 	for j := 1; j <= m; j++ {
 		for i := 1; i <= n; i++ {
-			// The last in order is of the first sample, above j others, or of the second.
+			// The largest value belongs either to the first sample, which adds j pairs to U, or to the second, which adds none.
 			next := slices.Clone(ways[i])
 			for k := j; k < len(next); k++ {
 				next[k] += ways[i-1][k-j]

@@ -11,12 +11,12 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// leaderConn sends queries to its own node, and other calls to the node that last took one. Pyroscope's own metastore
-// needs this, because only its leader takes adds and the calls of workers.
+// leaderConn sends queries to its own node, and all other calls to the node that last accepted such a call. Pyroscope's own metastore
+// needs this, because only its leader accepts adds and calls from workers.
 type leaderConn struct {
 	grpc.ClientConnInterface
 	all []grpc.ClientConnInterface
-	// Shared by all connections. The leader is all[leader % len(all)].
+	// leader is shared by all connections. The current leader is all[leader % len(all)].
 	leader *atomic.Int64
 }
 
@@ -29,7 +29,7 @@ func followingLeader(conns []grpc.ClientConnInterface) []grpc.ClientConnInterfac
 	return following
 }
 
-// Invoke tries a call at each node once at most.
+// Invoke makes a call, and tries each node at most once.
 func (c leaderConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) (err error) {
 	if method == metastorev1.MetadataQueryService_QueryMetadata_FullMethodName {
 		return c.ClientConnInterface.Invoke(ctx, method, request, response, options...)

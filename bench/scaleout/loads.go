@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/bench/usage"
 )
 
-// The kinds of load, as results name them.
+// The names of the loads in result files.
 const (
 	adds      = "adds"
 	lives     = "segments added and compacted"
@@ -24,12 +24,13 @@ const (
 const (
 	// slots is the number of jobs that a worker holds at a time.
 	slots = 1
-	// quiet ends compaction if the server keeps back jobs that are full. It exceeds the lease of a job that got lost.
+	// quiet ends the compaction step if the server hands out no job for this long, although full jobs remain. It is longer than a
+	// job's lease, so that a lost job is reassigned first.
 	quiet = 20 * time.Second
-	// refusalPause is how long a caller waits after the server refused it.
+	// refusalPause is how long a caller backs off after the server rejected its call.
 	refusalPause = 100 * time.Millisecond
 
-	// Nodes are idle if none uses idleCPUs during idleWindow. The benchmark goes on after idleTimeout in any case.
+	// The nodes count as idle if each uses less than idleCPUs during idleWindow. After idleTimeout the benchmark continues anyway.
 	idleCPUs    = 0.04
 	idleWindow  = 2 * time.Second
 	idleTimeout = 20 * time.Second
@@ -41,7 +42,7 @@ func (r *run) paced(callers int) pace.Options {
 
 func (r *run) workers() int { return r.Nodes * max(1, r.Callers/16) }
 
-// measure runs the loads one after the other. Each finds what the one before has left.
+// measure runs the loads in sequence. Each load starts from the data that the previous one left.
 func (r *run) measure(ctx context.Context) error {
 	if err := r.measureLives(ctx); err != nil {
 		return err
@@ -76,20 +77,20 @@ func (r *run) measureLives(ctx context.Context) error {
 	if done.Segments == 0 {
 		return errors.New("no segment was compacted: a job takes 20 segments of one shard, so use more blocks or fewer shards")
 	}
-	// A wait for further jobs at the end does not count. Segments that fill no job are left, so the time of adds is
-	// that of as many segments as were compacted.
+	// Exclude the time spent waiting for more jobs at the end. Segments that do not fill a job stay uncompacted, so the time of the
+	// adds is scaled down to the number of compacted segments.
 	compacting.seconds = done.Seconds
 	r.note(lives, float64(done.Segments), compacting.plus(adding, float64(done.Segments)/float64(blocks)), nil)
 	return nil
 }
 
-// prepareQueries brings clusters of all sizes into the same state, without quotas and unmeasured.
+// prepareQueries brings clusters of all sizes into the same state. It runs without CPU quotas and is not measured.
 func (r *run) prepareQueries(ctx context.Context) error {
 	if err := r.release(); err != nil {
 		return err
 	}
-	// Segments that fill no job become due after 36 s, so a slow cluster has compacted them by now and a fast one has
-	// not. Queries would then have twice the index shards to read in the fast one.
+	// Segments that do not fill a job become due after 36 s. So a slow cluster has compacted them by now, and a fast cluster has not.
+	// Without this step, queries would read twice as many index shards in the fast cluster.
 	r.Step("remaining segments")
 	_, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: time.Minute, AllSegments: true}, r.paced(r.Nodes))
 	if err != nil {
@@ -110,8 +111,8 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	return errors.Join(r.noteCalls(queries+", warm-up", o.Callers, m, err), r.limit())
 }
 
-// restart makes all nodes write their memtables to disk. All sizes get the same blocks, so three nodes have flushed
-// most of them by now and nine nodes none, and a read of a memtable steps over every earlier version of its rows.
+// restart makes all nodes flush their memtables. All cluster sizes get the same blocks, so by now three nodes have flushed most of
+// their data and nine nodes none. That would be unfair, because a memtable read must skip every earlier version of a row.
 func (r *run) restart(ctx context.Context) error {
 	if r.cluster == nil {
 		return nil
@@ -127,8 +128,8 @@ func (r *run) restart(ctx context.Context) error {
 	return nil
 }
 
-// awaitIdle waits until the nodes have delivered and flushed the results of compaction, which would otherwise count
-// as the cost of queries. It goes by CPU time, so that it works for any server.
+// awaitIdle waits until the nodes have delivered and flushed the results of compaction. That work would otherwise count as the cost of
+// queries. awaitIdle watches CPU time, so that it works for any server.
 func (r *run) awaitIdle(ctx context.Context) error {
 	for deadline := time.Now().Add(idleTimeout); len(r.PIDs) > 0 && time.Now().Before(deadline); {
 		start := r.cpuNow()
@@ -175,7 +176,7 @@ func (r *run) measureSteady(ctx context.Context) error {
 	return nil
 }
 
-// noteCalls keeps the latencies, failures and wrong responses of a load.
+// noteCalls records the latencies, failures and wrong responses of a load.
 func (r *run) noteCalls(load string, callers int, m *pace.Measurement, err error) error {
 	if m == nil {
 		return err
@@ -185,7 +186,7 @@ func (r *run) noteCalls(load string, callers int, m *pace.Measurement, err error
 	return errors.Join(err, failed)
 }
 
-// note keeps the rate at which a number of things were done.
+// note records the rate and the CPU usage of a load that completed count operations.
 func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
 	u := result.Utilization{
 		Rate: count / used.seconds, ClientCPUs: used.client / used.seconds,
@@ -199,7 +200,7 @@ func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
 	})
 }
 
-// cpuTimes are seconds of the clock, and CPU seconds of this process and of each node.
+// cpuTimes holds wall-clock seconds, and the CPU seconds of this process and of each node.
 type cpuTimes struct {
 	seconds, client float64
 	nodes           []float64
@@ -215,7 +216,7 @@ func (r *run) cpuNow() cpuTimes {
 
 func (t cpuTimes) since(start cpuTimes) cpuTimes { return t.plus(start, -1) }
 
-// plus adds a multiple of other times.
+// plus returns t + factor*other.
 func (t cpuTimes) plus(other cpuTimes, factor float64) cpuTimes {
 	sum := cpuTimes{seconds: t.seconds + factor*other.seconds, client: t.client + factor*other.client}
 	for i := range t.nodes {

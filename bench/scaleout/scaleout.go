@@ -1,9 +1,11 @@
-// Package scaleout measures what a cluster can do when each of its nodes has a fixed share of the CPUs. Clusters of
-// different sizes can then be compared on one machine.
+// Package scaleout measures the throughput of a cluster whose nodes each have a fixed CPU quota. This allows clusters of different
+// sizes to be compared on one machine.
 //
 //	three nodes ─► some blocks, compacted ─► more nodes, skerry rebalance start -wait ─► quotas ─► loads ─► check
 //
-// Each run has a new cluster. All sizes get the same blocks, so that they do the same work and queries find as much.
+// Each run creates a new cluster. All sizes get the same blocks, so that they do the same work and return the same query results.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package scaleout
 
 import (
@@ -34,17 +36,18 @@ type Options struct {
 	Repetition int
 	// The size to which the cluster grows.
 	Nodes int
-	// The quota of each node; 0 for none.
+	// CPUPerNode is the CPU quota of each node, or 0 for no quota.
 	CPUPerNode float64
-	// The skerry command, further arguments of its nodes, and the folder below which they keep their data.
+	// The skerry binary, extra arguments for the nodes, and the parent directory of their data.
 	Executable string
 	Args       []string
 	WorkDir    string
-	// An empty metastore that runs already, to be measured instead: the address and the process of each node.
+	// Addresses and PIDs list the nodes of an empty metastore that is already running. If they are set, that metastore is measured
+	// instead of a new cluster.
 	Addresses []string
 	PIDs      []int
 
-	// Callers that add, for each node. A quarter as many query, and there is a worker for each sixteen.
+	// Callers is the number of writers per node. There is also one reader for every 4 writers, and one compaction worker for every 16.
 	Callers int
 	// How long queries are measured. The steady load takes three times as long.
 	Duration time.Duration
@@ -56,7 +59,7 @@ type Options struct {
 	Progress func(pace.Progress)
 }
 
-// Run measures one cluster, and appends to the file what it found, also after an error.
+// Run measures one cluster and appends the results to file. After an error, file holds the partial results.
 func Run(ctx context.Context, g *generate.Generator, o Options, file *result.File) (err error) {
 	r := &run{Options: o, blocks: g.Settings().Blocks, file: file}
 	defer func() { err = errors.Join(err, r.close()) }()
@@ -81,13 +84,13 @@ func Run(ctx context.Context, g *generate.Generator, o Options, file *result.Fil
 	return r.session.CheckBytes(ctx)
 }
 
-// run is one cluster while it is measured.
+// run is the state of one cluster's measurement.
 type run struct {
 	Options
 	blocks  uint64
 	file    *result.File
 	dir     string
-	cluster *local.Cluster // nil if the metastore is not ours
+	cluster *local.Cluster // nil if the benchmark did not start the metastore
 	conns   []*grpc.ClientConn
 	quotas  []*cgroup.Quota
 	session *scenario.Session
@@ -100,7 +103,8 @@ func (r *run) start(ctx context.Context) (err error) {
 	}
 	options := local.Options{Executable: r.Executable, Dir: r.dir, Nodes: FirstNodes, Zones: FirstNodes, Args: r.Args}
 	if r.CPUPerNode > 0 {
-		// Go chooses this number in a container with the quota. Here the quota comes after the process has started.
+		// Set the GOMAXPROCS that Go would choose in a container with this quota. Go cannot detect it here, because the quota is
+		// applied after the process has started.
 		options.Env = []string{fmt.Sprintf("GOMAXPROCS=%d", max(2, int(math.Ceil(r.CPUPerNode))))}
 	}
 	if r.cluster, err = local.New(options); err != nil {
@@ -113,10 +117,10 @@ func (r *run) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepare gives the cluster a fifth of the blocks and compacts them, so that it has data and load when it grows. No
-// quota applies yet, which only saves time.
+// prepare loads a fifth of the blocks and compacts them, so that the cluster has data and load when it grows. To save time, no quota
+// applies yet.
 func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
-	// Missing rights are found out before any work is done.
+	// Try the quotas once, so that missing permissions are reported before any work is done.
 	if err := errors.Join(r.limit(), r.release()); err != nil {
 		return err
 	}
@@ -186,7 +190,7 @@ func (r *run) limit() error {
 	return nil
 }
 
-// release ends the quotas.
+// release removes the CPU quotas.
 func (r *run) release() (err error) {
 	for _, quota := range r.quotas {
 		err = errors.Join(err, quota.Close())

@@ -17,54 +17,54 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Asked is what came of questions beside their measurement.
+// Asked holds statistics about the responses of a query run.
 type Asked struct {
-	// Blocks, or sets of labels, of all answers; each was checked.
+	// Items counts the blocks or label sets in all responses. Each item was checked.
 	Items uint64
-	// Of all answers of Together.
+	// Bytes is the total size of all responses. Only Together counts it.
 	Bytes uint64
-	// What the answers to all questions of the pool must have been, together, at the start.
+	// Expected is the combined digest of the expected responses to all queries in the pool, at the start of the run.
 	Expected check.Digest
 }
 
-// PerAnswer is the mean number of items of an answer.
+// PerAnswer returns the mean number of items in a response.
 func (a *Asked) PerAnswer(m *pace.Measurement) float64 {
 	return float64(a.Items) / float64(max(1, m.Answered()))
 }
 
-// BytesPerAnswer is the mean size of an answer, if it was counted.
+// BytesPerAnswer returns the mean size of a response, or 0 if sizes were not counted.
 func (a *Asked) BytesPerAnswer(m *pace.Measurement) float64 {
 	return float64(a.Bytes) / float64(max(1, m.Answered()))
 }
 
-// asking is callers that ask a kind of questions.
+// asking is the shared state of the callers that send one kind of query.
 type asking struct {
 	*Session
 	*pool
-	// Addresses, that callers are spread over.
+	// The callers are spread over these connections.
 	conns []grpc.ClientConnInterface
-	// Whether answers are decoded only when no clock runs.
+	// wire defers the decoding of a response until its latency has been recorded.
 	wire         bool
 	items, bytes atomic.Uint64
 }
 
-// pool is a kind's questions with their right answers.
+// pool holds the queries of one kind, with their expected responses.
 type pool struct {
-	// Blocks that were there when they were calculated.
+	// sure is the number of blocks that were stored when the expected responses were calculated.
 	sure      uint64
 	expected  check.Digest
 	labels    bool
 	questions []*question
 }
 
-// question has the right answer as of some blocks, and what later ones add to it.
+// question is a query with its expected response. base covers the blocks stored at the start, and later covers blocks added since.
 type question struct {
 	query check.Query
 	base  check.Digest
 
 	mu sync.Mutex
-	// Blocks from those of base on, up to known, that belong to the answer if they
-	// are there.
+	// later lists the matching blocks that base does not cover, up to the index known. They belong in the response once they have been
+	// added.
 	known uint64
 	later []laterBlock
 }
@@ -75,7 +75,7 @@ type laterBlock struct {
 	hash  uint64
 }
 
-// pool calculates the right answers as of the blocks that are there.
+// pool calculates the expected responses for the blocks that are stored now.
 func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 	sure := s.Added()
 	if known := s.pools[kind.Name]; known != nil && known.sure == sure {
@@ -87,7 +87,7 @@ func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 			return nil, ctx.Err()
 		}
 		q := &question{query: query, known: sure}
-		// In a workload of a day all that ask for a day are the same.
+		// Identical queries share one expected response. For example, all 24-hour windows are the same in a workload of one day.
 		if same := slices.IndexFunc(p.questions, func(o *question) bool { return reflect.DeepEqual(o.query, query) }); same >= 0 {
 			q = p.questions[same]
 		} else if kind.Labels {
@@ -106,7 +106,7 @@ func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 	return p, nil
 }
 
-// Ask asks the questions of a kind in turn and checks each answer.
+// Ask sends the queries of a kind round-robin, and checks each response.
 func (s *Session) Ask(ctx context.Context, kind Kind, o pace.Options) (*pace.Measurement, Asked, error) {
 	p, err := s.pool(ctx, kind)
 	if err != nil {
@@ -175,7 +175,8 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 	}, nil
 }
 
-// check demands all blocks below sure, allows those below begun, and no others.
+// check verifies a response. Matching blocks with an index below sure are required, those below begun are optional, and any other
+// block is an error.
 func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begun uint64) error {
 	later := q.between(g, begun)
 	var got check.Digest
@@ -203,7 +204,7 @@ func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begu
 	return explain(g, &q.query, answer, sure, begun)
 }
 
-// between returns what may be in the answer beyond base.
+// between returns the matching blocks that base does not cover and whose index is below begun.
 func (q *question) between(g *generate.Generator, begun uint64) []laterBlock {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -223,7 +224,7 @@ func (q *question) between(g *generate.Generator, begun uint64) []laterBlock {
 
 const namedMax = 3
 
-// explain says what is wrong with an answer that is.
+// explain returns an error that describes why an incorrect response is wrong.
 func explain(g *generate.Generator, q *check.Query, answer []hashedBlock, sure, begun uint64) error {
 	h := check.NewHasher()
 	got := map[string][]uint64{}
@@ -250,7 +251,7 @@ func explain(g *generate.Generator, q *check.Query, answer []hashedBlock, sure, 
 	return fmt.Errorf("blocks %s of %v from %d to %d: an answer of %d: %s%s%s", q.Selector(), q.Tenants, q.From, q.To, len(answer), lost, other, extra)
 }
 
-// named counts blocks and names some.
+// named counts the blocks that have one kind of problem, and keeps a few of their IDs as examples.
 type named struct {
 	what  string
 	count int

@@ -10,13 +10,13 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Gaps are the longest times in which nobody's add was acknowledged.
+// Gaps holds the longest intervals in which no add was acknowledged.
 type Gaps struct {
-	// Of all adds together, and of those to any one shard.
+	// All is the longest gap over all adds. Shard is the longest gap within a single shard.
 	All, Shard time.Duration
 }
 
-// gaps watches acknowledgements.
+// gaps tracks the intervals between acknowledgements.
 type gaps struct {
 	mu    sync.Mutex
 	last  time.Time
@@ -44,13 +44,13 @@ func (g *gaps) longest() Gaps {
 }
 
 const (
-	// How long one attempt may take before another address is tried, and the pause before.
+	// The timeout of one attempt, and the pause before the next address is tried.
 	insistAttempt = 5 * time.Second
 	insistPause   = 5 * time.Millisecond
 )
 
-// Insist adds blocks that are not there yet; each is tried, at one address after the other, until it is acknowledged.
-// Latencies are those of the whole. It returns the longest gaps, too.
+// Insist adds new blocks, and retries each block at one address after another until it is acknowledged. A block's latency includes all
+// its attempts. Insist also returns the longest gaps between acknowledgements.
 func (s *Session) Insist(ctx context.Context, o pace.Options) (*pace.Measurement, Gaps, error) {
 	watched := newGaps(time.Now())
 	ready := make([]*prepared, o.Callers)
@@ -92,5 +92,5 @@ func (s *Session) insist(ctx context.Context, caller int, request *metastorev1.A
 	}
 }
 
-// Settle adds what was begun and not acknowledged, so that what is there is a known set.
+// Settle retries all unacknowledged adds, so that the set of stored blocks is known exactly.
 func (s *Session) Settle(ctx context.Context) error { return s.settle(ctx) }

@@ -8,10 +8,10 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 )
 
-// Kind is a way of asking, and the questions that are asked in turn.
+// Kind is a named type of query, with the variants that are sent round-robin.
 type Kind struct {
 	Name string
-	// Whether it asks for sets of labels rather than for blocks.
+	// Labels is set if the queries ask for label sets instead of blocks.
 	Labels  bool
 	Queries []check.Query
 }
@@ -21,8 +21,8 @@ const (
 	hour     = int64(time.Hour / time.Millisecond)
 )
 
-// Kinds are the questions of the standard suite. Of each pool the first asks for the
-// newest time, the others for any. If one tenant is large, tenant-24h asks for it, and what asks for one tenant otherwise for others.
+// Kinds returns the queries of the standard suite. The first variant of each kind covers the newest time, and the others cover random
+// times. If the workload has a large tenant, tenant-24h queries that tenant, and the other single-tenant kinds avoid it.
 func Kinds(g *generate.Generator) []Kind {
 	draw := rand.New(rand.NewPCG(g.Settings().Seed, 1))
 	rare := []check.Matcher{{Name: generate.LabelUnsymbolized, Value: "true"}}

@@ -14,27 +14,27 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Compacted is what workers did.
+// Compacted counts the work that the compaction workers completed.
 type Compacted struct {
 	Jobs, Sources, Results uint64
-	// The sources that were segments.
+	// Segments counts the source blocks of level 0.
 	Segments uint64
 	// Seconds from the start to the last job.
 	Seconds float64
 }
 
-// CompactOptions say how workers work.
+// CompactOptions configure the simulated compaction workers.
 type CompactOptions struct {
-	// Jobs of a worker at a time.
+	// Slots is the number of jobs that a worker holds at a time.
 	Slots int
-	// It ends when nobody had a job for this long, or, in a session that tracks its blocks, when no full job is left.
+	// Compaction ends when no worker has had a job for the duration Quiet. After Session.Track, it also ends when no full job is left.
 	Quiet time.Duration
-	// A session that tracks its blocks also waits for the segments that fill no job, until their age makes them due.
+	// AllSegments also waits for the segments that do not fill a job; they become due by age. It has an effect only after
+	// Session.Track.
 	AllSegments bool
 }
 
-// workers compact metadata at once, and touch no objects: what remains is what jobs
-// cost the metastore.
+// workers simulates compaction workers. They merge metadata instantly and access no objects, so only the metastore's cost is measured.
 type workers struct {
 	*Session
 	slots   int
@@ -54,8 +54,8 @@ type heldJob struct {
 	result *metastorev1.CompactedBlocks
 }
 
-// Compact lets workers poll until there is nothing more to compact; the measurement
-// is of polls. Blocks that a level collects for later stay. If the options have a Stop, that ends it instead.
+// Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are still waiting for a job to fill up
+// stay uncompacted. If o.Stop is set, that function decides when to end instead.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
 	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
@@ -84,7 +84,7 @@ func (w *workers) idle() bool {
 
 const idlePause = 50 * time.Millisecond
 
-// poll reports results and takes jobs; results are made while no clock runs.
+// poll reports finished jobs and receives new ones. The returned function computes the results, outside the measured time.
 func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob) (func() error, error) {
 	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(w.slots)}
 	for name, job := range jobs {
@@ -100,7 +100,7 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 	defer cancel()
 	answer, err := metastorev1.NewCompactionServiceClient(w.conns[caller%len(w.conns)]).PollCompactionJobs(limited, request)
 	if err != nil {
-		return nil, err // everything is reported again
+		return nil, err // the next poll reports the same jobs again
 	}
 	return func() error {
 		w.settleJobs(request, answer, jobs)
@@ -121,7 +121,7 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 	}
 	for name, job := range jobs {
 		if tokens[name] != job.token {
-			w.drop(jobs, name) // somebody else has it
+			w.drop(jobs, name) // the job is no longer assigned to this worker
 		}
 	}
 	for _, job := range answer.GetCompactionJobs() {
@@ -135,8 +135,8 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 	}
 }
 
-// compacts tells whether a job has blocks. Those that only delete objects come long after
-// the ones that replaced these: nobody waits for their end.
+// compacts reports whether a job has source blocks. Other jobs only delete objects. They come long after the compaction that replaced
+// those objects, so the benchmark does not wait for them.
 func compacts(job *metastorev1.CompactionJob) bool { return len(job.GetSourceBlocks()) > 0 }
 
 func (w *workers) drop(jobs map[string]*heldJob, name string) {
@@ -162,7 +162,8 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 	w.lastJob.Store(time.Now().UnixNano())
 }
 
-// compactAll makes results. The error is a wrong answer; a failure is tried again with the next poll.
+// compactAll computes the results of the worker's jobs. It returns an error only for a wrong response. A failed call is retried after
+// the next poll.
 func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
 	if len(jobs) == 0 {
 		select {
@@ -197,8 +198,8 @@ func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*h
 	return nil
 }
 
-// CheckBytes asks for all datasets of each tenant and compares their sizes, added up by
-// service, with those of the blocks that were added. Compaction keeps these sums.
+// CheckBytes queries all datasets of each tenant, and compares their total sizes per service with the blocks that were added.
+// Compaction preserves these totals.
 func (s *Session) CheckBytes(ctx context.Context) error {
 	want := s.g.Bytes(s.Added())
 	for _, tenant := range s.g.Tenants() {
@@ -219,7 +220,7 @@ func (s *Session) CheckBytes(ctx context.Context) error {
 	return nil
 }
 
-// WrongError is an answer that is not right.
+// WrongError reports an incorrect response.
 type WrongError struct{ what string }
 
 func (e *WrongError) Error() string { return "wrong answer: " + e.what }

@@ -1,6 +1,7 @@
-// Package scenario asks a metastore to do what its clients ask it for, measures
-// that, and checks each answer against what was added. It speaks the public API
-// only: any server of metastore.v1 can be measured.
+// Package scenario simulates the clients of a metastore. It measures their calls, and checks each response against the blocks that
+// were added. It uses only the public API, so it can measure any metastore.v1 server.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package scenario
 
 import (
@@ -18,22 +19,21 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Session is what is known of one target: which blocks it has. Its scenarios run
-// one after the other.
+// Session tracks which blocks one target has. Only one scenario may run in a session at a time.
 type Session struct {
 	g *generate.Generator
-	// Addresses of the target, that callers are spread over.
+	// conns has a connection to each address of the target. Callers are spread over them.
 	conns   []grpc.ClientConnInterface
 	timeout time.Duration
 	ledger  ledger
-	// What was asked, by the kind's name.
+	// pools caches the queries and their expected responses, by the name of their kind.
 	pools   map[string]*pool
 	decoded decoded
-	// Nil unless Track was called.
+	// tally is nil unless Track was called.
 	tally *tally
 }
 
-// New begins with a target that has the blocks up to added-1. A call takes timeout at most.
+// New returns a session for a target that already has the blocks [0, added). timeout applies to each call.
 func New(g *generate.Generator, conns []grpc.ClientConnInterface, timeout time.Duration, added uint64) (*Session, error) {
 	if len(conns) == 0 || timeout <= 0 {
 		return nil, errors.New("a session needs a connection and a timeout")
@@ -41,20 +41,20 @@ func New(g *generate.Generator, conns []grpc.ClientConnInterface, timeout time.D
 	return &Session{g: g, conns: conns, timeout: timeout, ledger: ledger{next: added, sure: added, above: map[uint64]bool{}}, pools: map[string]*pool{}}, nil
 }
 
-// Use goes on at other connections. No scenario may run.
+// Use switches the session to other connections. It must not be called while a scenario runs.
 func (s *Session) Use(conns []grpc.ClientConnInterface) { s.conns = conns }
 
-// Added is the number of blocks that are there: those with indexes below it.
+// Added returns the number n for which all blocks [0, n) are known to be stored.
 func (s *Session) Added() uint64 {
 	sure, _ := s.ledger.bounds()
 	return sure
 }
 
-// ledger knows which indexes were begun and which are acknowledged.
+// ledger records which adds have started and which have been acknowledged, by block index.
 type ledger struct {
 	mu         sync.Mutex
 	next, sure uint64
-	// Acknowledged ones from sure on.
+	// above holds the acknowledged indexes that are greater than sure.
 	above map[uint64]bool
 }
 
@@ -73,14 +73,14 @@ func (l *ledger) acknowledged(i uint64) {
 	}
 }
 
-// bounds returns below which all are there, and from which on none is.
+// bounds returns two indexes: all blocks below sure are stored, and no block at or above begun has been sent.
 func (l *ledger) bounds() (sure, begun uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sure, l.next
 }
 
-// open lists those that were begun and are not acknowledged.
+// open returns the indexes of the adds that have started but have not been acknowledged.
 func (l *ledger) open() (indexes []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,7 +100,7 @@ func (s *Session) queries(caller int) metastorev1.MetadataQueryServiceClient {
 	return metastorev1.NewMetadataQueryServiceClient(s.conns[caller%len(s.conns)])
 }
 
-// prepared is the next block of a caller: it is made while no clock runs.
+// prepared is a caller's next block. It is generated in advance, outside the measured time.
 type prepared struct {
 	index   uint64
 	request *metastorev1.AddBlockRequest
@@ -111,8 +111,8 @@ func (s *Session) prepare() *prepared {
 	return &prepared{i, &metastorev1.AddBlockRequest{Block: s.g.Block(i)}}
 }
 
-// Write adds blocks that are not there yet. Those whose fate is unknown at the end
-// are added again, unmeasured, so that all is known afterwards.
+// Write adds new blocks. At the end it retries the adds whose outcome is unknown, without measuring them, so that the set of stored
+// blocks is known.
 func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement, error) {
 	m, err := pace.Run(ctx, o, s.writer(o.Callers, func(uint32) {}))
 	if err != nil {
@@ -121,7 +121,7 @@ func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement,
 	return m, errors.Join(ctx.Err(), s.settle(ctx))
 }
 
-// writer adds blocks, and tells of each that was acknowledged.
+// writer returns a Call that adds a new block, and calls acknowledged after each successful add.
 func (s *Session) writer(callers int, acknowledged func(shard uint32)) pace.Call {
 	ready := make([]*prepared, callers)
 	return func(ctx context.Context, caller int, _ uint64) (func() error, error) {
@@ -154,7 +154,7 @@ func (s *Session) add(ctx context.Context, caller int, request *metastorev1.AddB
 }
 
 const (
-	// How long a block is tried that must be there, and the pause between two tries.
+	// The time limit for retrying an add that must succeed, and the pause between attempts.
 	patience   = time.Minute
 	retryPause = 100 * time.Millisecond
 )
@@ -173,7 +173,7 @@ func (s *Session) addAtLast(ctx context.Context, caller int, request *metastorev
 	}
 }
 
-// Load adds the blocks that are missing up to last-1; each is tried until it is there.
+// Load adds the missing blocks with indexes below last. It retries failed adds.
 func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.Measurement, error) {
 	sure := s.Added()
 	if sure >= last {
@@ -205,7 +205,7 @@ func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.
 
 const settlers = 16
 
-// settle adds what was begun and not acknowledged.
+// settle retries all adds that have started but have not been acknowledged.
 func (s *Session) settle(ctx context.Context) error {
 	var (
 		open    = s.ledger.open()

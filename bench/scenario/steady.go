@@ -19,8 +19,8 @@ const AddsPerQuery = 4
 
 var errUntracked = errors.New("the session does not track its blocks: call Track before the first add")
 
-// SmallQueries asks for one service of one tenant in the workload's last hour, of all tenants in turn. Unlike Ask it
-// can check results during and after compaction, because it compares the summed sizes of their datasets.
+// SmallQueries queries one service of one tenant in the workload's last hour, cycling through all tenants. It checks only the total
+// size of the returned datasets. So, unlike Ask, it works during and after compaction.
 func (s *Session) SmallQueries(ctx context.Context, o pace.Options) (*pace.Measurement, error) {
 	if s.tally == nil {
 		return nil, errUntracked
@@ -62,15 +62,15 @@ type SteadyOptions struct {
 	Callers, Workers, Slots int
 	// The load runs for Warmup before it is measured for Duration.
 	Warmup, Duration time.Duration
-	// Called when the measured time starts, and when it ends.
+	// Started and Ended are called at the start and the end of the measured time.
 	Started, Ended func()
 }
 
 // SteadyResult is what a steady load achieved.
 type SteadyResult struct {
-	// Adds with queries, and the workers' polls, over the whole time.
+	// Calls measures adds and queries, and Polls measures the workers' polls. Both include the warm-up.
 	Calls, Polls *pace.Measurement
-	// What was done in the measured time.
+	// The remaining fields cover only the measured time.
 	Seconds float64
 	Added   uint64
 	Work
@@ -79,9 +79,9 @@ type SteadyResult struct {
 // Rate is the number of segments a second that were both added and compacted.
 func (r SteadyResult) Rate() float64 { return float64(min(r.Added, r.Segments)) / r.Seconds }
 
-// Steady runs adds, queries and compaction workers together, at the highest rate at which the backlog stays flat. It
-// needs no search for that rate: callers go as fast as they can, but wait while the full jobs of segments outnumber
-// the workers' slots, or jobs of higher levels are late.
+// Steady runs adds, queries and compaction workers together, at the highest rate at which the backlog does not grow. Backpressure
+// finds that rate: callers run as fast as they can, but wait while there are more full segment jobs than worker slots, or while jobs
+// of higher levels are late.
 func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, error) {
 	if s.tally == nil {
 		return SteadyResult{}, errUntracked

@@ -11,24 +11,25 @@ import (
 // jobBlocks is the number of blocks in a full compaction job, by level. These are the defaults of Pyroscope and Skerry.
 var jobBlocks = [...]int{20, 10, 10}
 
-// higherJobsLag is how long a job above level 0 may wait before the backlog counts as growing. It is not a number of
-// jobs, because even an idle cluster takes seconds to deliver blocks to their tenants' groups and to find jobs there.
+// higherJobsLag is how long a job above level 0 may wait before the backlog counts as growing. The limit is a time and not a job
+// count, because even an idle cluster needs seconds to deliver blocks to their tenants' groups and to plan jobs there.
 const higherJobsLag = 5 * time.Second
 
-// tally follows what a session adds and compacts. From that it knows the compaction backlog and the right size of query
-// results, without asking the server. A nil tally records nothing.
+// tally records the blocks that a session adds and compacts. From them it derives the compaction backlog and the expected size of
+// query results, without asking the server. A nil tally records nothing.
 type tally struct {
 	// The time range of small queries, in Unix milliseconds.
 	from, to int64
 
 	mu     sync.Mutex
 	queued map[queueKey]int
-	// The backlog: how many full jobs of segments wait or run, and since when each full job of a higher level does.
+	// The backlog. segmentJobs counts the full level-0 jobs that are waiting or running. higherJobs holds the time at which each
+	// pending job of a higher level became full.
 	segmentJobs int
 	higherJobs  []time.Time
 	// Segments that are not compacted yet.
 	segments int
-	// Closed and replaced when a job completes.
+	// progress is closed and replaced whenever a job completes.
 	progress chan struct{}
 	done     Work
 	sizes    map[serviceKey]sizeBounds
@@ -37,11 +38,11 @@ type tally struct {
 // Work counts completed compaction.
 type Work struct {
 	Segments uint64
-	// By the level of their sources.
+	// Jobs counts jobs by the level of their source blocks.
 	Jobs [len(jobBlocks)]uint64
 }
 
-// queueKey names the blocks that are compacted together.
+// queueKey identifies a queue of blocks that can be compacted together.
 type queueKey struct {
 	tenant       string
 	shard, level uint32
@@ -49,13 +50,13 @@ type queueKey struct {
 
 type serviceKey struct{ tenant, service string }
 
-// sizeBounds limit the summed dataset sizes in the result of a small query. The result must hold the acknowledged
-// datasets within its time range. It may hold any that were sent, since compaction joins datasets of different times.
+// sizeBounds limit the total dataset size in the result of a small query. The result must include the acknowledged datasets in its
+// time range. It may include any other dataset that was sent, because compaction merges datasets of different times.
 type sizeBounds struct{ least, most uint64 }
 
 // Track prepares the session for SmallQueries and Steady. It must be called before the first block is added.
 func (s *Session) Track() {
-	// Blocks beyond the workload's number follow its end, one in each millisecond.
+	// Blocks added after the initial load are dated after End, one per millisecond. Extend the range by a minute to include them.
 	to := s.g.Settings().End + hour/60
 	s.tally = &tally{from: to - hour, to: to, queued: map[queueKey]int{}, progress: make(chan struct{}), sizes: map[serviceKey]sizeBounds{}}
 }
@@ -106,7 +107,7 @@ func (t *tally) compacted(job *metastorev1.CompactionJob, result *metastorev1.Co
 	t.progress = make(chan struct{})
 }
 
-// queue changes the number of blocks that wait under a key. The caller holds the lock.
+// queue adjusts the number of blocks in a queue, and updates the backlog. The caller holds the lock.
 func (t *tally) queue(key queueKey, blocks int) {
 	if int(key.level) >= len(jobBlocks) {
 		return
@@ -121,12 +122,12 @@ func (t *tally) queue(key queueKey, blocks int) {
 	case change > 0:
 		t.higherJobs = append(t.higherJobs, time.Now())
 	default:
-		// Servers take the oldest jobs first, so it hardly matters which job this was.
+		// Drop the oldest entry. Servers assign the oldest jobs first, so it is most likely the job that completed.
 		t.higherJobs = t.higherJobs[-change:]
 	}
 }
 
-// drained reports whether no full job is left, and, if asked, no segment either.
+// drained reports whether no full job is left. With allSegments, it also requires that all segments are compacted.
 func (t *tally) drained(allSegments bool) bool {
 	if t == nil {
 		return false
@@ -136,7 +137,7 @@ func (t *tally) drained(allSegments bool) bool {
 	return t.segmentJobs == 0 && len(t.higherJobs) == 0 && (!allSegments || t.segments <= 0)
 }
 
-// awaitRoom waits until there are fewer jobs of segments than given, and no job of a higher level is late.
+// awaitRoom waits until the number of segment jobs is below jobs, and no job of a higher level is late.
 func (t *tally) awaitRoom(ctx context.Context, jobs int) error {
 	for {
 		t.mu.Lock()

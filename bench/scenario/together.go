@@ -11,26 +11,26 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 )
 
-// Group is callers that do the same, beside others that do something else.
+// Group is a set of callers that all make the same kind of call. Together runs several groups concurrently.
 type Group struct {
-	// What they ask for; nil if they add blocks.
+	// Kind is the kind of query to send, or nil to add blocks.
 	Kind *Kind
-	// Connections that questions take instead of the session's, if there are any.
+	// Conns, if set, replaces the session's connections for the group's queries.
 	Conns []grpc.ClientConnInterface
-	// Shards of which adds end a pause; nil for all.
+	// Watched selects the shards whose adds count for GroupDone.Pause. If it is nil, all shards count.
 	Watched func(shard uint32) bool
 	pace.Options
 }
 
-// GroupDone is what came of a group.
+// GroupDone is the result of one Group.
 type GroupDone struct {
 	*pace.Measurement
 	Asked
-	// The longest time in which no call was answered, of adds none to a watched shard.
+	// Pause is the longest interval without a successful call. For adds, only watched shards count.
 	Pause time.Duration
 }
 
-// Prepare calculates the right answers to questions that Together asks, so that it begins at once.
+// Prepare calculates the expected responses in advance, so that Together can start without delay.
 func (s *Session) Prepare(ctx context.Context, kinds ...Kind) error {
 	for _, kind := range kinds {
 		if _, err := s.pool(ctx, kind); err != nil {
@@ -40,7 +40,8 @@ func (s *Session) Prepare(ctx context.Context, kinds ...Kind) error {
 	return nil
 }
 
-// Together has groups call at the same time. Answers are checked with what is added meanwhile; the time to decode them does not count.
+// Together runs the groups concurrently. The checks of responses allow for concurrent adds. Latencies exclude the time to decode a
+// response.
 func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, error) {
 	calls := make([]pace.Call, len(groups))
 	asking := make([]*asking, len(groups))
@@ -75,7 +76,7 @@ func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, er
 		watched[i] = newGaps(time.Now())
 		running.Go(func() {
 			done[i].Measurement, faults[i] = pace.Run(ctx, groups[i].Options, calls[i])
-			watched[i].acknowledged(0, time.Now()) // a pause may last to the end
+			watched[i].acknowledged(0, time.Now()) // count a pause that lasts until the end of the run
 		})
 	}
 	running.Wait()
@@ -91,7 +92,8 @@ func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, er
 	return done, s.settle(ctx)
 }
 
-// beside takes answers that were calculated earlier, too: what was added since then is looked at anyway.
+// beside prepares a group's queries. It reuses expected responses that were calculated earlier, because the check also covers blocks
+// added since then.
 func (s *Session) beside(ctx context.Context, group *Group) (*asking, error) {
 	p, conns := s.pools[group.Kind.Name], group.Conns
 	if len(conns) == 0 {
@@ -106,7 +108,7 @@ func (s *Session) beside(ctx context.Context, group *Group) (*asking, error) {
 	return &asking{Session: s, pool: p, conns: conns, wire: true}, nil
 }
 
-// Mixed asks questions while others write: Together for one group of each.
+// Mixed runs queries and adds concurrently. It calls Together with one group of each.
 func (s *Session) Mixed(ctx context.Context, kind Kind, asks, writes pace.Options) (asked, written *pace.Measurement, found Asked, err error) {
 	if err := s.Prepare(ctx, kind); err != nil {
 		return nil, nil, Asked{}, err

@@ -14,11 +14,11 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// wireAnswer is an answer for blocks as it was sent. To decode 100 MB takes more of a processor than to send them:
-// on the same machine that would disturb others more than the server does.
+// wireAnswer is an undecoded response to a block query. Decoding 100 MB takes more CPU than sending it, so on a shared machine the
+// decoding would disturb other calls more than the server does.
 type wireAnswer struct{ content []byte }
 
-// wireCodec leaves such answers as they are.
+// wireCodec is a gRPC codec that leaves a wireAnswer undecoded.
 type wireCodec struct{ wirecodec.Codec }
 
 func (c wireCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -34,7 +34,7 @@ func queryWire(ctx context.Context, conn grpc.ClientConnInterface, request *meta
 	return answer, conn.Invoke(ctx, metastorev1.MetadataQueryService_QueryMetadata_FullMethodName, request, answer, grpc.ForceCodecV2(wireCodec{}))
 }
 
-// hashedBlock is what is checked of a block in an answer.
+// hashedBlock is the ID and the hash of a block in a response.
 type hashedBlock struct {
 	id   string
 	hash uint64
@@ -48,7 +48,7 @@ func hashBlocks(blocks []*metastorev1.BlockMeta) []hashedBlock {
 	return hashed
 }
 
-// decoded remembers blocks by the hash of their bytes: most of them come again and again.
+// decoded caches decoded blocks by the hash of their encoding, because most blocks occur in many responses.
 type decoded struct {
 	mu     sync.RWMutex
 	blocks map[uint64]hashedBlock
@@ -56,7 +56,7 @@ type decoded struct {
 
 const decodedMax = 1 << 20
 
-// hash is hashBlocks of an answer that is not decoded.
+// hash is like hashBlocks, but takes an undecoded response.
 func (d *decoded) hash(answer *wireAnswer) ([]hashedBlock, error) {
 	var all []hashedBlock
 	h := check.NewHasher()

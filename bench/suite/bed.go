@@ -15,13 +15,13 @@ import (
 	"github.com/skerrydb/skerry/bench/usage"
 )
 
-// bed is a target that is measured, and what was measured of it.
+// bed is the test bed of a suite: the target and the results collected so far.
 type bed struct {
 	Options
 	ctx     context.Context
 	g       *generate.Generator
-	cluster *local.Cluster // nil if it is not ours
-	taking  taking         // nil if it cannot be seen
+	cluster *local.Cluster // nil if the suite did not start the target
+	taking  taking         // nil if the target's resource usage cannot be observed
 	conns   []*grpc.ClientConn
 	session *scenario.Session
 
@@ -30,15 +30,15 @@ type bed struct {
 	compacted bool
 }
 
-// taking tells what a target takes of this machine.
+// taking reports a target's resource usage on this machine.
 type taking interface {
 	Usage() (usage.Usage, error)
-	// By process.
+	// CPU returns CPU seconds by process ID.
 	CPU() map[int]float64
 	ResetPeak()
 }
 
-// connect has the session go on at addresses, or begins it.
+// connect connects to the addresses, and creates the session or switches it to the new connections.
 func (b *bed) connect(addresses []string) error {
 	b.hangUp()
 	var all []grpc.ClientConnInterface
@@ -72,7 +72,7 @@ func (b *bed) say(what string) {
 	}
 }
 
-// step does something and notes what the target takes afterwards.
+// step runs do, and records its duration and the target's resource usage.
 func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 	b.say(name)
 	var cpu map[int]float64
@@ -96,7 +96,7 @@ func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 			return failed
 		}
 		step.MemoryBytes, step.PeakMemoryBytes, step.DiskBytes, step.CPUSeconds = after.Memory, after.Peak, after.Disk, after.CPU
-		// What a process took before; others began in the step.
+		// Subtract the CPU time used before the step. For a process that started during the step, that is 0.
 		for pid := range b.taking.CPU() {
 			step.CPUSeconds -= cpu[pid]
 		}

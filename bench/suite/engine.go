@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/bench/usage"
 )
 
-// ParseEngines returns the storage engines of a list with commas, each once.
+// ParseEngines parses a comma-separated list of storage engines. It rejects unknown names and duplicates.
 func ParseEngines(list string) ([]string, error) {
 	var found []string
 	for name := range strings.SplitSeq(list, ",") {
@@ -36,10 +36,10 @@ func ParseEngines(list string) ([]string, error) {
 	return found, nil
 }
 
-// The numbers of blocks in an entry that are measured; blocks are loaded by the last of them.
+// batches lists the numbers of blocks per log entry to measure. The initial load uses the last number.
 var batches = []uint64{1, 16, 64}
 
-// Of a question: it is answered in this process, so this is but a guard.
+// engineTimeout is the query timeout. Queries run in this process, so it only guards against hangs.
 const engineTimeout = 5 * time.Minute
 
 // engineBed measures the state machine over a storage engine, in this process.
@@ -49,7 +49,7 @@ type engineBed struct {
 	machine *engine.Machine
 }
 
-// runEngine measures the engine of the options, in a folder that it removes.
+// runEngine measures Options.Engine in a temporary directory.
 func (b *bed) runEngine() (err error) {
 	e := &engineBed{bed: b}
 	if e.dir, err = os.MkdirTemp(b.WorkDir, "skerry-bench-"); err != nil {
@@ -63,15 +63,15 @@ func (b *bed) runEngine() (err error) {
 
 func (b *engineBed) data() string { return filepath.Join(b.dir, "data") }
 
-// Usage is what this process and the engine's files take.
+// Usage returns the resource usage of this process and the size of the engine's files.
 func (b *engineBed) Usage() (usage.Usage, error) { return usage.Measure(os.Getpid(), b.data()) }
 
-// CPU is that of this process.
+// CPU returns the CPU time of this process.
 func (b *engineBed) CPU() map[int]float64 {
 	return map[int]float64{os.Getpid(): usage.CPUSeconds(os.Getpid())}
 }
 
-// ResetPeak lets the most memory begin anew.
+// ResetPeak resets the peak memory counter of this process.
 func (b *engineBed) ResetPeak() { usage.ResetPeak(os.Getpid()) }
 
 func (b *engineBed) all() error {
@@ -96,7 +96,7 @@ func (b *engineBed) close() error {
 	return b.machine.Close()
 }
 
-// step also notes the part of memory that is no file's, and the part of it that Go has in use.
+// step is like bed.step, and also records anonymous memory and the size of the Go heap.
 func (b *engineBed) step(name string, do func() (map[string]uint64, error)) error {
 	return b.bed.step(name, func() (map[string]uint64, error) {
 		details, err := do()
@@ -119,7 +119,7 @@ func (b *engineBed) open() (map[string]uint64, error) {
 	return nil, errors.Join(err, b.machine.Begin())
 }
 
-// asking is a session of those who ask a machine that has some blocks.
+// asking returns a session that queries m, which has the blocks [0, added).
 func (b *engineBed) asking(m *engine.Machine, added uint64) (*scenario.Session, error) {
 	return scenario.New(b.g, []grpc.ClientConnInterface{m}, engineTimeout, added)
 }
@@ -145,7 +145,7 @@ func (b *engineBed) apply() (map[string]uint64, error) {
 	return nil, nil
 }
 
-// fill applies entries. A run's rate is in blocks, and of the time that entries took; latencies are those of entries.
+// fill applies log entries and records a run. The run's rate is in blocks per second of apply time. Its latencies are per entry.
 func (b *engineBed) fill(name string, each uint64, repetition int, o pace.Options, limit uint64) error {
 	if b.ctx.Err() != nil {
 		return b.ctx.Err()
@@ -183,7 +183,7 @@ func (b *engineBed) fill(name string, each uint64, repetition int, o pace.Option
 	return errors.Join(err, b.ctx.Err())
 }
 
-// firstAnswer has a machine answer each question of the first kind once, and returns how long the first took.
+// firstAnswer sends each query of the first kind to m once, and returns the latency of the first query.
 func (b *engineBed) firstAnswer(m *engine.Machine) (time.Duration, error) {
 	session, err := b.asking(m, b.session.Added())
 	if err != nil {
@@ -194,7 +194,7 @@ func (b *engineBed) firstAnswer(m *engine.Machine) (time.Duration, error) {
 	for n := range kind.Queries {
 		one := kind
 		one.Queries = kind.Queries[n : n+1]
-		// Another name, or the answers of the question before were expected.
+		// The session caches expected responses by name, so each query needs a name of its own.
 		one.Name = fmt.Sprintf("%s %d", kind.Name, n)
 		asked, _, err := session.Ask(b.ctx, one, pace.Options{Callers: 1, Calls: 1})
 		if err != nil {
@@ -227,7 +227,7 @@ func (b *engineBed) restart() (map[string]uint64, error) {
 	}, err
 }
 
-// snapshot is where the snapshot goes: it is not part of what the engine takes.
+// snapshot returns the path of the snapshot file. It lies outside the data directory, so that it does not count as disk usage.
 func (b *engineBed) snapshot() string { return filepath.Join(b.dir, "snapshot") }
 
 func (b *engineBed) save() (map[string]uint64, error) {
@@ -243,7 +243,7 @@ func (b *engineBed) save() (map[string]uint64, error) {
 	return map[string]uint64{"snapshot_bytes": uint64(info.Size()), "working_ms": milliseconds(took)}, nil
 }
 
-// restore reads the snapshot into an empty store, and looks whether everything is there.
+// restore loads the snapshot into an empty store, and checks the result with queries.
 func (b *engineBed) restore() (details map[string]uint64, err error) {
 	began := time.Now()
 	empty, err := engine.Open(b.Engine, filepath.Join(b.dir, "restored"))

@@ -15,15 +15,16 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Growth is what a cluster grows by.
+// Growth is the number of nodes and groups to add to a cluster.
 type Growth struct {
-	// Nodes that join before anything is measured: clusters are founded by an odd number.
+	// Early is the number of nodes that join before the measurement. It allows an even size, although a cluster is created with an odd
+	// one.
 	Early int
-	// Under load.
+	// Nodes and Groups are added under load.
 	Nodes, Groups int
 }
 
-// grow measures callers that add and ask before the cluster grows, meanwhile and afterwards. Nothing may be lost.
+// grow measures adds and queries before, during and after the cluster's growth. It then checks that no data was lost.
 func (b *bed) grow() (map[string]uint64, error) {
 	if _, err := b.cluster.Grow(b.ctx, b.Growth.Early, 0); err != nil {
 		return nil, err
@@ -60,8 +61,8 @@ func (b *bed) grow() (map[string]uint64, error) {
 	return details, b.session.CheckBytes(b.ctx)
 }
 
-// balance notes which part of the load the busiest group has, and the replicas of the busiest node; and what a plan
-// would still move.
+// balance records the load shares of the busiest group and the busiest node, and the number of moves that a rebalance would still
+// make.
 func (b *bed) balance(prefix string, details map[string]uint64) error {
 	ctx, cancel := context.WithTimeout(b.ctx, 5*time.Minute)
 	defer cancel()

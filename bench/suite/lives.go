@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// Who writes while processes die.
+	// insisters is the number of callers that add blocks in the crash and failover steps.
 	insisters = 16
-	// How long a server may take to its first answer.
+	// answerLimit is how long to wait for a server's first successful response.
 	answerLimit = 2 * time.Minute
 )
 
-// crashes kills everything and starts it again, in rounds: how long it takes from the start to the first right answer.
-// Before each, blocks are added, so that there is something to replay.
+// crashes repeatedly kills and restarts all processes, and measures the time from the start to the first correct response. It adds
+// blocks before each kill, so that the server has a log to replay.
 func (b *bed) crashes() error {
 	kind := scenario.Kinds(b.g)[0]
 	kind.Queries = kind.Queries[:1]
@@ -38,7 +38,7 @@ func (b *bed) crash(kind scenario.Kind, round int) (map[string]uint64, error) {
 	if err := b.note(result.Run{Scenario: Write, Callers: insisters, Repetition: round, Blocks: blocks}, m, err); err != nil {
 		return nil, err
 	}
-	// What the answer must be is calculated before the clock runs.
+	// Query once now, so that the expected response is calculated outside the measured time.
 	if err := b.answered(kind); err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func (b *bed) crash(kind scenario.Kind, round int) (map[string]uint64, error) {
 	return map[string]uint64{"ready_ms": milliseconds(ready), "first_answer_ms": milliseconds(took)}, nil
 }
 
-// answered asks one question until there is an answer, which must be right.
+// answered retries one query until it succeeds, and returns an error if the response is wrong.
 func (b *bed) answered(kind scenario.Kind) error {
 	for began := time.Now(); ; {
 		m, _, err := b.session.Ask(b.ctx, kind, pace.Options{Callers: 1, Calls: 1})
@@ -82,7 +82,7 @@ func (b *bed) answered(kind scenario.Kind) error {
 	}
 }
 
-// failovers kills the node that leads most while others write, in rounds. Nothing that was acknowledged may be lost.
+// failovers repeatedly kills the node that leads the most groups, while callers add blocks. No acknowledged block may be lost.
 func (b *bed) failovers() error {
 	for round := range b.Size.Rounds {
 		err := b.step(fmt.Sprintf("%s %d", Failover, round+1), func() (map[string]uint64, error) { return b.failover(round) })
@@ -94,7 +94,7 @@ func (b *bed) failovers() error {
 }
 
 func (b *bed) failover(round int) (map[string]uint64, error) {
-	// It goes on for as long after the death as before; calls that wait then are waited for.
+	// The leader is killed halfway through the run. Calls that are in flight at the end of the run are awaited.
 	leader, err := b.cluster.Leader(b.ctx)
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (b *bed) failover(round int) (map[string]uint64, error) {
 	return details, errors.Join(b.session.Settle(b.ctx), b.session.CheckBytes(b.ctx))
 }
 
-// replica loses a node with its disk, and has a new one take its place. The step's seconds are until it has caught up.
+// replica destroys a node and its data, replaces it, and measures the time until the new node has caught up.
 func (b *bed) replica() (map[string]uint64, error) {
 	began := time.Now()
 	if err := b.cluster.Replace(b.ctx); err != nil {

@@ -13,19 +13,20 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 )
 
-// Callers of each kind beside a move, at most: enough that a pause of a second does not keep calls from their time.
+// besideMoves limits the concurrent calls of each kind during a move. It is high enough that calls still start on schedule during a
+// pause of one second.
 const besideMoves = 256
 
-// beside is callers that add, and others that ask, at fixed rates: once while a range moves, and once while none does.
+// beside runs adds and queries at fixed rates, both while a range moves and while no range moves.
 type beside struct {
 	*bed
 	groups []scenario.Group
-	// Of all rounds, in the order of the groups.
+	// still and moving accumulate the results of all rounds. They are indexed like groups.
 	still, moving []scenario.GroupDone
 }
 
-// newBeside prepares the callers. Without a rate, the first number of writers add as fast as they can. Adds to watched
-// shards end a pause; nil stands for all.
+// newBeside prepares the callers. If a rate is 0, Size.Writers[0] callers run in a closed loop instead. watched selects the shards
+// whose adds count when pauses are measured; nil selects all.
 func (b *bed) newBeside(watched func(shard uint32) bool) (*beside, error) {
 	kind := scenario.Kinds(b.g)[0]
 	both := &beside{bed: b, still: make([]scenario.GroupDone, 2), moving: make([]scenario.GroupDone, 2)}
@@ -36,11 +37,11 @@ func (b *bed) newBeside(watched func(shard uint32) bool) (*beside, error) {
 		}
 		both.groups = append(both.groups, scenario.Group{Options: o, Watched: watched})
 	}
-	both.groups[0].Progress, both.groups[1].Kind = nil, &kind // one of them tells how far it is
+	both.groups[0].Progress, both.groups[1].Kind = nil, &kind // only one group reports progress
 	return both, b.session.Prepare(b.ctx, kind)
 }
 
-// moves has a range move to and fro, in rounds, each after a time without moves. Nothing may be lost.
+// moves moves a range back and forth, and measures a period without moves before each move. It then checks that no data was lost.
 func (b *bed) moves() error {
 	moved, err := ranges.Find(b.ctx, b.conns[0], b.g.Settings().Shards)
 	if err != nil {
@@ -82,7 +83,7 @@ func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 	return details, err
 }
 
-// while is together for as long as something is done.
+// while runs the callers for as long as do runs.
 func (b *beside) while(all []scenario.GroupDone, prefix string, details map[string]uint64, do func(context.Context) error) error {
 	var (
 		fault error
@@ -107,7 +108,7 @@ func (b *beside) while(all []scenario.GroupDone, prefix string, details map[stri
 	return cmp.Or(err, fault)
 }
 
-// together has both groups call, and joins what comes of it with the earlier rounds.
+// together runs both groups of callers, and adds their results to those of earlier rounds.
 func (b *beside) together(ctx context.Context, groups []scenario.Group, all []scenario.GroupDone, prefix string, details map[string]uint64) error {
 	done, err := b.session.Together(ctx, groups)
 	for i, name := range []string{"add_pause_us", "query_pause_us"}[:len(done)] {
@@ -125,10 +126,10 @@ func (b *beside) together(ctx context.Context, groups []scenario.Group, all []sc
 	return err
 }
 
-// names are those of the groups' scenarios.
+// names returns the scenario names of the two groups.
 func (b *beside) names() []string { return []string{Write, b.groups[1].Kind.Name} }
 
-// note makes runs of all rounds together.
+// note records the combined results of all rounds as runs.
 func (b *beside) note(blocks uint64) (err error) {
 	for i, name := range b.names() {
 		err = errors.Join(err,

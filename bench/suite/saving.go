@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 )
 
-// backups measures backups, a comparison of replicas, and the restore of the last backup. Nothing may be lost.
+// backups measures backups, a comparison of replicas, and a restore of the last backup. It then checks that no data was lost.
 func (b *bed) backups() error {
 	both, err := b.newBeside(nil)
 	if err != nil {
@@ -25,7 +25,7 @@ func (b *bed) backups() error {
 	}
 	for _, s := range []struct {
 		name string
-		// What the runs of callers beside it are called; empty for none.
+		// runs names the runs of the concurrent callers. If it is empty, the step runs without callers.
 		runs string
 		do   func(context.Context) error
 	}{
@@ -57,7 +57,7 @@ func (b *bed) backups() error {
 	return errors.Join(both.note(b.Size.Blocks), b.connect(b.cluster.Addresses()), b.session.CheckBytes(b.ctx))
 }
 
-// during does something, and has the callers make runs of a name meanwhile, if there is one.
+// during calls do. If name is not empty, callers run concurrently, and their results are recorded under that name.
 func (b *beside) during(name string, details map[string]uint64, do func(context.Context) error) error {
 	if name == "" {
 		return do(b.ctx)

@@ -57,7 +57,7 @@ func (b *bed) ask() (map[string]uint64, error) {
 func (b *bed) compact() (map[string]uint64, error) {
 	b.compacted = true
 	o := b.paced(b.Size.Workers)
-	o.Duration = math.MaxInt64 // it ends when nothing is left
+	o.Duration = math.MaxInt64 // the run ends when nothing is left to compact
 	m, done, err := b.session.Compact(b.ctx, scenario.CompactOptions{Slots: cmp.Or(b.Slots, 8), Quiet: b.Quiet}, o)
 	if err := b.note(result.Run{Scenario: "poll", Callers: b.Size.Workers, Blocks: b.session.Added()}, m, err); err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (b *bed) compact() (map[string]uint64, error) {
 	return map[string]uint64{"jobs": done.Jobs, "sources": done.Sources, "results": done.Results, "working_ms": uint64(1000 * done.Seconds)}, b.session.CheckBytes(b.ctx)
 }
 
-// restart stops all processes, starts them again, and looks whether everything is there.
+// restart stops all processes, starts them again, and checks that no data was lost.
 func (b *bed) restart() (map[string]uint64, error) {
 	began := time.Now()
 	if err := b.cluster.Stop(); err != nil {

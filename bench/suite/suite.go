@@ -1,6 +1,7 @@
-// Package suite is the standard measurement of a metastore, in one go: load, each
-// kind of question, compaction of everything, writes at several concurrencies, restarts,
-// failovers, a new replica, and what each step takes of memory and disk.
+// Package suite runs the standard benchmark of a metastore: an initial load, each kind of query, compaction, writes at several levels
+// of concurrency, restarts, failovers, and the replacement of a node. It records the memory and disk usage of each step.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package suite
 
 import (
@@ -19,24 +20,24 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 )
 
-// Size is how much the suite does.
+// Size sets the amount of data and the length of the suite's measurements.
 type Size struct {
 	Blocks uint64
-	// Over which they are spread; 0 for those of the shape. Jobs hold blocks of 3 hours
-	// at most, so few blocks of many days make many jobs.
+	// Days is the time span of the blocks, or 0 for the shape's default. A compaction job covers at most 3 hours, so a few blocks
+	// spread over many days make many jobs.
 	Days float64
-	// Of each measurement of writes and questions, of each round of a failover, and before each move.
+	// Duration is the length of each write or query run, of each failover round, and of the baseline before each move.
 	Duration    time.Duration
 	Repetitions int
-	// Of writes, in turn.
+	// Writers lists the numbers of concurrent writers to measure, one after another.
 	Writers []int
 	Askers  int
 	Workers int
-	// Kills of a leader, kills and starts of a single server, and moves.
+	// Rounds is the number of repetitions of the Failover, Crash and Move steps.
 	Rounds int
 }
 
-// Sizes are those with a name.
+// Sizes returns the predefined sizes by name.
 func Sizes() map[string]Size {
 	writers := []int{1, 16, 64, 256}
 	return map[string]Size{
@@ -53,19 +54,19 @@ const (
 	Ask      = "ask"
 	Write    = "write"
 	Compact  = "compact"
-	Restart  = "restart"  // all stop cleanly, and start
-	Crash    = "crash"    // a single server is killed and started, again and again
-	Failover = "failover" // the node that leads most is killed while others write
-	Replica  = "replica"  // a node is lost, and a new one takes its place
-	Move     = "move"     // a range goes to another group while others write and ask, and back
-	Grow     = "grow"     // nodes and groups are added while others write and ask
-	Backup   = "backup"   // backups are made and replicas compared; then all disks are lost, and restored
+	Restart  = "restart"  // all processes stop gracefully and start again
+	Crash    = "crash"    // a single server is repeatedly killed and restarted
+	Failover = "failover" // the node that leads the most groups is killed during writes
+	Replica  = "replica"  // a node is destroyed and replaced
+	Move     = "move"     // a range moves to another group and back during writes and queries
+	Grow     = "grow"     // nodes and groups are added during writes and queries
+	Backup   = "backup"   // backups and a replica comparison run; then all data is deleted and restored
 )
 
-// Standard are the steps of the suite in order: of any target, of a server that it starts, or of a cluster.
+// Standard returns the suite's steps in order. own means that the suite starts the target itself, and so may restart or kill it.
 //
-// Fresh writes, of which a fast target gets more, come last of what is measured: all are asked about the
-// same blocks, and have the same ones to compact.
+// Writes come after queries and compaction, because a faster target receives more blocks. This way all targets query and compact the
+// same blocks.
 func Standard(own bool, nodes int) []string {
 	steps := []string{Load, Ask, Compact, Write}
 	if own {
@@ -77,41 +78,41 @@ func Standard(own bool, nodes int) []string {
 	return steps
 }
 
-// Options are a suite's.
+// Options configure a suite.
 type Options struct {
 	Size Size
-	// What to do, in order: names of steps.
+	// Steps lists the names of the steps to run, in order.
 	Steps []string
-	// Of a call.
+	// Timeout applies to each call.
 	Timeout time.Duration
-	// How long nobody must have had a job before compaction counts as done.
+	// Compaction counts as done when no worker has had a job for the duration Quiet.
 	Quiet time.Duration
-	// Jobs that a compacting worker has at a time; 0 for 8.
+	// Slots is the number of jobs that a compaction worker holds at a time. 0 means 8.
 	Slots int
-	// Adds and questions a second while ranges move, and while they do not.
+	// AddRate and AskRate are the adds and queries per second, during moves and in the baseline.
 	AddRate, AskRate float64
-	// Of the step Grow.
+	// Growth configures the Grow step.
 	Growth Growth
 	// The target's name in results.
 	Target string
-	// Blocks that it has already.
+	// Added is the number of blocks that the target already has.
 	Added uint64
 	// Dial connects to an address.
 	Dial func(address string) (*grpc.ClientConn, error)
-	// Addresses of a target that runs; without them Local is started.
+	// Addresses are those of a running target. If there are none, the suite starts the processes that Local describes.
 	Addresses []string
-	// A storage engine that is measured under the state machine, in this process, instead of a target: one of
-	// ParseEngines. Only Size, Target, WorkDir, Step and Progress matter then; the steps are its own.
+	// Engine names a storage engine (see ParseEngines) to measure in this process, instead of a target. An engine has its own steps,
+	// and only Size, Target, WorkDir, Step and Progress apply.
 	Engine string
-	// Its Dir is a new folder in WorkDir, which is removed in the end.
+	// The suite sets Local.Dir to a temporary directory in WorkDir, and removes it at the end.
 	Local   local.Options
 	WorkDir string
-	// Told what begins and how far it is; may be nil.
+	// Step is called when a step starts, and Progress while it runs. Both may be nil.
 	Step     func(name string)
 	Progress func(pace.Progress)
 }
 
-// Run does the steps. What was measured until an error is returned with it.
+// Run runs the steps. After an error it also returns the results collected so far.
 func Run(ctx context.Context, g *generate.Generator, o Options) (runs []result.Run, steps []result.Step, target result.Target, err error) {
 	b := &bed{Options: o, ctx: ctx, g: g}
 	target = result.Target{Name: o.Target, Addresses: o.Addresses}
@@ -126,7 +127,7 @@ func Run(ctx context.Context, g *generate.Generator, o Options) (runs []result.R
 	return b.runs, b.steps, target, err
 }
 
-// runTarget measures what has addresses, or what it starts itself.
+// runTarget measures the target at Addresses, or starts a local target if there are no addresses.
 func (b *bed) runTarget(target *result.Target) (err error) {
 	if len(b.Addresses) == 0 {
 		if b.Local.Dir, err = os.MkdirTemp(b.WorkDir, "skerry-bench-"); err != nil {
@@ -164,7 +165,7 @@ func (b *bed) all() error {
 	for _, name := range b.Steps {
 		var err error
 		switch {
-		case name == Load && b.session.Added() >= b.Size.Blocks: // it is there
+		case name == Load && b.session.Added() >= b.Size.Blocks: // the blocks are already loaded
 		case b.cluster == nil && slices.Contains([]string{Restart, Crash, Failover, Replica, Grow, Backup}, name):
 			err = errors.New("only what was started here is stopped")
 		case name == Crash:

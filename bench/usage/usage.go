@@ -1,4 +1,6 @@
-// Package usage tells what a process and its folder take of a machine.
+// Package usage measures the memory, CPU time and disk space that a process uses.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package usage
 
 import (
@@ -12,19 +14,19 @@ import (
 	"strings"
 )
 
-// Usage is what a process and its folder take; zero where the system does not tell.
+// Usage is the resource usage of a process and its directory. Values that the OS does not provide are zero.
 type Usage struct {
-	// Bytes of memory that is resident, and how much that was at most; the part of it that is no file's.
+	// Resident memory in bytes: the current amount, its peak, and the part that is not backed by files.
 	Memory, Peak, Anonymous float64
-	// Seconds of processors since the process began.
+	// CPU is the CPU time in seconds since the process started.
 	CPU float64
-	// Bytes of all files.
+	// Disk is the total size of the directory's files in bytes.
 	Disk float64
 }
 
-const ticksPerSecond = 100 // of times in /proc
+const ticksPerSecond = 100 // the unit of CPU times in /proc
 
-// Measure looks at a process and a folder.
+// Measure returns the resource usage of a process and a directory.
 func Measure(pid int, dir string) (Usage, error) {
 	u := Usage{
 		Memory: statusBytes(pid, "VmRSS"), Peak: statusBytes(pid, "VmHWM"), Anonymous: AnonymousBytes(pid), CPU: CPUSeconds(pid),
@@ -34,10 +36,11 @@ func Measure(pid int, dir string) (Usage, error) {
 	return u, err
 }
 
-// AnonymousBytes is the resident memory of a process that is no file's.
+// AnonymousBytes returns the resident memory of a process that is not backed by files.
 func AnonymousBytes(pid int) float64 { return statusBytes(pid, "RssAnon") }
 
-// ResetPeak lets the most begin anew. Not all systems can: then the peak is since the start.
+// ResetPeak resets the peak memory counter of a process. On systems that do not support this, the peak counts from the process's
+// start.
 func ResetPeak(pid int) {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }
@@ -57,13 +60,13 @@ func statusBytes(pid int, key string) float64 {
 	return 0
 }
 
-// CPUSeconds is the time of processors that a process took.
+// CPUSeconds returns the CPU time that a process has used.
 func CPUSeconds(pid int) float64 {
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0
 	}
-	// The name, in brackets, may hold anything; state and parent follow it.
+	// Skip the process name, which is in parentheses and may contain spaces. The next fields are the state and the parent PID.
 	_, rest, _ := bytes.Cut(content, []byte(") "))
 	fields := strings.Fields(string(rest))
 	if len(fields) < 13 {
@@ -74,13 +77,13 @@ func CPUSeconds(pid int) float64 {
 	return (user + system) / ticksPerSecond
 }
 
-// MachineCPUSeconds is the time that all processors of the machine were busy.
+// MachineCPUSeconds returns the total busy time of all CPUs of the machine.
 func MachineCPUSeconds() float64 {
 	content, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0
 	}
-	// cpu, user, nice, system, idle, waiting for disks, interrupts, soft interrupts.
+	// The fields are: "cpu", user, nice, system, idle, iowait, irq, softirq.
 	first, _, _ := strings.Cut(string(content), "\n")
 	total := 0.0
 	for i, field := range strings.Fields(first) {
@@ -92,7 +95,8 @@ func MachineCPUSeconds() float64 {
 	return total / ticksPerSecond
 }
 
-// Folder adds up the bytes of files, some of which may go away meanwhile. A folder that is not there has none.
+// Folder returns the total size of the files in a directory. It ignores files that are deleted during the scan, and returns 0 for a
+// missing directory.
 func Folder(dir string) (float64, error) {
 	total := 0.0
 	err := filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {

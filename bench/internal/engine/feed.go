@@ -7,26 +7,26 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// feedAhead is how many entries wait to be applied: they are made beside, so that making them takes no time of the
-// engine's.
+// feedAhead is the number of entries that are generated in advance. A separate goroutine generates them, so that this work does not
+// count as the engine's time.
 const feedAhead = 64
 
-// Feed makes entries of Raft's log.
+// Feed generates Raft log entries.
 type Feed struct {
-	// Closed after the last.
+	// Entries is closed after the last entry.
 	Entries chan Entry
 	stop    context.CancelFunc
 	done    chan struct{}
 }
 
-// Entry adds some blocks.
+// Entry is an encoded log entry that adds blocks.
 type Entry struct {
 	Encoded []byte
 	Blocks  uint64
 	Err     error
 }
 
-// NewFeed makes entries of so many blocks each, in the order of the workload. Blocks from limit on are left out.
+// NewFeed generates entries that add the blocks [first, limit) in order. The parameter each is the number of blocks per entry.
 func NewFeed(ctx context.Context, g *generate.Generator, first, limit, each uint64) *Feed {
 	ctx, stop := context.WithCancel(ctx)
 	f := &Feed{Entries: make(chan Entry, feedAhead), stop: stop, done: make(chan struct{})}
@@ -57,7 +57,7 @@ func encodeBlocks(g *generate.Generator, first, count uint64) ([]byte, error) {
 	return encode(commands...)
 }
 
-// End stops making entries, and waits until nobody does.
+// End stops the feed and waits for its goroutine to exit.
 func (f *Feed) End() {
 	f.stop()
 	<-f.done

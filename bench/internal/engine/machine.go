@@ -24,15 +24,15 @@ import (
 )
 
 const (
-	group = 2 // 1 is the directory's
+	group = 2 // group 1 is the directory group
 	epoch = 1
-	// What a node gives to it by default.
+	// cacheBytes is a node's default cache size.
 	cacheBytes = 64 << 20
 	bytesMax   = 1 << 30
 )
 
-// Machine is a data group of one replica that owns everything, and a connection to it: it answers
-// metastore.v1's calls as a server would, without a wire.
+// Machine is a data group with one replica that owns all ranges. It also implements a gRPC client connection, which serves
+// metastore.v1 queries in this process.
 type Machine struct {
 	engine, dir string
 	store       *kv.Engine
@@ -42,7 +42,7 @@ type Machine struct {
 
 var _ grpc.ClientConnInterface = (*Machine)(nil)
 
-// Open opens what is in a folder.
+// Open opens the store in a directory, and starts a state machine on it.
 func Open(engine, dir string) (*Machine, error) {
 	m := &Machine{engine: engine, dir: dir}
 	var err error
@@ -63,7 +63,7 @@ func Open(engine, dir string) (*Machine, error) {
 // Close closes the store.
 func (m *Machine) Close() error { return errors.Join(m.machine.Close(), m.store.Close()) }
 
-// Reopen closes the store and opens it again. It returns how long both took; the machine is closed after an error.
+// Reopen closes the store and opens it again, and returns the duration of each step. After an error the machine is closed.
 func (m *Machine) Reopen() (closed, opened time.Duration, err error) {
 	began := time.Now()
 	if err := m.Close(); err != nil {
@@ -82,7 +82,7 @@ func (m *Machine) Reopen() (closed, opened time.Duration, err error) {
 	return closed, opened, nil
 }
 
-// Begin makes the group the owner of everything.
+// Begin initializes the group as the owner of all ranges.
 func (m *Machine) Begin() error {
 	init := &raftlogv1.InitGroup{ClusterId: "bench", GroupId: group, Ranges: []*clusterv1.Range{
 		{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: group, Epoch: epoch},
@@ -99,7 +99,7 @@ func (m *Machine) Begin() error {
 	return m.Apply(entry)
 }
 
-// add is the command that adds a block.
+// add returns the command that adds a block.
 func add(block *metastorev1.BlockMeta, number uint64) (*raftlogv1.Command, error) {
 	payload, err := block.MarshalVT()
 	keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
@@ -109,12 +109,12 @@ func add(block *metastorev1.BlockMeta, number uint64) (*raftlogv1.Command, error
 	}, err
 }
 
-// encode makes an entry of Raft's log.
+// encode encodes commands as a Raft log entry.
 func encode(commands ...*raftlogv1.Command) ([]byte, error) {
 	return (&raftlogv1.Entry{ProposedAt: uint64(time.Now().UnixMilli()), Commands: commands}).MarshalVT()
 }
 
-// Apply applies an entry. Whatever it does not accept is an error.
+// Apply applies an entry. It returns an error if the state machine rejects any of its commands.
 func (m *Machine) Apply(entry []byte) error {
 	done, err := m.machine.Update([]sm.Entry{{Index: m.applied + 1, Cmd: entry}})
 	if err != nil {
@@ -133,7 +133,7 @@ func (m *Machine) Apply(entry []byte) error {
 	return nil
 }
 
-// Sync makes durable what was applied.
+// Sync makes all applied entries durable.
 func (m *Machine) Sync() error { return m.machine.Sync() }
 
 // Save writes a snapshot to a file, as the state machine does for Raft.
@@ -150,7 +150,7 @@ func (m *Machine) Save(path string) error {
 	return errors.Join(m.machine.SaveSnapshot(prepared, buffered, nil), buffered.Flush(), file.Sync(), file.Close())
 }
 
-// Restore reads a snapshot.
+// Restore loads a snapshot from a file.
 func (m *Machine) Restore(path string) error {
 	file, err := os.Open(path)
 	if err != nil {
@@ -160,7 +160,7 @@ func (m *Machine) Restore(path string) error {
 	return m.machine.RecoverFromSnapshot(bufio.NewReaderSize(file, 1<<20), nil)
 }
 
-// Invoke answers a query.
+// Invoke serves a query.
 func (m *Machine) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	switch request := args.(type) {
 	case *metastorev1.QueryMetadataRequest:
@@ -188,7 +188,7 @@ func (m *Machine) Invoke(ctx context.Context, method string, args, reply any, _ 
 	return status.Errorf(codes.Unimplemented, "%s is not measured in this process", method)
 }
 
-// NewStream is not there.
+// NewStream always fails, because streaming calls are not supported.
 func (m *Machine) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, status.Error(codes.Unimplemented, "no streams in this process")
 }
@@ -211,7 +211,7 @@ func blockQuery(ctx context.Context, q query) (statemachine.BlockQuery, error) {
 	}, err
 }
 
-// decodeBlocks does what a client of the wire would.
+// decodeBlocks decodes the blocks of a response, as a gRPC client would.
 func decodeBlocks(found *nodev1.QueryBlocksResponse, reply *metastorev1.QueryMetadataResponse) error {
 	for _, encoded := range found.GetBlocks() {
 		block := &metastorev1.BlockMeta{}

@@ -1,4 +1,5 @@
-// Package merge does what compaction does to metadata: measurements and tests work off jobs with it, and touch no objects.
+// Package merge simulates the effect of compaction on block metadata. Benchmarks and tests use it to complete jobs without reading or
+// writing objects.
 package merge
 
 import (
@@ -12,10 +13,9 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Blocks makes one block for each tenant, named by the job and its token, so that
-// results tell who made them. Datasets of one service become one with the sum of their
-// sizes if they shall, as a real worker does it; otherwise all of them stay. Sources must
-// not be empty.
+// Blocks merges the sources into one block per tenant. A result's ID is derived from the job and its token, so that it identifies the
+// job assignment that produced it. If join is set, the datasets of a service are merged and their sizes added, as a real worker does.
+// Otherwise all datasets are kept. sources must not be empty.
 func Blocks(job *metastorev1.CompactionJob, token uint64, sources []*metastorev1.BlockMeta, join bool) []*metastorev1.BlockMeta {
 	byTenant := map[string]*merging{}
 	var made []*metastorev1.BlockMeta
@@ -35,15 +35,15 @@ func Blocks(job *metastorev1.CompactionJob, token uint64, sources []*metastorev1
 	return made
 }
 
-// merging is a block that is being made.
+// merging is a result block under construction.
 type merging struct {
 	block *metastorev1.BlockMeta
 	refs  map[string]int32
-	// By the reference of their name.
+	// named holds the block's datasets by the string reference of their name.
 	named map[int32]*joined
 }
 
-// joined is a dataset that others may be joined to, and the sets of labels it has.
+// joined is a result dataset, with the label sets that it has so far.
 type joined struct {
 	*metastorev1.Dataset
 	sets [][]int32
@@ -57,11 +57,11 @@ func newMerging(job *metastorev1.CompactionJob, token uint64, tenant, first stri
 	return m
 }
 
-// resultID has the time of the first source; the rest tells job, token and tenant.
+// resultID returns a ULID with the timestamp of the first source. Its other bits are derived from the job, the token and the tenant.
 func resultID(name string, token uint64, tenant, first string) string {
 	id, err := ulid.ParseStrict(first)
 	if err != nil {
-		id = ulid.ULID{} // the server will say what it thinks of it
+		id = ulid.ULID{} // use timestamp 0, and leave validation to the server
 	}
 	binary.BigEndian.PutUint64(id[8:], xxhash.Sum64String(fmt.Sprintf("%s %d %s", name, token, tenant)))
 	binary.BigEndian.PutUint16(id[6:], uint16(token))

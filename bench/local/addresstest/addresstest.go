@@ -1,4 +1,6 @@
-// Package addresstest gives tests addresses to listen on.
+// Package addresstest provides free listen addresses for tests.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package addresstest
 
 import (
@@ -13,12 +15,11 @@ import (
 
 var given sync.Map
 
-// Ports are below those that systems give to outgoing connections, one of which would take a port
-// that waits for its listener. They are above the fixed ones of clustertest.
+// The port range lies below the ephemeral ports, because an outgoing connection could otherwise take a port before the test listens on
+// it. The range lies above the fixed ports of clustertest.
 const firstPort, ports = 24_000, 8_000
 
-// Free is an address on ip that nobody uses. No address is given twice, so that what a test
-// prepares can start in any order.
+// Free returns an unused address on ip. It never returns the same address twice, so a test can start its servers in any order.
 func Free(t testing.TB, ip string) string {
 	t.Helper()
 	var failure error
@@ -40,7 +41,7 @@ func Free(t testing.TB, ip string) string {
 	return ""
 }
 
-// Several are as many free addresses on ip.
+// Several returns count free addresses on ip.
 func Several(t testing.TB, ip string, count int) []string {
 	t.Helper()
 	var addresses []string
@@ -50,7 +51,7 @@ func Several(t testing.TB, ip string, count int) []string {
 	return addresses
 }
 
-// OwnIP is a loopback address of this process alone: nobody else takes a port of it.
+// OwnIP returns a loopback address derived from the process ID, so that other test processes do not compete for its ports.
 func OwnIP() string {
 	pid := os.Getpid()
 	return fmt.Sprintf("127.%d.%d.%d", 1+pid>>16&127, pid>>8&255, 1+pid%254)

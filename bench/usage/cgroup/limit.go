@@ -1,5 +1,7 @@
-// Package cgroup works with control groups of either version: it finds the memory limit of this process, and puts
-// other processes under CPU quotas.
+// Package cgroup finds the memory limit of this process, and puts other processes under CPU quotas. It supports control groups of
+// versions 1 and 2.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package cgroup
 
 import (
@@ -12,39 +14,39 @@ import (
 	"strings"
 )
 
-// Limit is the least limit of memory that the process is under.
+// Limit is the lowest memory limit that applies to the process.
 type Limit struct {
 	Bytes int64
-	// The folder of the control group that has it.
+	// Group is the directory of the control group that sets the limit.
 	Group string
 
 	files fs.FS
 	names names
 }
 
-// names are the files of a version of control groups.
+// names holds the file names and statistics keys of one cgroup version.
 type names struct {
-	// Each may hold a limit.
+	// limits names the files that may hold a memory limit.
 	limits []string
 	usage  string
-	// Of the statistics: pages of files that are given up first, with all below the group.
+	// idle is the memory.stat key for the inactive page cache of the group and its descendants. The kernel reclaims these pages first.
 	idle string
-	// Of the statistics: the least limit of the group and all above it; empty if there is none.
+	// above is the memory.stat key for the lowest limit of the group and its ancestors. It is empty if the version has no such key.
 	above string
 }
 
 var (
 	version1 = names{limits: []string{"memory.limit_in_bytes"}, usage: "memory.usage_in_bytes", idle: "total_inactive_file", above: "hierarchical_memory_limit"}
-	// What goes beyond memory.high is held up until it does not get on any more.
+	// memory.high counts as a limit, because the kernel throttles a process above it until the process barely makes progress.
 	version2 = names{limits: []string{"memory.max", "memory.high"}, usage: "memory.current", idle: "inactive_file"}
 )
 
-// Find returns the least limit in a file system whose root is the machine's. It reports false if
-// there is none below the machine's own memory, or none can be read.
+// Find returns the lowest memory limit of this process. files must be the root file system. Find reports false if no limit is below
+// the machine's memory, or if none can be read.
 func Find(files fs.FS) (Limit, bool) {
 	least := Limit{Bytes: machine(files), files: files}
 	for _, g := range groups(files, "self", "memory") {
-		// Upwards: a group gets no more than those above it.
+		// Walk up the hierarchy, because the limits of all ancestors apply too.
 		for folder := g.folder; ; folder = path.Dir(folder) {
 			for _, name := range g.names.limits {
 				least.lower(number(files, path.Join(folder, name)), folder, g.names)
@@ -53,7 +55,7 @@ func Find(files fs.FS) (Limit, bool) {
 				break
 			}
 		}
-		if g.names.above != "" { // in a container those above are not to be seen
+		if g.names.above != "" { // needed in a container, where the ancestor groups are not visible
 			least.lower(statistic(files, g.folder, g.names.above), g.folder, g.names)
 		}
 	}
@@ -66,13 +68,13 @@ func (l *Limit) lower(bytes int64, folder string, names names) {
 	}
 }
 
-// Used returns what counts towards the limit and cannot be given up at once; 0 if it cannot be read.
+// Used returns the memory that counts towards the limit and cannot be reclaimed immediately. It returns 0 if the usage cannot be read.
 func (l Limit) Used() int64 {
 	used := number(l.files, path.Join(l.Group, l.names.usage))
 	return max(0, used-max(0, statistic(l.files, l.Group, l.names.idle)))
 }
 
-// Groups are the folders of the process's own control groups that may limit memory.
+// Groups returns the directories of this process's control groups that may limit memory.
 func Groups(files fs.FS) []string {
 	var folders []string
 	for _, g := range groups(files, "self", "memory") {
@@ -81,18 +83,18 @@ func Groups(files fs.FS) []string {
 	return folders
 }
 
-// group is a control group of the process, with the folder at which its hierarchy is mounted.
+// group is a control group of the process, with the mount point of its hierarchy.
 type group struct {
 	mount, folder string
 	names         names
 }
 
-// groups finds the control groups of a process that may have a controller: of either version, or of both.
+// groups returns the control groups of a process that may have the given controller. They can be of version 1, version 2, or both.
 func groups(files fs.FS, process, controller string) []group {
 	var found []group
 	mounts := lines(files, "proc/self/mountinfo")
 	for _, line := range lines(files, "proc/"+process+"/cgroup") {
-		// number:controllers:path; version 2 has no controllers.
+		// The format is number:controllers:path. In version 2 the list of controllers is empty.
 		parts := strings.SplitN(line, ":", 3)
 		if len(parts) != 3 {
 			continue
@@ -114,7 +116,7 @@ func groups(files fs.FS, process, controller string) []group {
 	return found
 }
 
-// mounted reads a line of mountinfo: which folder of the hierarchy is mounted, and where.
+// mounted parses a line of mountinfo. It returns the mounted directory of the cgroup hierarchy, and the mount point.
 func mounted(line, kind, controller string) (root, at string, ok bool) {
 	before, after, _ := strings.Cut(line, " - ")
 	mount, source := strings.Fields(before), strings.Fields(after)
@@ -124,8 +126,8 @@ func mounted(line, kind, controller string) (root, at string, ok bool) {
 	return mount[3], strings.TrimPrefix(path.Clean(mount[4]), "/"), true
 }
 
-// below is where a group lies below the root of a mount. One outside of it, as in a container that
-// sees its own group only, counts as the root.
+// below returns a group's path relative to the root of a mount. A group outside that root is treated as the root itself. This happens
+// in a container that sees only its own group.
 func below(group, root string) string {
 	if root == "/" {
 		root = ""
@@ -146,7 +148,7 @@ func contains(list, word string) bool {
 	return false
 }
 
-// machine is the memory of the machine.
+// machine returns the total memory of the machine in bytes.
 func machine(files fs.FS) int64 {
 	for _, line := range lines(files, "proc/meminfo") {
 		if rest, ok := strings.CutPrefix(line, "MemTotal:"); ok {
@@ -155,10 +157,10 @@ func machine(files fs.FS) int64 {
 			}
 		}
 	}
-	return math.MaxInt64 >> 12 // version 1 says so if there is no limit, less a page
+	return math.MaxInt64 >> 12 // unknown: use a huge value that is still below version 1's value for "no limit"
 }
 
-// number reads a file that holds one; -1 for any other, such as "max".
+// number reads a file that holds an integer. It returns -1 for any other content, such as "max".
 func number(files fs.FS, name string) int64 {
 	content, err := fs.ReadFile(files, name)
 	if err != nil {
@@ -175,7 +177,7 @@ func parse(text string) int64 {
 	return n
 }
 
-// statistic reads a line of a group's memory.stat; -1 if there is none.
+// statistic returns a value from a group's memory.stat, or -1 if the key is missing.
 func statistic(files fs.FS, folder, name string) int64 {
 	for _, line := range lines(files, path.Join(folder, "memory.stat")) {
 		if rest, ok := strings.CutPrefix(line, name+" "); ok {

@@ -20,15 +20,15 @@ const (
 	MinCPUs = 0.01
 )
 
-// Quota holds one process to a share of the CPUs, in a control group of its own.
+// Quota limits the CPU usage of one process, in a control group of its own.
 type Quota struct {
 	pid int
-	// The group that was made for the process, and the one that it came from.
+	// folder is the group that was created for the process, and origin is its previous group.
 	folder, origin string
 }
 
-// NewQuota moves a process into a new control group that lets it use this many CPUs. The root is that of the file
-// system, "/" outside of tests. Close must be called.
+// NewQuota moves a process into a new control group that lets it use this many CPUs. root is the root of the file system, which is "/"
+// except in tests. The caller must call Close.
 func NewQuota(root string, pid int, cpus float64) (*Quota, error) {
 	q, err := newQuota(root, pid, cpus)
 	if err != nil {
@@ -44,7 +44,7 @@ func newQuota(root string, pid int, cpus float64) (*Quota, error) {
 	if len(found) == 0 {
 		return nil, errors.New("it is in no control group")
 	}
-	// A controller that is mounted as version 1 is missing from version 2.
+	// Prefer version 1, because a controller that is mounted as version 1 is not available in version 2.
 	g := found[max(0, slices.IndexFunc(found, group.isVersion1))]
 	parent, name, limit := g.folder, "cpu.cfs_quota_us", strconv.Itoa(int(cpus*periodMicros))
 	if !g.isVersion1() {
@@ -69,8 +69,8 @@ func newQuota(root string, pid int, cpus float64) (*Quota, error) {
 
 func (g group) isVersion1() bool { return g.names.usage == version1.usage }
 
-// cpuParent finds the nearest group of version 2 whose children get the cpu controller, or "" if there is none. A group
-// that has processes cannot be such a parent, unless it is the root, so the process's own group rarely is.
+// cpuParent returns the nearest version 2 group that enables the cpu controller for its children, or "" if there is none. This is
+// rarely the process's own group, because only the root group may both contain processes and enable controllers.
 func cpuParent(files fs.FS, g group) string {
 	for folder := g.folder; ; folder = path.Dir(folder) {
 		enabled := strings.Join(lines(files, path.Join(folder, "cgroup.subtree_control")), " ")

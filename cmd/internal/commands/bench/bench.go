@@ -24,10 +24,10 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// Answers to measured questions may be larger than a server's limit.
+// benchMessageBytesMax is generous, because responses to benchmark queries may exceed a server's default message limit.
 const benchMessageBytesMax = 512 << 20
 
-// Commands are all of them.
+// Commands returns all bench commands.
 func Commands() []cli.Command {
 	return []cli.Command{
 		benchLoadCommand(), benchWriteCommand(), benchQueryCommand(), benchLabelsCommand(), benchPollCommand(), benchMixedCommand(),
@@ -72,7 +72,7 @@ func (t *benchTargets) Set(text string) error {
 	return nil
 }
 
-// benchFlags are those of every command that measures.
+// benchFlags holds the flags that all measuring commands share.
 type benchFlags struct {
 	targets  benchTargets
 	timeout  time.Duration
@@ -102,7 +102,7 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 	f.security.Declare(set)
 }
 
-// settings are those of the workload.
+// settings returns the validated workload settings.
 func (f *benchFlags) settings(blocks uint64) (generate.Settings, error) {
 	s := f.workload
 	s.Blocks, s.Shape = blocks, generate.Shape(f.shape.Value)
@@ -117,7 +117,7 @@ func (f *benchFlags) settings(blocks uint64) (generate.Settings, error) {
 	return s, flags.Usage(s.Validate())
 }
 
-// dialAll connects to each address, or to none.
+// dialAll connects to all addresses. If one fails, it closes the other connections.
 func (f *benchFlags) dialAll(addresses []string, more ...grpc.DialOption) (conns []grpc.ClientConnInterface, hangUp func(), err error) {
 	var open []*grpc.ClientConn
 	hangUp = func() {
@@ -146,12 +146,12 @@ func (f *benchFlags) dialWith(address string, more ...grpc.DialOption) (*grpc.Cl
 	return grpc.NewClient("passthrough:///"+address, append(append(options, more...), grpc.WithDefaultCallOptions(
 		grpc.ForceCodecV2(wirecodec.Codec{}), grpc.MaxCallRecvMsgSize(benchMessageBytesMax), grpc.MaxCallSendMsgSize(benchMessageBytesMax),
 	), grpc.WithConnectParams(grpc.ConnectParams{
-		// What was away is noticed soon when it is back: by default only after up to two minutes.
+		// Reconnect quickly after a server restarts. gRPC's default backoff is up to two minutes.
 		Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, MaxDelay: 500 * time.Millisecond}, MinConnectTimeout: 5 * time.Second,
 	}))...)
 }
 
-// file begins a result.
+// file returns a new result file with its header filled in.
 func (f *benchFlags) file(name string, settings generate.Settings) *result.File {
 	return &result.File{
 		Format: result.Format, Command: append([]string{"skerry", "bench", name}, f.args...), Began: time.Now().UTC(), Version: build.Read().String(),
@@ -159,7 +159,7 @@ func (f *benchFlags) file(name string, settings generate.Settings) *result.File 
 	}
 }
 
-// finish writes results, also those of a run that failed.
+// finish writes the results, even if the run failed.
 func (f *benchFlags) finish(ctx context.Context, std cli.Streams, file *result.File, err error) error {
 	var usage *flags.UsageError
 	if errors.As(err, &usage) {
@@ -180,7 +180,7 @@ func (f *benchFlags) finish(ctx context.Context, std cli.Streams, file *result.F
 	return errors.Join(err, file.Err())
 }
 
-// check finds out early what cannot work.
+// check validates the flags before a long run starts.
 func (f *benchFlags) check() error {
 	if f.timeout <= 0 {
 		return flags.Usagef("-timeout is %s: want more than 0", f.timeout)

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchLives is a command that kills what it starts.
+// benchLives holds the flags of the commands that kill their own servers: bench restart, bench failover and bench backup.
 type benchLives struct {
 	benchLocal
 	blocks  uint64
@@ -122,7 +122,7 @@ func (f *benchLives) parts() ([]benchPart, error) {
 	var parts []benchPart
 	for _, groups := range counts {
 		part := benchPart{settings, o}
-		if f.dataDir == "" { // which says itself how many there are
+		if f.dataDir == "" { // an existing data directory has its own number of groups
 			part.options.Target = f.localName(groups)
 		}
 		if part.options.Local, err = f.local(groups); err != nil {
