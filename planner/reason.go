@@ -153,7 +153,7 @@ func (r Reason) compaction() string {
 	case BatchAged:
 		return fmt.Sprintf("%s, the oldest queued at %v", count(r.Have, "block"), r.At)
 	case SpanClosed:
-		return count(r.Have, "block") + ", the next was created too long before or after"
+		return count(r.Have, "block") + ", the next block is outside the job's time span"
 	case ReturnedDue:
 		return fmt.Sprintf("%s of a failed job, try %d", count(r.Have, "block"), r.Want)
 	case CleanupDue:
@@ -175,7 +175,7 @@ func (r Reason) compaction() string {
 	case JobQueueFull:
 		return fmt.Sprintf("%s of at most %d", count(r.Have, "job"), r.Want)
 	case SkipLimit:
-		return fmt.Sprintf("passed over %d and looked no further", r.Have)
+		return fmt.Sprintf("stopped searching after skipping %d rows", r.Have)
 	case Paused:
 		return "compaction is paused"
 	}
@@ -185,7 +185,7 @@ func (r Reason) compaction() string {
 func (r Reason) schedule() string {
 	switch r.Code {
 	case AssignedNew:
-		return "nobody had it"
+		return "it was unassigned"
 	case AssignedAgain:
 		return fmt.Sprintf("its lease ended at %v, failure %d", r.At, r.Have)
 	case LeaseHeld:
@@ -203,11 +203,11 @@ func (r Reason) schedule() string {
 	case UnknownJob:
 		return "no such job"
 	case StaleToken:
-		return "another token is valid"
+		return "stale token"
 	case NotLeased:
 		return "taken back from its owner"
 	case BadStatus:
-		return fmt.Sprintf("status %d means nothing", r.Have)
+		return fmt.Sprintf("status %d is unknown", r.Have)
 	case BadResult:
 		return fmt.Sprintf("result refused, failure %d: %s", r.Have, r.Name)
 	case RepeatedUpdate:
@@ -229,13 +229,13 @@ func (r Reason) retention() string {
 	case KeptForEver:
 		return fmt.Sprintf("tenant %q is kept for ever", r.Name)
 	case PeriodInDoubt:
-		return "the retention period is in doubt: " + r.Name
+		return "the retention period is unknown: " + r.Name
 	case PartitionOpen:
-		return fmt.Sprintf("too young: it can go from %v on", r.At)
+		return fmt.Sprintf("too recent: it can be removed from %v on", r.At)
 	case RecentData:
 		return fmt.Sprintf("tenant %q has data up to %v, kept for %v", r.Name, r.At, r.For)
 	case OlderPartition:
-		return fmt.Sprintf("the partition of %v must go first", r.At)
+		return fmt.Sprintf("the partition of %v must be removed first", r.At)
 	case BudgetUsed:
 		return "left for the next sweep"
 	case SweepsStoodStill:
@@ -252,7 +252,7 @@ func (r Reason) retention() string {
 	case ClockJumped:
 		return fmt.Sprintf("needs approval: past its period of %v, but the clock has jumped ahead by %v", r.For, time.Duration(r.Have).Round(time.Second))
 	case PeriodShortened:
-		return fmt.Sprintf("needs approval: by its period of %v it had to go long before the sweep of %v, which left it", r.For, r.At)
+		return fmt.Sprintf("needs approval: its period of %v seems to have been shortened, because the sweep of %v kept it", r.For, r.At)
 	}
 	return ""
 }

@@ -58,7 +58,7 @@ func (c Config) Validate() error {
 		faults = append(faults, errors.New("the window cannot be negative, retention periods must be positive"))
 	}
 	if c.Deviation != AsPyroscope && c.Deviation != Exact {
-		faults = append(faults, fmt.Errorf("the deviation is published as %.32q, must be %s or %s", c.Deviation, AsPyroscope, Exact))
+		faults = append(faults, fmt.Errorf("the deviation mode is %.32q, must be %s or %s", c.Deviation, AsPyroscope, Exact))
 	}
 	if c.MaxRates < 1 || c.MaxRules < 1 {
 		faults = append(faults, errors.New("at least one rate and one rule must be allowed"))
@@ -131,7 +131,7 @@ func (l Limits) Validate() error {
 		faults = append(faults, errors.New("a dataset needs at least 1 shard"))
 	}
 	if l.MinDatasetShards > l.MaxDatasetShards {
-		faults = append(faults, fmt.Errorf("the least number of a dataset's shards, %d, exceeds the largest, %d", l.MinDatasetShards, l.MaxDatasetShards))
+		faults = append(faults, fmt.Errorf("the minimum number of dataset shards, %d, exceeds the maximum, %d", l.MinDatasetShards, l.MaxDatasetShards))
 	}
 	if l.BurstWindow < 0 || l.DecayWindow < 0 {
 		faults = append(faults, errors.New("windows cannot be negative"))

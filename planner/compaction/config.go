@@ -87,10 +87,10 @@ func (c Config) Validate() error {
 	}
 	fault(c.SpanMax < 0, "negative span %v", c.SpanMax)
 	fault(c.TombstoneDelay < 0, "negative tombstone delay %v", c.TombstoneDelay)
-	fault(c.TombstoneRide < 0, "tombstones wait for a negative %v", c.TombstoneRide)
+	fault(c.TombstoneRide < 0, "negative tombstone wait %v", c.TombstoneRide)
 	fault(c.TombstonesMax < 0, "negative number of tombstones %d", c.TombstonesMax)
 	fault(c.JobsMax < 0, "negative number of jobs %d", c.JobsMax)
-	fault(c.SkipsMax < 1, "%d rows may be passed over, must be at least 1", c.SkipsMax)
+	fault(c.SkipsMax < 1, "limit of %d skipped rows, must be at least 1", c.SkipsMax)
 	return errors.Join(faults...)
 }
 

@@ -36,7 +36,7 @@ func (d *review) examineCompaction() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "compaction-late", Subject: nodev1.GroupNames(late), Cause: worst.String(),
 			Consequence: "blocks pile up, and queries become slower",
-			Command:     "see whether compaction-workers run, reach the metastore and are enough: skerry compaction status; skerry compaction jobs",
+			Command:     "check that enough compaction-workers are running and can reach the metastore: skerry compaction status; skerry compaction jobs",
 		})
 	}
 	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // a restore or a mirror has its own finding
@@ -104,7 +104,7 @@ func (d *review) examineLetters() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
 			Cause:       "metadata below dlq-rejected/ in " + where + " can never be indexed as it is",
-			Consequence: "data that it describes is not found by queries, unless its object is gone anyway",
+			Consequence: "queries do not find the blocks that it describes; this is harmless if their objects are deleted",
 			Command:     "see what it is: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge",
 		})
 	}
@@ -124,7 +124,7 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	first := unset[0]
 	finding := &nodev1.Finding{
 		Severity: warning, Code: "objects-unset", Subject: "objects",
-		Cause: fmt.Sprintf("no object store is set on %s: dead letters are looked for in a folder that writers do not know, %s on node %s",
+		Cause: fmt.Sprintf("no object store is set on %s: dead letter recovery reads a folder that writers do not use, %s on node %s",
 			count(len(unset), "node"), first.GetStatus().GetObjects(), first.GetNodeId()),
 		Consequence: "blocks that writers could not add are never found by queries",
 		Command: "set Pyroscope's bucket on each node: -storage.backend and the bucket's name, or -storage.filesystem.dir; " +
@@ -142,12 +142,12 @@ func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
 		Severity: info, Code: "dead-letters-left", Subject: "objects",
 		Cause:       "this cluster has not taken over its bucket: dead letters in " + status.GetObjects() + " are left to another metastore",
-		Consequence: "queries here do not find their blocks until it has",
+		Consequence: "queries on this cluster do not find those blocks until it takes over the bucket",
 		Command:     "nothing while the other metastore runs; once it is stopped for good: skerry dlq take-over",
 	}
 	if waiting := time.Duration(status.GetNow() - status.GetOldestLeft()); waiting >= lettersLate {
 		finding.Severity = warning
-		finding.Cause += ", which does not take them: the oldest waits for " + age(status.GetNow(), status.GetOldestLeft())
+		finding.Cause += ", which is not recovering them: the oldest has waited " + age(status.GetNow(), status.GetOldestLeft())
 	}
 	return finding
 }
@@ -171,7 +171,7 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 			cause += " waiting, the oldest for " + age(status.GetNow(), g.GetOldest())
 		}
 		if stuck {
-			cause += ", getting no fewer for " + age(status.GetNow(), g.GetStuckSince())
+			cause += ", not decreasing for " + age(status.GetNow(), g.GetStuckSince())
 		}
 		if why := g.GetError(); why != "" {
 			cause += ": " + why
@@ -179,7 +179,7 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "dead-letters-late", Subject: fmt.Sprintf("group %d", g.GetGroupId()), Cause: strings.TrimSpace(cause),
 			Consequence: "blocks that writers could not add are not found by queries yet",
-			Command:     "see why: skerry dlq list; once that is mended: skerry dlq retry",
+			Command:     "see why: skerry dlq list; once that is fixed: skerry dlq retry",
 		})
 	}
 }
@@ -214,15 +214,15 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	if len(streams) > 1 {
 		noun = "streams"
 	}
-	cause := fmt.Sprintf("what was compacted of %s %s is not handed over; waiting longest, for %s: stream %d, tenant %.128q, to %s",
+	cause := fmt.Sprintf("compacted blocks of %s %s are not being transferred; waiting longest, for %s: stream %d, tenant %.128q, to %s",
 		noun, strings.Join(streams, ", "), age(now, first.GetOldest()), first.GetStream(), first.GetTenant(), to)
 	if why := first.GetError(); why != "" {
 		cause += ": " + why
 	}
 	d.find(&nodev1.Finding{
 		Severity: warning, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
-		Consequence: "what waits is found by queries, but compacted no further; once their outboxes are full, the streams are not compacted, either",
-		Command:     fmt.Sprintf("see whether %s has a leader, and its nodes room on their disks: skerry groups; skerry nodes; skerry transfers -group %d", to, group.GetGroupId()),
+		Consequence: "queries find the waiting blocks, but these are not compacted further; once an outbox is full, its stream's compaction stops",
+		Command:     fmt.Sprintf("check that %s has a leader, and that its nodes have free disk space: skerry groups; skerry nodes; skerry transfers -group %d", to, group.GetGroupId()),
 	})
 }
 

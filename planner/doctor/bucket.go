@@ -25,7 +25,7 @@ func (d *diagnosis) bucket() {
 			unreadable.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be read: "+report.GetError())
 		}
 	}
-	const held = "this cluster has no objects deleted, takes no dead letters and writes no placement rules"
+	const held = "this cluster deletes no objects, recovers no dead letters and writes no placement rules"
 	for _, same := range superseded.all {
 		d.find(critical, "cluster-superseded", same.subject(), same.text, "blocks that are added here are missing in the new cluster; "+held,
 			"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")

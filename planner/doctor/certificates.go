@@ -30,12 +30,12 @@ func (d *diagnosis) certificates() {
 			}
 		}
 	}
-	const consequence = "connections last, but none can be made after that: nodes that restart stay outside, and so do clients"
+	const consequence = "existing connections keep working, but new ones fail after the expiry: restarted nodes and clients cannot connect"
 	for _, same := range ended.all {
-		d.find(critical, "certificate-ended", same.subject(), same.text, consequence, "renew it: the file is read again by itself")
+		d.find(critical, "certificate-ended", same.subject(), same.text, consequence, "renew it: the file is reloaded automatically")
 	}
 	for _, same := range due.all {
-		d.find(warning, "certificate-ends", same.subject(), same.text, consequence, "renew it: the file is read again by itself")
+		d.find(warning, "certificate-ends", same.subject(), same.text, consequence, "renew it: the file is reloaded automatically")
 	}
 	for _, same := range young.all {
 		d.find(info, "certificate-ends", same.subject(), same.text, consequence, "nothing, if something renews it in time")
@@ -43,9 +43,9 @@ func (d *diagnosis) certificates() {
 }
 
 func ends(c *nodev1.CertificateReport, left time.Duration) string {
-	word := "ends"
+	word := "expires"
 	if left <= 0 {
-		word = "ended"
+		word = "expired"
 	}
 	return fmt.Sprintf("%s %s at %s", c.Name(), word, time.Unix(0, c.GetNotAfter()).UTC().Format("2006-01-02 15:04 MST"))
 }

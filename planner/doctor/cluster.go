@@ -34,10 +34,10 @@ func (d *diagnosis) move(o *clusterv1.Operation, lasting time.Duration) {
 	what := fmt.Sprintf("a move from group %d to group %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
 	switch waits := o.GetProgress().GetWaits(); {
 	case o.GetPaused():
-		d.find(info, "operation-paused", subject, fmt.Sprintf("%s, which began %s ago, is paused", what, span(lasting)),
+		d.find(info, "operation-paused", subject, fmt.Sprintf("%s, which started %s ago, is paused", what, span(lasting)),
 			"its range cannot be split, merged or moved otherwise", "skerry operations; resume or cancel it")
 	case waits != "":
-		d.find(warning, "operation-stuck", subject, fmt.Sprintf("%s, which began %s ago, does not go on: %s", what, span(lasting), waits),
+		d.find(warning, "operation-stuck", subject, fmt.Sprintf("%s, which started %s ago, is not making progress: %s", what, span(lasting), waits),
 			"its range cannot be split, merged or moved otherwise until it ends", "skerry operations; skerry groups: both groups must have a leader")
 	}
 }
@@ -64,7 +64,7 @@ func (d *diagnosis) formats() {
 	callers := d.namelessCallers()
 	if clusterv1.FeatureNamedCalls.In(active) && len(callers) > 0 {
 		d.find(warning, "old-router", "cluster", "routers of an older version call from "+strings.Join(callers, ", ")+", and are refused",
-			"who uses them can neither add nor query", "upgrade or stop them")
+			"their clients can neither add nor query", "upgrade or stop them")
 	}
 	switch {
 	case len(versions) > 1:
@@ -79,7 +79,7 @@ func (d *diagnosis) formats() {
 			command = "upgrade or stop the routers of the older version, which call from " + strings.Join(callers, ", ") + "; then " + command
 		}
 		d.find(info, "format-pending", "cluster", fmt.Sprintf("data format %d is in use, all nodes work with %d", active, lowest),
-			"new features are off, and the older version can still be gone back to", command)
+			"new features are off, and a rollback to the older version is still possible", command)
 	}
 }
 
@@ -121,5 +121,5 @@ func (d *diagnosis) leaders() {
 		return
 	}
 	d.find(info, "leaders-uneven", "cluster", fmt.Sprintf("node %s leads %d, node %s %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
-		"the first does most of the work", "nothing, if it passes; skerry leaders shows who leads")
+		"the node with more leaders does most of the work", "nothing, if it is temporary; skerry leaders lists the leaders")
 }

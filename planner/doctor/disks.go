@@ -22,14 +22,14 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 		d.findings = append(d.findings, disk.FullFinding(n.ID, d.halted(n.ID)))
 	}
 	if damage := disk.GetDamage(); damage != "" {
-		d.find(warning, "disk-damaged", "node "+n.ID, damage, "the file cannot be compacted, so the node's writes may stop in the end",
-			"skerry check replicas finds the groups that it hits; afterwards stop the node, and "+d.replacement(n.ID))
+		d.find(warning, "disk-damaged", "node "+n.ID, damage, "the file cannot be compacted, so the node's writes may eventually stop",
+			"skerry check replicas finds the affected groups; afterwards stop the node, and "+d.replacement(n.ID))
 	}
 	switch disk.GetHealth() {
 	case nodev1.DiskReport_HEALTH_SLOW:
 		d.slowDisk(n)
 	case nodev1.DiskReport_HEALTH_STALLED:
-		d.find(critical, "disk-stalled", "node "+n.ID, "writes to its disk do not end, or fail",
+		d.find(critical, "disk-stalled", "node "+n.ID, "writes to its disk hang or fail",
 			"the node stops", "check the disk, and start the node again; if its data is lost, "+d.replacement(n.ID))
 	}
 }
@@ -66,10 +66,10 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 		cause = fmt.Sprintf("a sync of its disk takes %s, on the better half of the nodes at most %s", short(sync), short(d.UsualSync))
 	}
 	if !n.SlowDisk {
-		d.find(warning, "disk-slow", "node "+n.ID, cause, "writes wait for it; it leads on, since most disks are not much quicker", "give the nodes quicker disks, or disks of their own")
+		d.find(warning, "disk-slow", "node "+n.ID, cause, "writes are slow; the node keeps its leaders, because most other disks are not much faster", "give the nodes faster or dedicated disks")
 		return
 	}
-	d.find(warning, "disk-slow", "node "+n.ID, cause, "it leads only what no other node can; groups that need it wait for its disk",
+	d.find(warning, "disk-slow", "node "+n.ID, cause, "it leads only groups that no other node can lead; groups that need it wait for its disk",
 		"look for a failing or overloaded disk, or "+decommission(n.ID))
 }
 

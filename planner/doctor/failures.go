@@ -63,20 +63,20 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	for _, other := range g.Replicas {
 		whole += one(other.Voter && other.Alive && other.Report.GetFailure() == nil)
 	}
-	remedy := "nothing: it is replaced by itself; look at the node's disk and log for the cause"
+	remedy := "nothing: it is replaced automatically; look at the node's disk and log for the cause"
 	switch {
 	case g.Voters == 1 && r.Voter:
 		remedy = "it is the only copy: restore a backup, or stop the server and save its other groups: skerry backup -data-dir DIR -to PLACE -force"
 	case whole < g.Quorum:
-		remedy = "it is replaced once a majority of the group is whole: start the nodes that are missing; if none is, " + decommission(r.Node)
+		remedy = "it is replaced once a majority of the group is healthy: start the nodes that are missing; if none is, " + decommission(r.Node)
 	case failure.GetRepeated():
-		remedy = "it is not the first on this node, so it is not replaced there: check the disk and the release; or stop the node, and " + d.replacement(r.Node)
+		remedy = "it is not the first replica to fail on this node, so it is not replaced there: check the disk and the release; or stop the node, and " + d.replacement(r.Node)
 	}
 	if stopped(r) != nil {
-		d.find(critical, "replica-failed", subject, failure.GetError(), "the group does without it", remedy)
+		d.find(critical, "replica-failed", subject, failure.GetError(), "the group runs without this replica", remedy)
 		return
 	}
-	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads that meet the damage go to other replicas, or fail", remedy)
+	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads of the damaged data go to other replicas, or fail", remedy)
 }
 
 // findStoppedGroups reports stopped groups from the nodes' responses to the router. It is used when the directory is unavailable.

@@ -27,10 +27,10 @@ func (d *diagnosis) groups() {
 		case g.Creating:
 		case g.Leader == 0: // then the members are unknown too, because only a leader reports them
 			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
-				"no blocks are taken and no fresh queries answered; if it lasts, voters cannot reach each other",
+				"the group accepts no blocks and serves no up-to-date queries; if it lasts, voters cannot reach each other",
 				"skerry nodes; look at the network between the nodes")
 		case g.MembersUnknown:
-			d.findTogether(g.ID, warning, "members-unknown", "no node tells who the members are",
+			d.findTogether(g.ID, warning, "members-unknown", "no node reports the group's members",
 				"nothing about their replicas can be changed", "skerry groups; look at the logs of the nodes")
 		}
 		if !g.Creating && !g.MembersUnknown && g.Alive >= g.Quorum {
@@ -47,18 +47,18 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		}
 	}
 	subject := fmt.Sprintf("group %d", g.ID)
-	consequence := "it takes no blocks, answers no fresh queries, and its members cannot be changed"
+	consequence := "it accepts no blocks, serves no up-to-date queries, and its members cannot be changed"
 	if g.ID == placement.DirectoryGroup {
 		subject += " (the directory)"
 		consequence = "nodes, replicas and ranges stay as they are: nothing is repaired, moved or split"
 	}
 	remedy := "start the missing nodes again, with their data"
 	if g.Creating {
-		consequence = "it cannot begin"
+		consequence = "the group cannot start"
 		remedy += "; if they never come back, see the findings about these nodes"
 		if g.Voters-d.lost(g) < g.Quorum {
-			d.find(warning, "never-begins", subject, fmt.Sprintf("%d of %d founders are lost, at least %d needed", d.lost(g), g.Voters, g.Quorum),
-				"it is empty and stays so: nothing waits for it", "nothing; for another one: skerry groups create")
+			d.find(warning, "never-begins", subject, fmt.Sprintf("%d of %d initial members are lost, at least %d needed", d.lost(g), g.Voters, g.Quorum),
+				"the group stays empty, and blocks no other work", "nothing; for another one: skerry groups create")
 			return
 		}
 	} else {
@@ -86,7 +86,7 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	switch {
 	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // the disk-full finding covers it
 	case slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && r.CutOff }):
-		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters take part", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
+		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters respond to the leader", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
 			"see the findings about their nodes")
 	case g.Alive < g.Voters:
 		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters alive", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
@@ -103,7 +103,7 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 			setting = "directory-replicas"
 		}
 		d.findTogether(g.ID, warning, "single-replica", fmt.Sprintf("the setting %s is 1, though there are %d nodes", setting, nodes),
-			"there is one copy: with its node's disk it is lost for ever", "skerry settings set "+setting+"=default")
+			"there is one copy: if its node's disk fails, the data is lost", "skerry settings set "+setting+"=default")
 	// A directory with three voters is normal in a three-node cluster, so it is not reported.
 	case g.Voters < g.Factor && g.Voters%2 == 1 && (g.ID != placement.DirectoryGroup || g.Voters < 3):
 		d.findTogether(g.ID, info, "few-nodes", fmt.Sprintf("%s instead of %d: there are not enough nodes", count(g.Voters, "voter"), g.Factor), fails(g.Alive-g.Quorum), "add nodes")
@@ -113,7 +113,7 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	}
 	if g.Crowded && !d.moving(g) {
 		d.findTogether(g.ID, warning, "zone-spread", "two voters are in one zone, though another zone has none",
-			"the loss of one zone may take the quorum", "nothing: they are moved once all nodes are UP and alive; skerry operations says more")
+			"the loss of one zone may cost the quorum", "nothing: they are moved once all nodes are UP and alive; skerry operations says more")
 	}
 }
 
@@ -144,13 +144,13 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 			d.replicaFailure(g, r, subject)
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
 			d.find(critical, "replica-failed", subject, text(r.Report.GetError(), "it cannot be started"),
-				"the group does without it; it is replaced if there is another node",
+				"the group runs without this replica; it is replaced if there is another node",
 				"look at the node's log; if its data is damaged, stop the node, and "+d.replacement(r.Node))
 		case r.Alive && r.Report.GetError() != "":
-			d.find(warning, "replica-unread", subject, r.Report.GetError(), "what it holds is not known", "look at the node's log")
+			d.find(warning, "replica-unread", subject, r.Report.GetError(), "the replica's contents are unknown", "look at the node's log")
 		case r.Alive && r.Voter && g.Leader != 0 && !r.CaughtUp:
-			d.find(warning, "replica-lagging", subject, fmt.Sprintf("%d entries behind its leader, at most %d are usual", r.Behind, d.c.GapMax),
-				"it cannot take over the lead, and queries that it answers wait", "look at the node's disk and network; it catches up by itself")
+			d.find(warning, "replica-lagging", subject, fmt.Sprintf("%d entries behind its leader, at most %d are normal", r.Behind, d.c.GapMax),
+				"it cannot become the leader, and its queries are delayed", "look at the node's disk and network; it catches up by itself")
 		}
 	}
 }

@@ -35,14 +35,14 @@ func (d *diagnosis) reads(n placement.NodeHealth) {
 	if r.GetTenant() == "" {
 		who = "no tenant"
 	}
-	cause := fmt.Sprintf("reads keep %.1f of %.1f processors busy; most, %.1f, do questions for %s of %s",
+	cause := fmt.Sprintf("reads use %.1f of %.1f CPU cores; the largest part, %.1f, is queries for %s of %s",
 		processors(r.GetMillicoresAll()), processors(r.GetMillicoresMost()), processors(r.GetMillicores()), r.GetKind(), who)
 	if r.GetRefused() == 0 {
-		d.find(info, "reads-heavy", "node "+n.ID, cause, "large questions wait for each other; small ones and adds pass them", "look for dashboards that ask for long times, or add nodes")
+		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and adds are not delayed", "look for dashboards that query long time ranges, or add nodes")
 		return
 	}
 	d.find(warning, "reads-refused", "node "+n.ID, fmt.Sprintf("%d reads were refused in the last minute; %s", r.GetRefused(), cause),
-		"who asks large questions gets errors; small ones and adds pass them", "narrow what the tenant asks for, raise limits.max-answers-bytes, or add nodes")
+		"large queries fail; small queries and adds are not affected", "narrow the tenant's queries, raise limits.max-answers-bytes, or add nodes")
 }
 
 func processors(millicores uint32) float64 { return float64(millicores) / 1000 }
@@ -59,15 +59,15 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 		cause += "; its address is " + address
 	}
 	after := d.picture.Map.GetCluster().GetSettings().RepairAfterOrDefault()
-	consequence := "its replicas are made anew on other nodes, as far as there are any"
+	consequence := "its replicas are rebuilt on other nodes, if there are enough"
 	switch {
 	case n.Replicas == 0:
 		consequence = "it has no replicas: nothing is missing"
 	case n.State == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING:
 	case after == math.MaxInt64:
-		consequence = fmt.Sprintf("%s missing until it is back: replicas are not made anew by themselves, since the setting repair-after is never", count(n.Replicas, "replica"))
+		consequence = fmt.Sprintf("%s missing until it is back: replicas are not rebuilt automatically, since the setting repair-after is never", count(n.Replicas, "replica"))
 	case !n.Dead:
-		consequence = fmt.Sprintf("%s missing; made anew on other nodes in %s", count(n.Replicas, "replica"), span(after-n.Silent))
+		consequence = fmt.Sprintf("%s missing; rebuilt on other nodes in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
 	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start it again; if it will never come back, "+d.replacement(n.ID))
 }
@@ -108,7 +108,7 @@ func (d *diagnosis) clocks() {
 			word = "behind"
 		}
 		d.find(warning, "clock-skew", "node "+n.ID, fmt.Sprintf("its clock is %s %s those of a majority", span(time.Duration(clock.GetAhead()).Abs()), word),
-			"it leads only what no other node can, and deletes nothing there", "set its clock: the node goes on by itself")
+			"it leads only groups that no other node can lead, and deletes no data in them", "correct its clock: the node then recovers automatically")
 	}
 	if split {
 		d.find(warning, "clock-skew", "cluster", "no majority of the nodes has clocks that agree",
@@ -126,11 +126,11 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	switch n.State {
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
 		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("it is DRAINING for %s%s", span(lasting), why(row)),
-			"it leads nothing and is given nothing: the others carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
+			"it leads no groups and gets no new replicas: the others carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
 		d.find(warning, "node-leaving", "node "+n.ID, fmt.Sprintf("it is %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
-			"it is not REMOVED before the last one has left", "skerry operations says what each group waits for")
+			"it becomes REMOVED only after its last replica has moved", "skerry operations says what each group waits for")
 	}
 }
 

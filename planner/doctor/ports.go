@@ -7,7 +7,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-const portsRemedy = "turn on TLS and set -auth.file without anonymous roles, or make sure that the network keeps strangers out"
+const portsRemedy = "turn on TLS and set -auth.file without anonymous roles, or make sure that the network blocks untrusted clients"
 
 func portsCause(settings []string) string {
 	return "other machines need no credentials for -" + strings.Join(settings, ", -")

@@ -41,14 +41,14 @@ func (d *diagnosis) retention() {
 	}
 	for _, same := range stopped.all {
 		d.find(warning, "overrides-unusable", same.subject(), same.text,
-			"nothing expires in the groups that are led there", "correct the file: it is read again by itself")
+			"no data expires in the groups that these nodes lead", "correct the file: it is read again by itself")
 	}
 	for _, same := range faulty.all {
 		consequence := "these limits are not in force"
 		if n := tenants[same.text]; n > 0 {
-			consequence = fmt.Sprintf("nothing expires of %s", count(int(n), "tenant"))
+			consequence = fmt.Sprintf("no data expires for %s", count(int(n), "tenant"))
 		}
-		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that are led there", "correct the file: it is read again by itself")
+		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead", "correct the file: it is read again by itself")
 	}
 	if len(following.all) > 1 && !spreading {
 		var parts []string
@@ -60,8 +60,8 @@ func (d *diagnosis) retention() {
 			text, _, _ := strings.Cut(same.text, "\x00")
 			parts = append(parts, same.subject()+": "+text)
 		}
-		d.find(warning, "retention-differs", "cluster", "nodes follow other retention periods: "+strings.Join(parts, "; "),
-			"how long a tenant's data is kept depends on who leads its group", "give all nodes the same -retention-period and the same -runtime-config.file")
+		d.find(warning, "retention-differs", "cluster", "nodes have different retention periods: "+strings.Join(parts, "; "),
+			"how long a tenant's data is kept depends on which node leads its group", "give all nodes the same -retention-period and the same -runtime-config.file")
 	}
 }
 
@@ -69,9 +69,9 @@ func (d *diagnosis) retention() {
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
-			fmt.Sprintf("more is past its period of %s than time explains: old data was imported or rebuilt, a clock has jumped, "+
-				"sweeps stood still for long, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
-			"it stays until that is approved", "see what it is, and how to approve it: skerry retention plan")
+			fmt.Sprintf("unexpectedly much data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
+				"retention has not run for a long time, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
+			"the data is kept until its removal is approved", "see what it is, and how to approve it: skerry retention plan")
 	}
 }
 

@@ -61,7 +61,7 @@ func (d *diagnosis) restoration() {
 	switch r := d.picture.Map.GetCluster().GetRestoration(); {
 	case r.Loading():
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()), fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
-			"writes to these ranges and reads of them fail", "wait for the command that restores, or repeat it: it goes on where it was")
+			"writes to these ranges and reads of them fail", "wait for the command that restores, or repeat it: it resumes where it stopped")
 	case r.Open():
 		remedy := "skerry rebuild, with the nodes' -storage settings"
 		if d.picture.Map.GetCluster().MayBeCopy() {
@@ -76,14 +76,14 @@ func (d *diagnosis) comparisons() {
 	for _, g := range d.picture.Map.GetGroups() {
 		c, subject := g.GetComparison(), fmt.Sprintf("group %d", g.GetGroupId())
 		where := fmt.Sprintf("after log entry %d: %s", c.GetIndex(), clusterv1.DescribeDifferences(c.GetDifferences()))
-		const wrong = "answers depend on which replica is asked"
+		const wrong = "query results depend on which replica serves them"
 		switch {
 		case len(c.GetDifferences()) == 0 && len(c.GetReplaced()) > 0:
 			d.find(warning, "replica-replaced", subject, "a replica differed and was replaced: "+clusterv1.DescribeDifferences(c.GetReplaced()),
-				"all agree again, but the cause may still be there", "check that node's disk and memory; skerry check replicas ends this finding")
+				"all agree again, but the cause may still be there", "check that node's disk and memory; skerry check replicas clears this finding")
 		case len(c.GetDifferences()) == 0:
 		case c.Repairs():
-			d.find(warning, "replicas-differ", subject, "a minority differs "+where, wrong, "it is replaced by itself, once all groups have all their replicas")
+			d.find(warning, "replicas-differ", subject, "a minority differs "+where, wrong, "it is replaced automatically, once all groups have all their replicas")
 		case c.GetMajority():
 			d.find(critical, "replicas-differ", subject, "a minority differs again, right after a replica was replaced, "+where, wrong,
 				decommission(c.GetDifferences()[0].GetNodeId()))

@@ -100,11 +100,11 @@ func (d *review) routerFailed(failed *Failure) {
 	}
 	finding := &nodev1.Finding{
 		Severity: critical, Code: "router-unreachable", Subject: "router " + d.Router, Cause: failed.Cause,
-		Consequence: "who uses this router can neither write nor query; other routers may work",
+		Consequence: "clients of this router can neither write nor query; other routers may work",
 		Command:     "see whether it runs and what it logs; ask another one with -addr, or a node",
 	}
 	if failed.ClientRemedy != "" {
-		finding.Consequence, finding.Command = "nothing can be told about the cluster: this is about how doctor asks", failed.ClientRemedy
+		finding.Consequence, finding.Command = "the cluster's state is unknown: the problem is in doctor's own connection settings", failed.ClientRemedy
 	}
 	d.find(finding)
 }
@@ -113,7 +113,7 @@ func (d *review) directoryFailed(failed *Failure) {
 	if failed.Unimplemented {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "router-old", Subject: "router " + d.Router, Cause: failed.Cause,
-			Consequence: "what the directory knows is not shown", Command: "upgrade the router, or ask another one with -addr",
+			Consequence: "the directory's findings are not shown", Command: "upgrade the router, or ask another one with -addr",
 		})
 		return
 	}
@@ -141,7 +141,7 @@ func (d *review) examineLeaders() {
 		if id := group.GetGroupId(); id > 1 && !leads[id] {
 			d.find(&nodev1.Finding{
 				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
-				Cause: "no node that answers leads it", Consequence: "its part of the data can be neither written nor queried",
+				Cause: "no reachable node leads it", Consequence: "its part of the data can be neither written nor queried",
 				Command: "start the nodes that have replicas of it; see: skerry status",
 			})
 		}
@@ -167,7 +167,7 @@ func (d *review) examineNodes() {
 		}
 		finding := &nodev1.Finding{
 			Severity: warning, Code: "node-unreachable", Subject: "node " + node.GetNodeId(), Cause: node.GetError(),
-			Consequence: "groups have a replica less, or, if it is the last of a majority, do not work",
+			Consequence: "its groups have one replica less, and are unavailable if that costs them the quorum",
 			Command:     "see whether it runs, and whether the router can reach its address; see: skerry nodes",
 		}
 		if live.GetAlive() {
@@ -209,7 +209,7 @@ func (d *review) examineVersions() {
 	d.find(&nodev1.Finding{
 		Severity: info, Code: "mixed-versions", Subject: "router " + d.Router,
 		Cause:       fmt.Sprintf("it runs %s, the nodes %s", router, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")),
-		Consequence: "what is new is not used until all run one release", Command: "finish the upgrade; see: skerry upgrade status",
+		Consequence: "new features are off until all processes run the same release", Command: "finish the upgrade; see: skerry upgrade status",
 	})
 }
 
@@ -224,7 +224,7 @@ func (d *review) examineMaps() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "map-behind", Subject: who.subject,
 			Cause:       fmt.Sprintf("its copy of the map has version %d, %d was current %s ago", who.version, want, d.Later.After),
-			Consequence: "calls take longer: groups correct who comes with an old map",
+			Consequence: "calls take longer: groups must redirect callers that have an outdated map",
 			Command:     "see whether it reaches the nodes that hold the directory, and what it logs",
 		})
 	}

@@ -25,7 +25,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 				Severity: warning, Code: "node-silent", Subject: "node " + id,
 				Cause:       "the router cannot reach it at " + whereIs(node) + ": " + answer.GetError(),
 				Consequence: "its replicas count as lost as long as it is silent",
-				Command:     "start the node again, or mend its network",
+				Command:     "start the node again, or fix its network",
 			})
 		}
 		if slices.ContainsFunc(answer.GetReplicas(), lacksSpace) {
@@ -100,8 +100,8 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	return &nodev1.Finding{
 		Severity: critical, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of its %d nodes do", reason, up, len(group.GetReplicas())),
-		Consequence: fmt.Sprintf("groups that have a majority serve on with the map as it is, version %d; "+
-			"nodes, groups and ranges cannot change, and lost replicas are not made anew", m.Version()),
+		Consequence: fmt.Sprintf("groups that have a majority keep serving with the current map, version %d; "+
+			"nodes, groups and ranges cannot change, and lost replicas are not rebuilt", m.Version()),
 		Command: remedy,
 	}
 }

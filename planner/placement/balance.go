@@ -45,11 +45,11 @@ func (w balancer) balanceReplicas() {
 		case m.gain.zones > 0:
 			w.addReplica(m.group, m.to, "%s: the group is spread over more zones", place)
 		case m.gain.streams > 0:
-			w.addReplica(m.group, m.to, "%s, which has %d stream replicas, this one %d", place, from.streams, m.to.streams)
+			w.addReplica(m.group, m.to, "%s, which has %d stream replicas, against %d on the new node", place, from.streams, m.to.streams)
 		case len(w.Weights) > 0:
-			w.addReplica(m.group, m.to, "%s, whose replicas weigh %d by load and size, this one's %d", place, from.load, m.to.load)
+			w.addReplica(m.group, m.to, "%s, whose replicas have a weight of %d by load and size, against %d on the new node", place, from.load, m.to.load)
 		default:
-			w.addReplica(m.group, m.to, "%s, which has %d replicas, this one %d", place, from.load, m.to.load)
+			w.addReplica(m.group, m.to, "%s, which has %d replicas, against %d on the new node", place, from.load, m.to.load)
 		}
 		from.hold(m.group, -1)
 	}
@@ -231,9 +231,9 @@ func (w balancer) evacuate() {
 		to := w.heir(g, from)
 		switch {
 		case to == nil:
-			w.note("group %d is led by replica %d though %s: nobody else has caught up and may lead", g.id, from.id, from.noLeader())
+			w.note("group %d is led by replica %d though %s: no other replica is caught up and allowed to lead", g.id, from.id, from.noLeader())
 		case moved == w.c.EvacuationsMax:
-			w.note("group %d is led by replica %d though %s: waits, %d leaders move already", g.id, from.id, from.noLeader(), moved)
+			w.note("group %d is led by replica %d though %s: waiting, because %d leaders are already moving", g.id, from.id, from.noLeader(), moved)
 		default:
 			w.transfer(g, to, "%s", from.noLeader())
 			moved++
@@ -284,12 +284,12 @@ func (w balancer) balanceLeaders() {
 		}
 		from := of.leading()
 		if best.streams > 0 {
-			w.transfer(of, to, "node %s leads %d groups with streams, this one %d", from.nodeID, from.node.streamLeads, to.node.streamLeads)
+			w.transfer(of, to, "node %s leads %d groups with streams, against %d on the new node", from.nodeID, from.node.streamLeads, to.node.streamLeads)
 			continue
 		}
-		why := "node %s leads %d, this one %d"
+		why := "node %s leads %d, against %d on the new node"
 		if len(w.Weights) > 0 {
-			why = "what node %s leads weighs %d by its adds, this one's %d"
+			why = "the leaders on node %s have a weight of %d by adds, against %d on the new node"
 		}
 		w.transfer(of, to, why, from.nodeID, from.node.leads, to.node.leads)
 	}

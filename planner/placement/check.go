@@ -135,7 +135,7 @@ func (v *verdict) drain(w *world, n *node) {
 		v.obstacle("%s no other voter that has caught up and may lead", have(stuck))
 	}
 	if len(unknown) > 0 {
-		v.obstacle("%s: no node has told the members, so nobody knows whether a quorum is left", named(unknown))
+		v.obstacle("%s: no node has reported the members, so it is unknown whether a quorum remains", named(unknown))
 	}
 	for _, reason := range reasons {
 		v.obstacle("%s would have no quorum of %s", named(without[reason]), reason)
@@ -177,7 +177,7 @@ func missed(g *group, r *replica) string {
 func (v *verdict) retire(w, after *world, n *node) {
 	lost := v.to == clusterv1.NodeState_NODE_STATE_LOST
 	if lost && n.alive {
-		v.obstacle("it is alive, heard of %v ago: decommission it, so that it hands over what it has", rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
+		v.obstacle("it is alive, and reported %v ago: decommission it, so that it hands over what it has", rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
 	}
 	if !lost && !n.alive {
 		v.obstacle("it is silent for %v: if it does not come back, replace it", rounded(n.silent))
@@ -213,11 +213,11 @@ func (v *verdict) retire(w, after *world, n *node) {
 	case moves == 0:
 		v.step("it has no replicas")
 	case lost:
-		v.step("%s made anew on other nodes from the copies that are left", are(moves, "replica"))
+		v.step("%s rebuilt on other nodes from the remaining copies", are(moves, "replica"))
 	default:
 		v.step("%s moved to other nodes, %d at a time", are(moves, "replica"), w.c.AddsMax)
 	}
-	v.step("then it is REMOVED, and never let in again")
+	v.step("then it is REMOVED, and can never rejoin")
 }
 
 // intended returns advice for groups that would lose voters: add a node, or lower the replica setting. The settings only take odd
@@ -237,13 +237,13 @@ func intended(groups []uint64, voters int) string {
 			settings = append(settings, setting)
 		}
 	}
-	return add + ", or, if fewer are meant: skerry settings set " + strings.Join(settings, " ")
+	return add + ", or, if fewer are intended: skerry settings set " + strings.Join(settings, " ")
 }
 
 // changeable reports whether a group has the quorum to change its membership. If not, it records an obstacle.
 func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 	if g.members == nil {
-		v.obstacle("group %d: no node has told its members yet, so nothing can be changed: try again in some seconds", g.id)
+		v.obstacle("group %d: no node has reported its members yet, so nothing can be changed: try again in some seconds", g.id)
 		return false
 	}
 	voters, alive := len(g.voters()), answering(g.voters(), nil)
@@ -254,7 +254,7 @@ func (v *verdict) changeable(g *group, r *replica, lost bool) bool {
 	case lost && r.voter && voters == 1:
 		v.obstacle("group %d has its only voter there: its data would be lost", g.id)
 	case alive < quorum(voters):
-		v.obstacle("group %d has no quorum without the node, so its replicas cannot be made anew: %d of %d voters alive", g.id, alive, voters)
+		v.obstacle("group %d has no quorum without the node, so its replicas cannot be rebuilt: %d of %d voters alive", g.id, alive, voters)
 	default:
 		return true
 	}

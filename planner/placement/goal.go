@@ -56,7 +56,7 @@ const (
 // limits on concurrent copies. It reports whether all groups have enough replicas.
 func (w stepper) resize() (enough bool) {
 	if !w.settled {
-		w.note("the controller gathers reports for %v more before it begins anything", rounded(w.c.Settle-w.Now.Sub(w.Since)))
+		w.note("the controller collects reports for another %v before it starts any change", rounded(w.c.Settle-w.Now.Sub(w.Since)))
 		return false
 	}
 	var needs []need
@@ -105,7 +105,7 @@ func (w stepper) add(n need) {
 		adding, limit = w.addingSmall, w.c.SmallAddsMax
 	}
 	if adding >= limit {
-		w.note("group %d: %s; waits, since %d replicas catch up already", n.g.id, n.why, adding)
+		w.note("group %d: %s; waiting, because %d replicas are already catching up", n.g.id, n.why, adding)
 		return
 	}
 	to := w.target(n.g)

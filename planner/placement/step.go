@@ -17,7 +17,7 @@ type stepper struct{ *world }
 func (w stepper) step(g *group) {
 	if g.state == clusterv1.GroupState_GROUP_STATE_CREATING {
 		if g.initialised {
-			w.act(Action{Kind: ActivateGroup, Group: g.id}, "it has its identity")
+			w.act(Action{Kind: ActivateGroup, Group: g.id}, "it is initialised")
 		}
 		// Change nothing until the initial members have formed the group.
 		w.busy[g.id] = true
@@ -25,7 +25,7 @@ func (w stepper) step(g *group) {
 	}
 	if g.members == nil {
 		w.busy[g.id] = true
-		w.note("group %d: no node has told its members", g.id)
+		w.note("group %d: no node has reported its members", g.id)
 		return
 	}
 	if w.correctRows(g) {
@@ -57,13 +57,13 @@ func (w stepper) correctRows(g *group) bool {
 	for _, r := range g.rows {
 		switch {
 		case r.role == leavingRole && !r.member():
-			w.act(Action{Kind: RemoveReplica, Group: g.id, Replica: r.id, Node: r.nodeID}, "it is no member any more")
+			w.act(Action{Kind: RemoveReplica, Group: g.id, Replica: r.id, Node: r.nodeID}, "it is no longer a member")
 		case r.role == learnerRole && r.voter:
 			w.setRole(g, r, voterRole, "it votes")
 		case r.removed && r.role == learnerRole, r.removed && r.role == voterRole && g.otherVoterRow(r):
 			w.setRole(g, r, leavingRole, "it was removed from the group")
 		case !r.member() && r.role == voterRole && r.trouble() != "" && g.otherVoterRow(r):
-			w.setRole(g, r, leavingRole, "it is no member, and %s", r.trouble())
+			w.setRole(g, r, leavingRole, "it is not a member, and %s", r.trouble())
 		case !r.voter && r.role == learnerRole && w.hopeless(r):
 			w.setRole(g, r, leavingRole, "it has not caught up, and %s", w.hopelessness(r))
 		default:
@@ -102,7 +102,7 @@ func (w stepper) expelStrangers(g *group) bool {
 		}
 		if id >= w.Map.GetCluster().GetNextReplicaId() {
 			w.busy[g.id] = true
-			w.note("group %d: replica %d is a member, but its id was never given out: left alone", g.id, id)
+			w.note("group %d: replica %d is a member, but its id was never issued: ignored", g.id, id)
 			return true
 		}
 		if w.expel(g, r, "the directory does not know it any more") {
@@ -141,7 +141,7 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 	if g.leader == r.id && r.alive() {
 		to := w.heir(g, r)
 		if to == nil {
-			w.note("group %d: replica %d on node %s must go, but leads and nobody has caught up to take over", g.id, r.id, r.nodeID)
+			w.note("group %d: replica %d on node %s must go, but it is the leader and no other replica has caught up", g.id, r.id, r.nodeID)
 			return false
 		}
 		w.transfer(g, to, "replica %d on node %s leads and is to go", r.id, r.nodeID)
@@ -167,7 +167,7 @@ func (w stepper) advanceLearners(g *group) bool {
 		case !r.node.alive:
 			w.note("group %d: replica %d waits for node %s, which is silent for %v", g.id, r.id, r.nodeID, rounded(r.node.silent))
 		case !r.learner:
-			w.raft(RaftAddLearner, g, r, "it is to receive the log")
+			w.raft(RaftAddLearner, g, r, "it needs to receive the log")
 			return true
 		case !g.caughtUp(r, w.c.GapMax):
 			w.note("group %d: replica %d on node %s catches up: %s", g.id, r.id, r.nodeID, g.behind(r))
@@ -265,7 +265,7 @@ func (w stepper) dismissFailed(g *group) bool {
 	for _, r := range g.rows {
 		failure := r.report.GetFailure()
 		if failure != nil && !failure.GetRepeated() && r.node != nil && r.node.alive && g.otherVoterRow(r) && g.outlives(r) {
-			w.setRole(g, r, leavingRole, "it has failed alone: %s", failure.GetError())
+			w.setRole(g, r, leavingRole, "only this replica has failed: %s", failure.GetError())
 			return true
 		}
 	}

@@ -108,7 +108,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 	case c.Map.GetCluster().GetRestoration().Open():
 		return "the cluster was restored: skerry rebuild comes first"
 	case c.Busy:
-		return "replicas catch up, or a group is being removed: that comes first"
+		return "waiting for replicas to catch up, or for a group to be removed"
 	case p.plan.spreads: // streams near their limit of adds cannot wait
 		return ""
 	case p.plan.GetResizes() && c.mixedReleases():
@@ -195,7 +195,7 @@ func (p *Pilot) adoptPlan(c Cluster) *Step {
 func (p *Pilot) progress(c Cluster) progress {
 	progress := c.progress()
 	if progress.step != nil && progress.step.GetExpectedMapVersion() == p.asked {
-		progress.waits = "the directory has not taken its next step; its leader's log says why"
+		progress.waits = "the directory has not accepted its next step; its leader's log says why"
 	}
 	return progress
 }
@@ -243,12 +243,12 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		}
 		return manual
 	}
-	const stays = "groups stay uneven, and no other rebalance begins"
+	const stays = "groups stay uneven, and no other rebalance can start"
 	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 		find(info, "rebalance-paused", subject, "it is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
 	case c.Rebalance.Open() && p.stuck(c) && waits != "":
-		find(warning, "rebalance-stuck", subject, "it does not go on: "+waits, stays, "mend that, or run skerry rebalance stop")
+		find(warning, "rebalance-stuck", subject, "it is not making progress: "+waits, stays, "fix the cause, or run skerry rebalance stop")
 	case p.knows(c) && !c.Rebalance.Open() && p.resizing != 0 && !p.plan.spreads:
 		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
 			"too few groups leave nodes without their share of the work, and too many make each query cost more", command("skerry rebalance start -wait"))

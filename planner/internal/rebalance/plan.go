@@ -142,7 +142,7 @@ func (m *making) choose(survey Survey, has map[uint64]vector) {
 		case g.Unfit != "":
 			why, takesPart = "left out: "+g.Unfit, false
 		case slices.Contains(survey.Missing, id):
-			why, takesPart = "left out: nobody told the size", false
+			why, takesPart = "left out: no node reported the size", false
 		case g.Closed != "":
 			why, takesPart = "given nothing: "+g.Closed, has[id].over(ofAll).most() > 1
 		}

@@ -155,7 +155,7 @@ func (m *making) listGroupChanges(created []uint64, atoms []*atom) {
 	if change := len(created) - len(m.plan.RemovedGroups); change != 0 {
 		groups := len(m.staying())
 		m.plan.Resizes = true
-		m.plan.resizeReason = fmt.Sprintf("the cluster has %d data groups, and its nodes call for %d", groups, groups+change)
+		m.plan.resizeReason = fmt.Sprintf("the cluster has %d data groups, and its nodes need %d", groups, groups+change)
 	}
 }
 

@@ -30,7 +30,7 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 		return int(math.Ceil(adds / (usableAdds * float64(c.settings().GroupAddsOrDefault()))))
 	}
 	chosen := int(c.ChosenStreamGroups())
-	least, why := c.Capacity.StreamGroups, fmt.Sprintf("the nodes call for streams in %d of the groups", c.Capacity.StreamGroups)
+	least, why := c.Capacity.StreamGroups, fmt.Sprintf("the nodes need streams in %d of the groups", c.Capacity.StreamGroups)
 	switch {
 	case chosen > 0:
 		least, why = chosen, fmt.Sprintf("an operator chose streams in %d of the groups", chosen)
@@ -45,7 +45,7 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds
 		return streamCount{have, least, why, groupsFor(adds) > have}
 	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
 		// Unless a node has left, a higher count than the nodes need may be the operator's choice at skerry init.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf("the nodes and %.0f adds a second call for streams in %d of the groups", adds, enough)}
+		return streamCount{have: have, want: enough, why: fmt.Sprintf("the nodes and %.0f adds a second need streams in %d of the groups", adds, enough)}
 	}
 	return streamCount{have: have, want: have}
 }

@@ -24,7 +24,7 @@ func (i *Import) bury(ctx context.Context) error {
 		return nil
 	}
 	if _, err := call(ctx, i, i.settled, &adminv1.TransferStatusRequest{Limit: 1}); err != nil {
-		return fmt.Errorf("no tombstones were handed over: %w; see: skerry transfers", err)
+		return fmt.Errorf("no tombstones were imported: %w; see: skerry transfers", err)
 	}
 	progress := i.step("bury", total)
 	var next []*metastorev1.Tombstones
@@ -65,7 +65,7 @@ func (i *Import) settled(ctx context.Context, request *adminv1.TransferStatusReq
 	}
 	for _, group := range answer.GetGroups() {
 		if n := group.GetStatus().GetTransfers(); n > 0 {
-			return nil, status.Errorf(codes.Unavailable, "%d transfers of group %d wait", n, group.GetGroupId())
+			return nil, status.Errorf(codes.Unavailable, "%d transfers of group %d are pending", n, group.GetGroupId())
 		}
 	}
 	return answer, silent(answer.GetGroups())
@@ -79,11 +79,11 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 		return ""
 	}
 	if i.survey.unknown {
-		return "what is in buckets with damaged names is not known"
+		return "the source has BoltDB buckets with damaged names, whose content is unknown"
 	}
 	oldest, found := i.survey.oldest[owner{directoryOf(shard.GetTenant()), shard.GetShard()}]
 	if end := time.Unix(0, shard.GetTimestamp()+shard.GetDuration()); found && oldest.Before(end) {
-		return "the source has blocks from " + oldest.UTC().Format(time.RFC3339) + " on, whose objects would go"
+		return "the source has blocks from " + oldest.UTC().Format(time.RFC3339) + " on, whose objects would be deleted"
 	}
 	return ""
 }
@@ -119,7 +119,7 @@ func (i *Import) handOver(ctx context.Context, tombstones []*metastorev1.Tombsto
 		i.options.Note(fmt.Sprintf("tombstone %.128q is refused: %s", tombstoneName(tombstones[0]), status.Convert(err).Message()))
 		return nil
 	case err != nil:
-		return fmt.Errorf("hand over %d tombstones from %.128q on: %w", len(tombstones), tombstoneName(tombstones[0]), err)
+		return fmt.Errorf("import %d tombstones from %.128q on: %w", len(tombstones), tombstoneName(tombstones[0]), err)
 	}
 	for n, outcome := range answer.GetOutcomes() {
 		switch outcome {
@@ -129,10 +129,10 @@ func (i *Import) handOver(ctx context.Context, tombstones []*metastorev1.Tombsto
 			report.Held++
 		case raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE:
 			if n < len(tombstones) {
-				i.spare(tombstones[n], "the cluster has blocks whose objects would go")
+				i.spare(tombstones[n], "the cluster has blocks whose objects would be deleted")
 			}
 		default:
-			return fmt.Errorf("hand over tombstones: the cluster answers %v", outcome)
+			return fmt.Errorf("import tombstones: unexpected outcome %v", outcome)
 		}
 	}
 	return nil

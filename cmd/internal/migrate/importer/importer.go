@@ -115,7 +115,7 @@ func (i *Import) run(ctx context.Context) error {
 	}
 	if err := i.paused(ctx); err != nil {
 		if len(i.report.PausedHere) > 0 {
-			return fmt.Errorf("%w; compaction stays paused: begin the import again, or give it up with: skerry compaction resume", err)
+			return fmt.Errorf("%w; compaction stays paused: run the import again, or abandon it with: skerry compaction resume", err)
 		}
 		return err
 	}
@@ -150,14 +150,14 @@ func (i *Import) paused(ctx context.Context) error {
 	}
 	if n := len(i.report.PausedBefore); n > 0 {
 		// The importer cannot tell whether an operator or a killed import paused these groups.
-		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, where it was before the import: if an import that was interrupted left it so, end that with: skerry compaction resume", n))
+		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, as it was before the import: if an interrupted import paused it, run: skerry compaction resume", n))
 	}
 	return nil
 }
 
 func (i *Import) leftOut() error {
 	if n := i.report.Source.DamagedRows + i.report.Blocks.Refused + i.report.Tombstones.Refused; n > 0 {
-		return fmt.Errorf("%w: %d rows were left out: damaged ones may be whole on another replica, and their objects have the metadata, too: see skerry rebuild -help", ErrLeftOut, n)
+		return fmt.Errorf("%w: %d rows were left out: damaged rows may be intact on another replica, and their objects have the metadata, too: see skerry rebuild -help", ErrLeftOut, n)
 	}
 	return nil
 }

@@ -183,7 +183,7 @@ func (m *Mirror) checkStock(ctx context.Context) error {
 func (m *Mirror) resume(ctx context.Context, record stateRecord, finishing bool) error {
 	running := record.Holder != ""
 	if running && (!finishing || record.Finishing) {
-		m.notef("the last mirror did not stop in order: waiting %s to see whether it still runs", leaseWatch)
+		m.notef("the last mirror did not stop cleanly: waiting %s to see whether it still runs", leaseWatch)
 		if err := m.awaitSilence(ctx, &record); err != nil {
 			return err
 		}

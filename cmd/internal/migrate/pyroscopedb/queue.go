@@ -52,7 +52,7 @@ func decodeQueued(key, value []byte) (Queued, error) {
 		err = id.UnmarshalBinary(key[8:])
 	}
 	if err != nil {
-		return Queued{}, fmt.Errorf("%w: its key is no block's: %w", errRow, err)
+		return Queued{}, fmt.Errorf("%w: its key is not a block id: %w", errRow, err)
 	}
 	return Queued{
 		ID: id, Level: binary.BigEndian.Uint32(value[8:]), Shard: binary.BigEndian.Uint32(value[12:]), Tenant: string(value[16:]),

@@ -79,7 +79,7 @@ func yieldTombstone(yield func(*metastorev1.Tombstones, error) bool, damaged fun
 	}
 	blocks, shard := tombstone.GetBlocks(), tombstone.GetShard()
 	if blocks == nil && shard == nil {
-		return damaged(fmt.Errorf("%w: a tombstone of nothing", errRow))
+		return damaged(fmt.Errorf("%w: an empty tombstone", errRow))
 	}
 	if blocks != nil {
 		if err := checkBlocks(blocks); err != nil {
@@ -153,7 +153,7 @@ func planTombstonesOf(plan []byte) ([][]byte, error) {
 		_, kind, tag := protowire.ConsumeTag(field)
 		value, size := protowire.ConsumeBytes(field[tag:])
 		if kind != protowire.BytesType || size < 0 {
-			return nil, fmt.Errorf("%w: a job's tombstones are no message", errRow)
+			return nil, fmt.Errorf("%w: a job's tombstones are not a protobuf message", errRow)
 		}
 		found = append(found, value)
 	}

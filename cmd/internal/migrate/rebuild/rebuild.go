@@ -73,7 +73,7 @@ type Options struct {
 func (o *Options) validate() error {
 	switch {
 	case o.Concurrency < 1:
-		return errors.New("the concurrency must be 1 at least")
+		return errors.New("the concurrency must be at least 1")
 	case o.Rate < 0:
 		return errors.New("the rate must not be negative")
 	}

@@ -114,12 +114,12 @@ func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before c
 		case gone && c.covers(o), held(o):
 			going[key] = append(going[key], o)
 		case !gone:
-			r.found(Overlapping, o.entry.Name, "it stays, since not all that was made of it could be added")
+			r.found(Overlapping, o.entry.Name, "it stays, because not all of its compaction results could be added")
 		case r.options.Restored.DropAbsent:
 			key.verdict = Dropped
 			going[key] = append(going[key], o)
 		default:
-			r.found(Absent, o.entry.Name, "nothing was made of it; if it expired or its tenant was deleted, -drop-absent takes it out")
+			r.found(Absent, o.entry.Name, "it has no compaction result; if it expired or its tenant was deleted, -drop-absent removes it")
 		}
 	}
 	for key, blocks := range going {
@@ -173,7 +173,7 @@ func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*obje
 		case slices.Contains(ids, o.block.Id):
 			r.found(of.verdict, o.entry.Name, "")
 		default:
-			r.found(Busy, o.entry.Name, "it has to go, but was just compacted, or is in a transfer: repeat the command")
+			r.found(Busy, o.entry.Name, "it must be removed, but was just compacted, or is in a transfer: repeat the command")
 		}
 	}
 	return nil

@@ -166,7 +166,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 	return nil
 }
 
-var errOtherBlock = errors.New("the footer is another block's")
+var errOtherBlock = errors.New("the footer belongs to another block")
 
 // belongs returns an error if the footer describes a block whose object would have a different name.
 func belongs(block *metastorev1.BlockMeta, location blockobject.Location) error {

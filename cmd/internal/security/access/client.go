@@ -162,7 +162,7 @@ func readToken(path string) (string, error) {
 	case len(token) > tokenBytesMax:
 		return "", fmt.Errorf("token file %s has more than %d bytes: want the token and nothing else", path, tokenBytesMax)
 	case strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return "", fmt.Errorf("token file %s holds spaces or other characters that no token has: want the token and nothing else", path)
+		return "", fmt.Errorf("token file %s contains spaces or other invalid characters: want the token and nothing else", path)
 	}
 	return token, nil
 }

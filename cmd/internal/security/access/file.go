@@ -102,7 +102,7 @@ func parse(content []byte) (*policy, error) {
 		if cause := textfile.CheckPasted(content); cause != nil {
 			return nil, fmt.Errorf("access file: %w", cause)
 		}
-		return nil, errors.New("access file: not the YAML that is wanted: lists tokens (name, sha256, roles), certificates (name, roles) and anonymous (roles)" + yamlLine(err))
+		return nil, errors.New("access file: invalid YAML: want the lists tokens (name, sha256, roles), certificates (name, roles) and anonymous (roles)" + yamlLine(err))
 	}
 	if err := decoder.Decode(new(fileContent)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("access file: more than one YAML document")
@@ -119,7 +119,7 @@ func parse(content []byte) (*policy, error) {
 		if err := checkName(entry.Name); err != nil {
 			fault("%s: %w", where, err)
 		} else if names[entry.Name] {
-			fault("%s: the name is there twice: one name for each token tells who did what", where)
+			fault("%s: duplicate name: each token needs its own name for the audit log", where)
 		}
 		names[entry.Name] = true
 		roles, err := parseRoles(entry.Roles)
@@ -137,7 +137,7 @@ func parse(content []byte) (*policy, error) {
 		}
 		key := p.tokenKey(holder.hash)
 		if other, twice := p.tokens[key]; twice {
-			fault("%s: has the token of %.60q: make another", where, other.name)
+			fault("%s: has the same token as %.60q: create a new one", where, other.name)
 		}
 		p.tokens[key] = holder
 	}
@@ -148,7 +148,7 @@ func parse(content []byte) (*policy, error) {
 			fault("%s: %w", where, err)
 		}
 		if _, twice := p.certificates[entry.Name]; twice {
-			fault("%s: the name is there twice", where)
+			fault("%s: duplicate name", where)
 		}
 		p.certificates[entry.Name] = roles
 	}
@@ -157,7 +157,7 @@ func parse(content []byte) (*policy, error) {
 		fault("anonymous: %w", err)
 	}
 	if p.anonymous&^(Read|Write) != 0 {
-		fault("anonymous: has %s: callers without a name get read and write at most", p.anonymous)
+		fault("anonymous: has %s: anonymous callers get read and write at most", p.anonymous)
 	}
 	return p, errors.Join(faults...)
 }

@@ -83,11 +83,11 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 		})),
 		denied: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_access_denied_total",
-			Help: "Calls refused because of who called, by reason. Steady growth: a client has the wrong token or certificate.",
+			Help: "Calls denied by access control, by reason. Steady growth: a client has the wrong token or certificate.",
 		}, []string{"reason"}),
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_access_reloads_total",
-			Help: "Changed access files that were taken (success), and looks at one that could not be (failure).",
+			Help: "Reloads of a changed access file (success), and attempts that found an unusable file (failure).",
 		}, []string{"result"}),
 	}
 	for _, reason := range reasons {
@@ -198,7 +198,7 @@ func (g *Gate) fail(err error) error {
 	g.reloads.WithLabelValues("failure").Inc()
 	if text := err.Error(); text != g.fault {
 		g.fault = text
-		g.log.Error("access file not reloaded: what it said before holds", zap.Error(err))
+		g.log.Error("access file not reloaded: the previous version stays in effect", zap.Error(err))
 	}
 	return err
 }

@@ -87,7 +87,7 @@ func (g *Gate) enter(ctx context.Context, method string) (context.Context, error
 	}
 	role, ok := MethodRole(method)
 	if !ok {
-		return ctx, g.refuse(ctx, identity, method, &refusal{reasonUnknownMethod, false, "no role may call this method: it is none of this server's"})
+		return ctx, g.refuse(ctx, identity, method, &refusal{reasonUnknownMethod, false, "no role may call this method: the server does not know it"})
 	}
 	if refused := permit(identity, role, method); refused != nil {
 		return ctx, g.refuse(ctx, identity, method, refused)

@@ -97,7 +97,7 @@ func (p *policy) byToken(authorization []string) (Identity, *refusal) {
 		return malformed("the authorization header is not: Bearer TOKEN")
 	}
 	if len(token) > tokenBytesMax {
-		return malformed(fmt.Sprintf("the token has more than %d bytes: it is none of ours", tokenBytesMax))
+		return malformed(fmt.Sprintf("the token has more than %d bytes: it is not a Skerry token", tokenBytesMax))
 	}
 	holder, ok := p.holder(token)
 	if !ok {
@@ -136,11 +136,11 @@ func permit(identity Identity, role Roles, what string) *refusal {
 	}
 	switch {
 	case identity.How == Anonymous:
-		return &refusal{reasonNoCredentials, true, fmt.Sprintf("%s takes the role %s: %s", what, role, howToAuthenticate)}
+		return &refusal{reasonNoCredentials, true, fmt.Sprintf("%s requires the role %s: %s", what, role, howToAuthenticate)}
 	case identity.Roles == 0:
-		return &refusal{reasonNoRoles, false, fmt.Sprintf("%s has no role, and %s takes %s: %s", identity, what, role, howToPermit(identity, role))}
+		return &refusal{reasonNoRoles, false, fmt.Sprintf("%s has no role, and %s requires %s: %s", identity, what, role, howToPermit(identity, role))}
 	default:
-		return &refusal{reasonMissingRole, false, fmt.Sprintf("%s has the roles %s, and %s takes %s: %s", identity, identity.Roles, what, role, howToPermit(identity, role))}
+		return &refusal{reasonMissingRole, false, fmt.Sprintf("%s has the roles %s, and %s requires %s: %s", identity, identity.Roles, what, role, howToPermit(identity, role))}
 	}
 }
 

@@ -102,7 +102,7 @@ func (l *Log) reopen() error {
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
-		l.log.Warn("the audit log was moved or removed: a new file begins", zap.String("path", l.options.Path))
+		l.log.Warn("the audit log was moved or removed: starting a new file", zap.String("path", l.options.Path))
 		if err := l.closeFile(); err != nil {
 			l.log.Warn("closing the old audit log failed; its lines are synced", zap.Error(err))
 		}

@@ -122,7 +122,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		}, []string{"phase"}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_audit_failures_total",
-			Help: "Lines of the audit log that could not be written, by phase of the action. After an attempt the action was refused.",
+			Help: "Lines of the audit log that could not be written, by phase of the action. A failure in the attempt phase means that the action was rejected.",
 		}, []string{"phase"}),
 	}
 	for _, phase := range []Phase{Attempt, Outcome, Denied} {
@@ -199,7 +199,7 @@ func (l *Log) append(record Record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
-		return errors.New("the audit log is closed: the server stops")
+		return errors.New("the audit log is closed: the server is shutting down")
 	}
 	if l.options.Path == "" {
 		l.log.Info(string(record.Phase), record.fields()...)

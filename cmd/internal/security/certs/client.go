@@ -41,7 +41,7 @@ func (r *Reloader) verifyServer(host string, state tls.ConnectionState) error {
 		return errors.New("the server's name to check is not known: set the server name")
 	}
 	if len(state.PeerCertificates) == 0 {
-		return errors.New("the server showed no certificate")
+		return errors.New("the server presented no certificate")
 	}
 	intermediates, now := x509.NewCertPool(), r.now()
 	for _, certificate := range state.PeerCertificates[1:] {
@@ -79,7 +79,7 @@ func (c clientCredentials) ClientHandshake(ctx context.Context, authority string
 // arrives only with the first read after the handshake.
 type judgedConn struct{ net.Conn }
 
-var errJudged = errors.New("by the other side's clock the certificate shown to it is not valid: set that clock if it is wrong, else renew the certificate")
+var errJudged = errors.New("the peer rejects this certificate as expired or not yet valid: correct the peer's clock, or renew the certificate")
 
 func (c judgedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
@@ -101,7 +101,7 @@ func (c judgedConn) Write(p []byte) (int, error) {
 }
 
 func (c clientCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("these are credentials of clients")
+	return nil, nil, errors.New("client credentials cannot be used by a server")
 }
 
 func (c clientCredentials) Info() credentials.ProtocolInfo {

@@ -39,7 +39,7 @@ func newHandshakes(logger *zap.Logger) handshakes {
 		})),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_tls_handshake_failures_total",
-			Help: "Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. Growth: the log names the caller.",
+			Help: "Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. If it grows, the log names the callers.",
 		}, []string{"reason"}),
 	}
 	for _, known := range handshakeReasons {

@@ -138,9 +138,9 @@ func (o Options) explainPair(read content, err error) error {
 	case key == nil:
 		return fmt.Errorf("key %s holds no PEM block: want -----BEGIN PRIVATE KEY-----", o.KeyFile)
 	case key.Type == "ENCRYPTED PRIVATE KEY" || key.Headers["DEK-Info"] != "":
-		return fmt.Errorf("key %s is encrypted: decrypt it (openssl pkey -in … -out …), nobody can type its password", o.KeyFile)
+		return fmt.Errorf("key %s is encrypted: decrypt it (openssl pkey -in … -out …); password-protected keys are not supported", o.KeyFile)
 	}
-	return fmt.Errorf("certificate %s and key %s are no pair: %w: name the key that the certificate was made for, leaf certificate first", o.CertFile, o.KeyFile, err)
+	return fmt.Errorf("certificate %s and key %s do not match: %w: name the key that the certificate was made for, leaf certificate first", o.CertFile, o.KeyFile, err)
 }
 
 // parseAuthorities loads all certificates in the CA file. Expired ones are tolerated if at least one is valid, because bundles

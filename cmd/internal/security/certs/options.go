@@ -55,7 +55,7 @@ func (o Options) shape() error {
 		faults = append(faults, errors.New("client certificates are required but no CA could have issued them: name the CA's file, or do not require them"))
 	}
 	if o.RequireClientCert && o.CertFile == "" {
-		faults = append(faults, errors.New("client certificates are required, which takes TLS: name files of a certificate and a key"))
+		faults = append(faults, errors.New("client certificates are required, which needs TLS: name files of a certificate and a key"))
 	}
 	return errors.Join(faults...)
 }

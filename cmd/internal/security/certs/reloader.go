@@ -63,15 +63,15 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		options: options, log: log, registerer: registerer, stopped: make(chan struct{}), handshakes: newHandshakes(log),
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_tls_reloads_total",
-			Help: "Changed certificate files that were taken (success), and looks at files that could not be (failure).",
+			Help: "Reloads of changed certificate files (success), and attempts that found unusable files (failure).",
 		}, []string{"result"}),
 		expiry: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_tls_certificate_expiry_seconds",
-			Help: "When the certificate in use ends, in Unix seconds; 0 without one.",
+			Help: "When the certificate in use expires, in Unix seconds; 0 without one.",
 		}),
 		caExpiry: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "skerry_tls_ca_expiry_seconds",
-			Help: "When the first intermediate or root that the certificate in use depends on ends, in Unix seconds; 0 without one.",
+			Help: "When the first intermediate or root that the certificate in use depends on expires, in Unix seconds; 0 without one.",
 		}),
 	}
 	r.reloads.WithLabelValues("success")
@@ -81,7 +81,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	}
 	r.use(first)
 	for _, report := range r.Report() {
-		log.Info("TLS goes by a certificate", describe(report)...)
+		log.Info("TLS certificate loaded", describe(report)...)
 	}
 	if first.leaf != nil && first.authorities != nil {
 		if _, err := first.verify(first.authorities, x509.ExtKeyUsageAny, time.Now()); err != nil {
@@ -210,7 +210,7 @@ func (r *Reloader) fail(err error) error {
 	r.reloads.WithLabelValues("failure").Inc()
 	if text := err.Error(); text != r.fault {
 		r.fault = text
-		r.log.Error("certificates not reloaded: those in use stay", zap.Error(err))
+		r.log.Error("certificates not reloaded: the previous ones stay in use", zap.Error(err))
 	}
 	return err
 }

@@ -63,7 +63,7 @@ func (r *Reloader) warnOfEnds(now time.Time) {
 			continue
 		}
 		r.warned[end] = true
-		r.log.Warn("a certificate ends soon, and no connection is made after that: renew it, the file is read again by itself",
+		r.log.Warn("a certificate expires soon, and new connections will then fail: renew it; the file is reloaded automatically",
 			append(describe(report), zap.Duration("in", time.Unix(0, end.at).Sub(now).Round(time.Second)))...)
 	}
 }

@@ -134,7 +134,7 @@ func (s *section) footer() (fields, error) {
 	}
 	s.tail = tail
 	if len(tail) < 8 || string(tail[len(tail)-4:]) != magic {
-		return nil, fmt.Errorf("%w: its profiles are no Parquet file", ErrUnreadable)
+		return nil, fmt.Errorf("%w: its profiles are not a Parquet file", ErrUnreadable)
 	}
 	length := int64(binary.LittleEndian.Uint32(tail[len(tail)-8:]))
 	if length > footerBytesMax {

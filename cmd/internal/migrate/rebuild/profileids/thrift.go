@@ -56,7 +56,7 @@ func (d *decoder) fail(what string) {
 
 func (d *decoder) take(n uint64) []byte {
 	if n > uint64(len(d.left)) {
-		d.fail("it ends too early")
+		d.fail("unexpected end of data")
 		return nil
 	}
 	taken := d.left[:n]
