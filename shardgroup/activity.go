@@ -14,7 +14,7 @@ import (
 const (
 	// maxLoadSamples bounds the samples that a caller can ask for.
 	maxLoadSamples = 4096
-	// shardsPerSizes is about how many index shards one call of TenantSizes reads. That takes some tens of milliseconds.
+	// shardsPerSizes is roughly the number of index shards that one TenantSizes call reads, which takes tens of milliseconds.
 	shardsPerSizes = 4096
 )
 

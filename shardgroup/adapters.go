@@ -9,10 +9,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// The host and the member are made before most of what they call, and Node must not export their methods. So they call
-// the node through the types of this file.
+// The Raft host and the cluster member call back into the node through the adapters in this file. They are created before most
+// of the components that they call, and Node must not export the callback methods.
 
-// forHost is the node as its Raft host sees it.
+// forHost implements the callbacks of the Raft host.
 type forHost struct{ node *Node }
 
 func (h forHost) FirstMap() *clusterv1.RangeMap { return h.node.cluster.FirstMap() }
@@ -65,7 +65,7 @@ func (h forHost) Quarantine(block *metastorev1.BlockMeta, reason error) {
 
 func (h forHost) Fail(err error) { h.node.fail(err) }
 
-// forMember is the node as its member sees it.
+// forMember implements the callbacks of membership.Member.
 type forMember struct{ node *Node }
 
 func (m forMember) Report(ctx context.Context) *nodev1.NodeReport { return m.node.report(ctx) }

@@ -22,18 +22,17 @@ import (
 // is called.
 type adaptivePlacement struct {
 	node    *Node
-	options adaptive.Options // read only once begun is closed
+	options adaptive.Options // must not be read before begun is closed
 	begun   chan struct{}
 	start   sync.Once
-	// What is added; nil until begun.
+	// counters counts the added blocks. It is nil until SpreadDatasets is called.
 	counters atomic.Pointer[adaptive.Counters]
-	// The directory's leader has one.
+	// manager is set only while this node leads the directory.
 	manager atomic.Pointer[adaptive.Manager]
 }
 
-// SpreadDatasets lets the node take part in adaptive placement: it counts what it adds,
-// and while it leads the directory it tells Pyroscope's distributors over how many
-// shards to spread each dataset. It works once.
+// SpreadDatasets enables adaptive placement on the node. The node then counts the blocks that it adds. While it leads the
+// directory, it also publishes the number of shards per dataset for Pyroscope's distributors. A second call returns an error.
 func (n *Node) SpreadDatasets(options adaptive.Options) error {
 	if options.Bucket == nil {
 		return fmt.Errorf("%w: adaptive placement needs a bucket", fault.ErrBadRequest)
@@ -53,7 +52,8 @@ func (n *Node) SpreadDatasets(options adaptive.Options) error {
 	return err
 }
 
-// Counting returns what counts a block once it was added newly, nil if nothing does.
+// Counting returns a callback that counts the block if the add succeeds and is no duplicate. It returns nil if there is nothing
+// to count.
 func (a *adaptivePlacement) Counting(block *metastorev1.BlockMeta) func(*raftlogv1.Result) {
 	counters := a.counters.Load()
 	sample := counters.Sample(block)
@@ -84,7 +84,7 @@ func (a *adaptivePlacement) run(ctx context.Context, epoch uint64) {
 	m.Run(ctx)
 }
 
-// Findings tells what is wrong with adaptive placement, if this node manages it.
+// Findings returns the problems of adaptive placement, if this node runs its manager.
 func (a *adaptivePlacement) Findings() []*nodev1.Finding {
 	if m := a.manager.Load(); m != nil {
 		if finding := m.Finding(); finding != nil {
@@ -94,8 +94,7 @@ func (a *adaptivePlacement) Findings() []*nodev1.Finding {
 	return nil
 }
 
-// placedCluster is the cluster as a manager sees it that began under an epoch of
-// the directory.
+// placedCluster gives the adaptive placement manager access to the cluster, for one leader epoch of the directory.
 type placedCluster struct {
 	node      *Node
 	directory *raft.Replica
@@ -120,8 +119,8 @@ func (c placedCluster) Samples(ctx context.Context, node string, request *nodev1
 	return client.PlacementSamples(ctx, request)
 }
 
-// Leads reads the directory linearizably: a successor claims its epoch there before it
-// does anything.
+// Leads returns nil if this node still leads the directory. A linearizable read is enough to check that, because a new leader
+// claims its epoch in the directory before it does anything else.
 func (c placedCluster) Leads(ctx context.Context) error {
 	answer, err := c.directory.Read(ctx, statemachine.ReadStatus{})
 	if err != nil {
@@ -135,7 +134,7 @@ func (c placedCluster) Leads(ctx context.Context) error {
 
 var _ adaptive.Sharer = placedCluster{}
 
-// TakenOver is adaptive.Sharer's.
+// TakenOver implements adaptive.Sharer.
 func (c placedCluster) TakenOver() bool { return c.node.bucket.TakenOver() }
 
 func (c placedCluster) Overrides() (map[string]planner.Override, error) {
@@ -145,7 +144,7 @@ func (c placedCluster) Overrides() (map[string]planner.Override, error) {
 	return c.node.overrides.Placement()
 }
 
-// PlacementSamples tells what the node counted.
+// PlacementSamples returns one page of the node's adaptive placement counters.
 func (s service) PlacementSamples(_ context.Context, request *nodev1.PlacementSamplesRequest) (*nodev1.PlacementSamplesResponse, error) {
 	counters := s.node.adaptive.counters.Load()
 	if counters == nil {
@@ -154,7 +153,7 @@ func (s service) PlacementSamples(_ context.Context, request *nodev1.PlacementSa
 	return counters.Page(request), nil
 }
 
-// DescribePlacement tells what the manager made.
+// DescribePlacement returns the placement that the manager has computed.
 func (s service) DescribePlacement(_ context.Context, request *nodev1.DescribePlacementRequest) (*nodev1.DescribePlacementResponse, error) {
 	switch m := s.node.adaptive.manager.Load(); {
 	case m != nil:

@@ -11,10 +11,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 )
 
-// censusPatience is how long an answer waits for ranges to be counted.
+// censusPatience is how long MeasureLoad waits for the sizes of ranges to be counted.
 const censusPatience = 500 * time.Millisecond
 
-// MeasureLoad tells what this node has measured, however far its replicas are.
+// MeasureLoad returns the load that this node has measured. It does not wait for the replicas to catch up.
 func (s service) MeasureLoad(ctx context.Context, request *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, censusPatience)
 	defer cancel()
@@ -31,7 +31,7 @@ func (s service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanc
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
 }
 
-// counted returns the node's replica of a group to the census.
+// counted returns the node's replica of a group for load.Census, or nil if there is none.
 func (n *Node) counted(group uint64) load.Replica {
 	if g := n.host.Replica(group); g != nil {
 		return g

@@ -11,18 +11,17 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 )
 
-// clockWatch tells of the node's clock.
+// clockWatch reports and logs whether the node's clock can be trusted.
 type clockWatch struct {
 	*clock.Clock
 	log *zap.Logger
 
 	mu sync.Mutex
-	// What was logged last.
+	// wrong is true if the last log line said that the clock is wrong.
 	wrong bool
 }
 
-// alone tells whether the cluster has no other node that can be reached: then no other
-// clock counts.
+// alone reports whether there is no other node to compare clocks with.
 func (n *Node) alone() bool {
 	if n.peerless {
 		return true
@@ -39,8 +38,8 @@ func (n *Node) alone() bool {
 	return true
 }
 
-// ClockFault says what is wrong with the node's clock, or with those of the cluster; nil
-// if nothing is known to be. The node serves nevertheless: adds and queries need no clock.
+// ClockFault returns an error if the node's clock is known to be wrong, or if the cluster's clocks have no majority. The node
+// keeps serving in that case, because adds and queries need no clock.
 func (n *Node) ClockFault() error { return n.clock.fault() }
 
 func (c *clockWatch) fault() error {
@@ -52,10 +51,11 @@ func (c *clockWatch) fault() error {
 	return nil
 }
 
-// Time is the node's, or that of a majority of the nodes if they are known to disagree.
+// Time returns the node's wall clock time. If a majority of the nodes is known to disagree with that clock, it returns their
+// time.
 func (n *Node) Time() time.Time { return n.clock.Time() }
 
-// wall is for those who need a moment that counts everywhere.
+// wall returns the current time for a Hello response, or the reason why the clock is not trusted.
 func (c *clockWatch) wall() *nodev1.WallClock {
 	now, err := c.Trusted()
 	if err != nil {
@@ -80,7 +80,7 @@ func (c *clockWatch) tell() {
 	c.log.Info("the node's clock agrees with those of a majority again")
 }
 
-// clockState tells of the clock when it is scraped.
+// clockState is the Prometheus collector of the clock metrics.
 type clockState struct{ clock *clockWatch }
 
 var (

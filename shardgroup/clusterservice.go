@@ -19,8 +19,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Hello answers in every phase of the node's life. It refuses processes that the
-// cluster has moved on from: those learn it before they start a replica.
+// Hello is served in every phase of the node's life. It refuses callers that the cluster has removed or replaced, so that they
+// learn of it before they start a replica.
 func (s service) Hello(_ context.Context, request *nodev1.HelloRequest) (*nodev1.HelloResponse, error) {
 	n := s.node
 	clusterID := n.ClusterID()
@@ -45,7 +45,7 @@ func (s service) Found(ctx context.Context, request *nodev1.FoundRequest) (*node
 			fault.ErrUnwanted, n.ID(), request.GetNodeId()), clusterv1.DirectoryGroup)
 	}
 	founding := n.cluster.FirstMap()
-	// It may have joined meanwhile, once most of the others were founded.
+	// The node may have joined the cluster in the meantime, after a majority of the other nodes had bootstrapped it.
 	joined := founding == nil && n.ClusterID() != "" && n.ClusterID() == request.GetMap().GetCluster().GetClusterId()
 	if joined || founding != nil && proto.Equal(founding, request.GetMap()) {
 		return &nodev1.FoundResponse{}, nil
@@ -62,8 +62,7 @@ func (s service) Found(ctx context.Context, request *nodev1.FoundRequest) (*node
 	return &nodev1.FoundResponse{}, nil
 }
 
-// Join makes a node known to the cluster. A node without a replica of the
-// directory passes the request on, once.
+// Join adds the calling node to the cluster. A node without a replica of the directory forwards the request, at most one hop.
 func (s service) Join(ctx context.Context, request *nodev1.JoinRequest) (*nodev1.JoinResponse, error) {
 	n := s.node
 	clusterID := n.ClusterID()
@@ -90,8 +89,7 @@ func (s service) Join(ctx context.Context, request *nodev1.JoinRequest) (*nodev1
 	return &nodev1.JoinResponse{Map: m.Proto()}, nil
 }
 
-// WatchMap sends the map as this node knows it, until the caller leaves or the
-// node stops.
+// WatchMap streams updates of this node's copy of the map, until the caller disconnects or the node stops.
 func (s service) WatchMap(request *nodev1.WatchMapRequest, stream grpc.ServerStreamingServer[clusterv1.MapUpdate]) error {
 	version := request.GetVersion()
 	for {
@@ -171,19 +169,18 @@ func (s service) TransferLeader(_ context.Context, request *nodev1.TransferLeade
 	return &nodev1.TransferLeaderResponse{}, fault.ToStatus(err, request.GetGroupId())
 }
 
-// mapTimeout bounds a read of the map: it is short.
+// mapTimeout is the timeout for reading the map from the directory.
 const mapTimeout = 5 * time.Second
 
-// RangeMap reads the directory. The map of now is never older than one that
-// the caller has seen; min_version only guards against a directory that was
-// rewound. The limits of reads do not count: a busy node still shows the way.
+// RangeMap reads the map from the directory. The read is linearizable, so min_version only guards against a directory that was
+// rolled back. Read limits do not apply, so that routers can get the map even from an overloaded node.
 func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) (*nodev1.RangeMapResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, mapTimeout)
 	defer cancel()
 	g := s.node.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil && !request.GetForwarded() {
 		if s.node.ClusterID() == "" {
-			// Routers wait for a map, but not for somebody who founds a cluster.
+			// Routers retry while a map is unavailable. They must not wait for an operator to bootstrap a cluster, so use another code.
 			return nil, status.Error(codes.FailedPrecondition, s.node.member.Waiting().Error())
 		}
 		return membership.Forward(ctx, s.node.member, func(ctx context.Context, client nodev1.NodeServiceClient) (*nodev1.RangeMapResponse, error) {
@@ -204,7 +201,7 @@ func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) 
 	return &nodev1.RangeMapResponse{Map: m}, nil
 }
 
-// GroupStatus describes the replicas on the node, however far they are.
+// GroupStatus describes the replicas on the node. It does not wait for them to catch up.
 func (s service) GroupStatus(context.Context, *nodev1.GroupStatusRequest) (*nodev1.GroupStatusResponse, error) {
 	response := &nodev1.GroupStatusResponse{NodeId: s.node.ID(), Disk: s.node.disk.report()}
 	for _, g := range s.node.host.Replicas() {
@@ -216,7 +213,7 @@ func (s service) GroupStatus(context.Context, *nodev1.GroupStatusRequest) (*node
 	return response, nil
 }
 
-// Retire has the node fail with ErrRetired, unless its cluster's directory answers.
+// Retire makes the node fail with ErrRetired. It refuses if the cluster's directory is still available.
 func (s service) Retire(ctx context.Context, request *nodev1.RetireRequest) (*nodev1.RetireResponse, error) {
 	refuse := func(format string, args ...any) (*nodev1.RetireResponse, error) {
 		return nil, fault.ToStatus(fmt.Errorf("%w: %s", fault.ErrUnwanted, fmt.Sprintf(format, args...)), clusterv1.DirectoryGroup)

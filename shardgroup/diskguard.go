@@ -19,37 +19,36 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// What the node does about its disk:
+// The node reacts to the state of its disk as follows:
 //
-//	little space   new blocks are refused here, leaders move away
-//	no space       replicas stop before a write fails, and start again once there is
-//	               space; their groups go on without them
-//	slow           the directory's leader moves leaders to nodes with quicker disks
-//	stalled, failed   the process ends: a node that cannot write must not look alive
+//	little space     the node refuses new blocks and hands over leadership
+//	no space         replicas stop before a write fails, and restart when space is free again;
+//	                 their groups continue without them
+//	slow             the directory's leader moves leadership to nodes with faster disks
+//	stalled, failed  the process exits, because a node that cannot write must not look alive
 //
-// Commands that free space, retention and deletions, are never refused.
+// Commands that free space (retention and deletions) are never refused.
 
 const (
-	// How long a start waits for the first answers of the disk.
+	// diskPatience is how long a starting node waits for the first results of the disk checks.
 	diskPatience = 5 * time.Second
 )
 
-// diskGuard watches the node's disk, and does what is said above.
+// diskGuard watches the node's disk and reacts as the table above describes.
 type diskGuard struct {
 	dir      string
-	watchdog *disk.Watchdog // nil before watch
+	watchdog *disk.Watchdog // nil until watch is called
 	host     *raft.Host
 	member   *membership.Member
 	log      *zap.Logger
 	fail     func(error)
-	// Leaders are being moved away, for as long as the node lives.
+	// life and background belong to the node, and bound the goroutine that hands over leadership. shedding is set while it runs.
 	life       context.Context
 	background *sync.WaitGroup
 	shedding   atomic.Bool
 }
 
-// watch begins to watch the data directory, and waits until it is judged once, so
-// that no replica starts on a disk without space.
+// watch starts the watchdog of the data directory. It waits for the first check, so that no replica starts on a full disk.
 func (g *diskGuard) watch(options disk.Options, registerer prometheus.Registerer) error {
 	var err error
 	g.watchdog, err = disk.Watch([]string{g.dir}, options, g.log.Named("disk"), registerer)
@@ -65,7 +64,7 @@ func (g *diskGuard) watch(options disk.Options, registerer prometheus.Registerer
 	return nil
 }
 
-// onDisk must not wait: it is called from the watchdog's goroutine.
+// onDisk handles a change of the disk's status. It must not block, because it runs in the watchdog's goroutine.
 func (g *diskGuard) onDisk(status disk.Status) {
 	full := status.Level == disk.Full
 	if g.host.Suspend(full) {
@@ -85,7 +84,7 @@ func (g *diskGuard) onDisk(status disk.Status) {
 // Synced notes how long a sync of the Raft log took.
 func (g *diskGuard) Synced(took time.Duration) { g.watchdog.Synced(g.dir, took) }
 
-// Room is what the disk has, and what of it must stay free; without limit if nobody can tell.
+// Room returns the free bytes of the disk, and how many of them must stay free. If that is unknown, it returns unlimited space.
 func (g *diskGuard) Room() (free, kept uint64) {
 	if g.watchdog == nil {
 		return math.MaxUint64, 0
@@ -97,7 +96,7 @@ func (g *diskGuard) Room() (free, kept uint64) {
 	return free, kept
 }
 
-// shed gives leaders away, in the background, one sweep at a time.
+// shed hands over the leadership of all groups in the background, unless a handover is already running.
 func (g *diskGuard) shed() {
 	if !g.shedding.CompareAndSwap(false, true) {
 		return
@@ -121,7 +120,7 @@ func (g *diskGuard) RoomForBlocks() error {
 	return nil
 }
 
-// report is what the node's disk is like.
+// report returns the disk's status for the node's heartbeat.
 func (g *diskGuard) report() *nodev1.DiskReport {
 	if g.watchdog == nil {
 		return nil

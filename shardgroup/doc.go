@@ -1,5 +1,5 @@
-// Package shardgroup runs a node: its replicas of Raft groups, the store they
-// share, and the node API that routers call.
+// Package shardgroup runs a node: its replicas of Raft groups, their shared store, and the node API that routers call. Other
+// programs may import it to embed a node.
 //
 //	            router
 //	              │ node.v1
@@ -15,26 +15,21 @@
 //	│                                        per group       │
 //	└────────────────────────────────────────────────────────┘
 //
-// Each feature, such as compaction or retention, is a package below internal.
-// This package wires them (features.go), and its service delegates their calls.
+// Each feature, such as compaction or retention, is a package below internal. This package wires the features together
+// (features.go) and delegates their API calls to them.
 //
-// Life of a node: identity → store → map as known → ask around → node host →
-// replicas → registered. A new data directory becomes a cluster of its own, helps to
-// found one, or joins one. From then on the node runs what the map gives to it, and
-// reports to the directory's leader, whose controller brings the cluster to what the
-// directory says.
+// At startup a node loads its identity, store and last known map, checks with its peers that it has not been replaced, starts
+// Raft and its replicas, and registers with the directory. A node with a new data directory bootstraps a cluster, alone or with
+// others, or joins one. From then on the node runs the replicas that the map assigns to it, and sends heartbeats to the
+// directory's leader. The controller on that leader moves the cluster towards the state recorded in the directory.
 //
-// Life of a proposal: it waits in its group's bounded queue while an earlier
-// entry is in flight, is sent with all that wait beside it as one Raft entry,
-// and gets its own result back. When nothing is in flight it is sent at once.
+// A proposal is sent at once if its group has no entry in flight. Otherwise it waits in a bounded queue, and is batched with the
+// other waiting proposals into one Raft entry. Each proposal gets its own result.
 //
-// Life of a read: one ReadIndex round, then one read of the local replica's
-// state, in the caller's goroutine.
+// A read takes one ReadIndex round, and then reads the local replica's state in the caller's goroutine.
 //
-// Life of a poll: on the group's leader, in turn, the planner decides on the state
-// as applied; the decision is proposed as one entry, or, if it is empty, the
-// leader is confirmed.
+// Compaction polls are served one at a time by the group's leader. The planner decides on the applied state, and the decision is
+// proposed as one entry. If the decision is empty, the node only confirms that it is still the leader.
 //
-// The package never decides what a command means (statemachine does) and never
-// looks across groups (router does).
+// Package statemachine defines what commands mean. Package router splits client requests among groups and merges the responses.
 package shardgroup

@@ -7,7 +7,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Errors of a node and its groups, for errors.Is. Package fault says what each means.
+// Errors of a node and its groups, for use with errors.Is. They are documented in package internal/fault.
 var (
 	ErrNotReady     = fault.ErrNotReady
 	ErrOverloaded   = fault.ErrOverloaded
@@ -24,15 +24,14 @@ var (
 	ErrDataDir      = fault.ErrDataDir
 )
 
-// RemovedAt returns when the node was removed that an error with ErrRemoved is about; false
-// if it does not say.
+// RemovedAt returns the time of the node's removal from an error that wraps ErrRemoved. It returns false if the error carries no
+// time.
 func RemovedAt(err error) (time.Time, bool) { return fault.RemovedAt(err) }
 
-// SetAside makes room for a new node in the data directory of one that its cluster removed:
-// all that the old one left goes into a folder within, which it returns. Nothing is deleted.
-// After a crash it goes on where it was.
+// SetAside prepares the data directory of a removed node for a new node. It moves the old node's files into a subdirectory, and
+// returns that subdirectory. Nothing is deleted. After a crash, another call completes the work.
 func SetAside(dir string) (string, error) { return cluster.SetAside(dir) }
 
-// Retire is SetAside for a node that failed with ErrRetired, and was closed. The new node waits for a cluster, whatever
-// its options say, and keeps the default folder of objects.
+// Retire is like SetAside, for a node that failed with ErrRetired and has been closed. The new node waits for a cluster
+// regardless of its options, and keeps the default object folder.
 func Retire(dir string) (string, error) { return cluster.Retire(dir) }

@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// features are what a node does with its groups. Each has its calls of the node API, its work as a leader, and its metrics.
+// features holds the node's feature packages. Each has its own node API calls, leader tasks and metrics.
 type features struct {
 	*writes.Writes
 	*reads.Reads
@@ -68,7 +68,7 @@ func (n *Node) wireFeatures() {
 	)...)
 }
 
-// leadData does the work of a data group's leader, until its tenure ends.
+// leadData runs the tasks of a data group's leader until the replica loses leadership.
 func (f *features) leadData(ctx context.Context, g *raft.Replica, epoch uint64) {
 	var leading sync.WaitGroup
 	leading.Go(func() { f.Relays.Lead(ctx, g) })
@@ -79,7 +79,7 @@ func (f *features) leadData(ctx context.Context, g *raft.Replica, epoch uint64) 
 	leading.Wait()
 }
 
-// leadDirectory does the work of the directory's leader, until its tenure ends.
+// leadDirectory runs the tasks of the directory's leader until the replica loses leadership.
 func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
 	var leading sync.WaitGroup
 	leading.Go(func() { n.control(ctx) })
@@ -88,10 +88,10 @@ func (n *Node) leadDirectory(ctx context.Context, epoch uint64) {
 	leading.Wait()
 }
 
-// RecoverDeadLetters lets the node recover what writers left in an object store,
-// each interval, for the groups that it leads; with 0 it only shows operators what
-// is there. From then on the node obeys the owner record of that store. It may be called
-// once, at any time, and goes on until the node is closed.
+// RecoverDeadLetters starts to recover the dead letters that writers left in the bucket. Recovery runs once per interval, for
+// the groups that the node leads. With an interval of 0, operators can list dead letters but none are recovered automatically.
+// From then on the node also obeys the bucket's owner record. The method may be called once, at any time; recovery runs until
+// the node is closed.
 func (n *Node) RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -16,23 +16,21 @@ import (
 type FoundingLayout struct {
 	// UUID of the new cluster.
 	ClusterID string
-	// Each with a UUID and a Raft address that the others can dial. All have a
-	// replica of every group.
+	// Nodes each need a UUID and a Raft address that the others can dial. Every node gets a replica of every group.
 	Nodes []*clusterv1.Node
-	// As in Options; the same defaults.
+	// Groups and StreamGroups have the same meaning and defaults as in Options.
 	Groups, StreamGroups int
 	// Unix nanoseconds.
 	CreatedAt int64
 }
 
-// NewFounding lays out a new cluster: the map that each of its nodes must be
-// given, unchanged, in Options.Founding.
+// NewFounding returns the first map of a new cluster. Each of its nodes must get this map, unchanged, in Options.Founding.
 func NewFounding(layout FoundingLayout) (*clusterv1.RangeMap, error) {
 	if len(layout.Nodes) == 0 {
 		return nil, errors.New("create a cluster: no nodes")
 	}
 	o := Options{Groups: layout.Groups, StreamGroups: layout.StreamGroups}.withDefaults()
-	// As the nodes describe themselves they have no state yet.
+	// The records that nodes return about themselves have no state yet, so fill in the default.
 	var nodes []*clusterv1.Node
 	for _, node := range layout.Nodes {
 		node = proto.CloneOf(node)
@@ -61,7 +59,7 @@ func (o Options) founding() cluster.Identity {
 	}
 }
 
-// checkFounded refuses to found a cluster where there is another one.
+// checkFounded refuses to bootstrap a cluster in a data directory that belongs to another node or cluster.
 func (o Options) checkFounded(id cluster.Identity) error {
 	if o.Founding == nil {
 		return nil
@@ -73,7 +71,7 @@ func (o Options) checkFounded(id cluster.Identity) error {
 	return nil
 }
 
-// founds returns how to lay out the cluster that the node founds, nil if it founds none.
+// founds returns a function that builds the first map, or nil if the node does not bootstrap a cluster.
 func (n *Node) founds(id cluster.Identity) func() (*clusterv1.RangeMap, error) {
 	switch {
 	case n.options.Founding != nil:
@@ -84,7 +82,7 @@ func (n *Node) founds(id cluster.Identity) func() (*clusterv1.RangeMap, error) {
 	return nil
 }
 
-// aloneMap lays out a cluster of this node.
+// aloneMap builds the first map of a single-node cluster.
 func (n *Node) aloneMap() (*clusterv1.RangeMap, error) {
 	return clusterv1.NewRangeMap(clusterv1.InitialLayout{
 		ClusterID: n.cluster.ClusterID(),

@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// metrics are a node's, apart from those that its features have. Names with the prefix pyroscope_metastore_ are those
-// that Pyroscope's dashboards query; per-group detail has names of its own.
+// metrics holds the node's metrics, except those of its features. Names with the prefix pyroscope_metastore_ exist for
+// Pyroscope's dashboards. Per-group metrics have Skerry's own names.
 type metrics struct {
 	registerer prometheus.Registerer
 	collectors []prometheus.Collector
@@ -22,7 +22,7 @@ type metrics struct {
 	mapVersion prometheus.Gauge
 	heartbeats *prometheus.CounterVec
 	reporting  prometheus.Gauge
-	// Calls that were refused for whom they mean.
+	// misdirected counts calls that were refused because they were addressed to another node, or to none.
 	misdirected *prometheus.CounterVec
 	actions     *prometheus.CounterVec
 	moves       *prometheus.CounterVec
@@ -96,7 +96,7 @@ func (m *metrics) unregister() {
 	}
 }
 
-// dropGroup ends the series of a replica that is gone.
+// dropGroup deletes the metric series of a replica that has been removed.
 func (m *metrics) dropGroup(id uint64) {
 	label := prometheus.Labels{"group": strconv.FormatUint(id, 10)}
 	for _, collector := range m.collectors {

@@ -31,8 +31,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Node is one process's share of a cluster: the replicas of its groups over
-// one Raft node host and one store. All methods may be called concurrently.
+// Node is one member of a cluster. It runs replicas of groups on one Raft node host and one store. All methods may be called
+// concurrently.
 type Node struct {
 	options Options
 	// The identity that the data directory had at the start.
@@ -41,7 +41,7 @@ type Node struct {
 	log      *zap.Logger
 	metrics  *metrics
 	clock    *clockWatch
-	// There is no way to other nodes: none whose clocks could be compared.
+	// peerless is true if the options give no way to reach other nodes, so clocks cannot be compared.
 	peerless bool
 	member   *membership.Member
 	brake    load.Brake
@@ -53,20 +53,20 @@ type Node struct {
 	groups   groups.Groups
 	peers    peers.Peers
 	features features
-	// Tells apart processes on copies of one data directory.
+	// processID distinguishes processes that run on copies of the same data directory.
 	processID string
 
-	// Nil without a file.
+	// overrides is nil if no overrides file is configured.
 	overrides *overrides.File
 	adaptive  adaptivePlacement
-	// What runs until the node is closed, whatever the groups do.
+	// background tracks the goroutines that run until the node is closed.
 	background       sync.WaitGroup
 	life             context.Context
 	cancelBackground context.CancelFunc
 
-	// The first fault that the process must not survive.
+	// failed holds the first fatal error, after which the process must exit.
 	failed chan error
-	// The directory's leader runs it; nil elsewhere.
+	// controller is set only while this node leads the directory.
 	controller atomic.Pointer[controller.Controller]
 	disk       *diskGuard
 	bucket     *owner.Bucket
@@ -76,10 +76,9 @@ type Node struct {
 	closed bool
 }
 
-// Open starts a node on its data directory. It returns once the replicas that
-// the node knows of have begun to start; the rest goes on in the background:
-// see Ready. A new data directory becomes a cluster of its own (Options.Found),
-// takes part in founding one (Options.Founding), or waits for one.
+// Open starts a node on its data directory. It returns as soon as the node's known replicas are starting. Startup continues in
+// the background; see Ready. With a new data directory, the node bootstraps a single-node cluster (Options.Found), bootstraps a
+// cluster with other nodes (Options.Founding), or waits for a cluster.
 //
 // Errors wrap ErrDataDir if the directory must not be used.
 func Open(_ context.Context, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
@@ -93,8 +92,8 @@ func Open(_ context.Context, options Options, log *zap.Logger, registerer promet
 	return n, nil
 }
 
-// assemble opens the data directory and makes the parts that the features stand on. No replica runs yet.
-// For recordWork see raft.Options.
+// assemble opens the data directory and creates the components that the features depend on. It starts no replica. For recordWork
+// see raft.Options.
 func assemble(options Options, recordWork int64, log *zap.Logger, registerer prometheus.Registerer) (*Node, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
@@ -167,7 +166,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 	return nil
 }
 
-// start wires the features, and starts the replicas and the work in the background.
+// start wires the features, and starts the replicas and the background tasks.
 func (n *Node) start() error {
 	n.wireFeatures()
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), clockState{n.clock}} {
@@ -195,7 +194,7 @@ func (n *Node) start() error {
 	return nil
 }
 
-// followOverrides reads the overrides file now and from time to time.
+// followOverrides reads the overrides file and starts to reload it periodically.
 func (n *Node) followOverrides() error {
 	if n.options.OverridesPath == "" {
 		return nil
@@ -212,7 +211,7 @@ func (n *Node) followOverrides() error {
 	return nil
 }
 
-// newHost makes what runs the node's replicas, and connects it with what the node does for them.
+// newHost creates the Raft host, which runs the node's replicas, and connects its callbacks to the node.
 func (n *Node) newHost(nodeID string, recordWork int64) *raft.Host {
 	o := n.options
 	cache := statemachine.NewCache(o.IndexCacheBytes)
@@ -235,14 +234,14 @@ func (n *Node) ID() string { return n.cluster.ID() }
 // ClusterID returns the identity of the node's cluster, empty before it has one.
 func (n *Node) ClusterID() string { return n.cluster.ClusterID() }
 
-// Map returns the map as the node knows it, nil for none. It must not be changed.
+// Map returns the node's copy of the map, or nil if it has none yet. The caller must not modify it.
 func (n *Node) Map() *clusterv1.Map { return n.cluster.Map() }
 
-// Failed returns a channel that yields the fault after which the process must
-// end: the disk failed, or the cluster refuses the node.
+// Failed returns a channel that yields a fatal error, after which the process must exit: the disk has failed, or the cluster
+// refuses the node.
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// fail reports the first fault that must end the process.
+// fail reports a fatal error. Only the first one is kept.
 func (n *Node) fail(err error) {
 	select {
 	case n.failed <- err:
@@ -250,12 +249,11 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// Ready returns nil if the node serves: it has a map, and its replicas have caught
-// up since its start. The error says what is missing, for people.
+// Ready returns nil if the node has a map and its replicas have caught up since startup. Otherwise it returns a human-readable
+// error that says what is missing.
 func (n *Node) Ready() error { return n.member.Ready() }
 
-// WaitReady returns nil once the node is ready. It ends with the context, or with
-// the fault that ends the node.
+// WaitReady returns nil once the node is ready. It returns an error if the context ends or the node fails first.
 func (n *Node) WaitReady(ctx context.Context) error {
 	for {
 		err := n.Ready()
@@ -264,7 +262,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 		}
 		select {
 		case fault := <-n.failed:
-			n.fail(fault) // for others who wait
+			n.fail(fault) // put the error back for other waiters
 			return fault
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
@@ -273,15 +271,14 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// AwaitStop returns nil when the node can stop without taking the quorum from a group, or when waiting cannot help. The
-// node serves meanwhile, and must be closed afterwards. If the context ends first, the error says what it waited for.
+// AwaitStop returns nil when the node can stop without any group losing its quorum, or when waiting cannot help. The node keeps
+// serving meanwhile, and must be closed afterwards. If the context ends first, the error says what the call was waiting for.
 func (n *Node) AwaitStop(ctx context.Context) error { return n.member.AwaitStop(ctx) }
 
-// Drain gives the leadership of all groups away, before a stop: writers then wait
-// for a transfer, which takes milliseconds, and not for an election. It returns
-// when the node leads no group that has another voter, or an error that names the
-// groups that still lead here, after 10 s for each or when the context ends. The node
-// takes no new leadership for long: it tells the directory's leader that it stops.
+// Drain hands over the leadership of all groups before a shutdown. A handover takes milliseconds, so writers need not wait for
+// an election. Drain returns nil when the node leads no group that has another voter. After 10 s per group, or when the context
+// ends, it returns an error that names the groups which the node still leads. The node also reports to the directory's leader
+// that it is stopping, so that it does not keep any leadership that it gains later.
 func (n *Node) Drain(ctx context.Context) error { return n.member.Drain(ctx) }
 
 // LeaderEpoch returns the epoch that this node's replica claimed as the group's
@@ -296,11 +293,11 @@ func (n *Node) LeaderEpoch(groupID uint64) uint64 {
 // Groups returns the ids of the groups with a replica on the node, sorted.
 func (n *Node) Groups() []uint64 { return n.host.Groups() }
 
-// ServerOptions returns what a gRPC server needs to serve the node's API to other
-// processes: it refuses calls that mean another node.
+// ServerOptions returns the options for a gRPC server that serves the node API to other processes. They make the server refuse
+// calls that are addressed to another node.
 func (n *Node) ServerOptions() []grpc.ServerOption { return n.callers.ServerOptions() }
 
-// control runs while this replica leads the directory.
+// control runs the controller while this node leads the directory.
 func (n *Node) control(ctx context.Context) {
 	g := n.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil {
@@ -316,9 +313,9 @@ func (n *Node) control(ctx context.Context) {
 	c.Run(ctx)
 }
 
-// Close stops the node in order: no new work, what is in flight, replicas, Raft,
-// store. What was applied is flushed, so that the next start replays little.
-// If a damaged file blocks all writes, that would never end: Close then returns an error, and the process must exit.
+// Close stops the node in this order: it refuses new work, finishes work in flight, and stops the replicas, Raft and the store.
+// Applied entries are flushed, so that the next start replays little. If a damaged file blocks all writes, the flush would never
+// finish. Close then returns an error, and the process must exit.
 func (n *Node) Close() error {
 	n.mu.Lock()
 	if n.closed {
@@ -333,7 +330,7 @@ func (n *Node) Close() error {
 	return unlessBlocked(n.shutDown, n.host.WritesBlocked)
 }
 
-// unlessBlocked waits for a function to end, and gives up on it once a check, made each second, returns an error.
+// unlessBlocked calls run and returns its result. It calls blocked once a second, and stops waiting if that returns an error.
 func unlessBlocked(run, blocked func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- run() }()

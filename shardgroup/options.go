@@ -23,8 +23,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// Options are a node's settings. The zero value of every field but DataDir is
-// replaced by its default.
+// Options are a node's settings. DataDir is required; any other field that is zero gets its default.
 type Options struct {
 	// Folder of the node's identity, Raft log and store. Created if missing.
 	DataDir string
@@ -34,43 +33,40 @@ type Options struct {
 	RaftListenAddress string
 	// Where routers and other nodes reach this node's API; recorded in the directory.
 	APIAddress string
-	// IP is the address that the host names in RaftAddress and APIAddress stand for. Others use it until their
-	// nameservers have caught up. It may be empty.
+	// IP is the address that the host names in RaftAddress and APIAddress resolve to. Other nodes use it until their DNS servers
+	// return the new address. It may be empty.
 	IP string
 	// Failure domain of the node; recorded in the directory.
 	Zone string
-	// Of the build, for people; recorded in the directory.
+	// Version is the human-readable version of the build. It is recorded in the directory.
 	Version string
-	// An empty data directory becomes a cluster of one node. Otherwise it waits
-	// until somebody founds a cluster with it (NodeService.Found), or until it can
-	// join one through Join.
+	// Found makes a node with an empty data directory bootstrap a single-node cluster. Otherwise such a node waits until it is
+	// included in a new cluster (NodeService.Found), or until it can join one at the addresses in Join.
 	Found bool
-	// Node API addresses to look for the cluster at.
+	// Join lists node API addresses of the cluster to join.
 	Join []string
-	// Resolve returns addresses, for Peers, of all nodes that those of Join stand for:
-	// a name may have several. It is asked again and again. Default: Join as it is.
+	// Resolve expands the addresses in Join into the addresses of individual nodes, since one name may resolve to several nodes. It
+	// is called repeatedly, and its results are passed to Peers. By default Join is used unchanged.
 	Resolve func(ctx context.Context, addresses []string) []string
-	// Peers returns the client of the node at an API address. It must not block.
-	// Default: a cluster of one node.
+	// Peers returns the client of the node at an API address. It must not block. If it is nil, the node cannot reach other nodes.
 	Peers func(address string) (nodev1.NodeServiceClient, error)
-	// NamedPeers is Peers for calls that say whom they mean; see nodev1.NamedClient.
-	// Default: Peers, whoever answers.
+	// NamedPeers is like Peers, for calls that name the node they are addressed to; see nodev1.NamedClient. By default Peers is
+	// used, and the identity of the responding node is not checked.
 	NamedPeers func(address string, meant nodev1.Names, demanded bool) (nodev1.NodeServiceClient, error)
 	// Raft's transport. Default: dragonboat's own.
 	Transport config.TransportFactory
-	// Certificates says when those end that the node's connections go by, for
-	// diagnoses. Default none.
+	// Certificates returns the expiry times of the node's TLS certificates, for diagnostics. It may be nil.
 	Certificates func() []*nodev1.CertificateReport
 	// Workers lists the compaction-workers that poll the router in the same process, for the status page. It may be nil.
 	Workers func() []*nodev1.Worker
 	// OpenPorts returns the settings of ports that other machines can use without authentication, for diagnoses. It may be nil.
 	OpenPorts func() []string
-	// BackupFolderError says why the node cannot use the folder of scheduled backups, for diagnoses. Default none.
+	// BackupFolderError returns the reason why the node cannot use the folder of scheduled backups, for diagnostics. It may be nil.
 	BackupFolderError func() string
-	// The settings name no object store, so RecoverDeadLetters gets a folder in which nobody
-	// else writes: for diagnoses.
+	// ObjectsUnset is true if no object store is configured, so that RecoverDeadLetters gets a local folder to which no writer
+	// writes. It is used for diagnostics.
 	ObjectsUnset bool
-	// When the disk counts as slow, stalled, almost full and full.
+	// Disk has the thresholds at which the disk counts as slow, stalled, almost full and full.
 	Disk disk.Options
 	// Time between two reports to the directory's leader. Default 1 s.
 	HeartbeatInterval time.Duration
@@ -79,55 +75,53 @@ type Options struct {
 	// Number of groups that share the streams of a new cluster. Default
 	// clusterv1.DefaultStreamGroups.
 	StreamGroups int
-	// The first map of a new cluster of several nodes, the same on all of them
-	// (see NewFounding), and which of its nodes this is. They must start at the
-	// same time. Later starts do not need it. Default: a cluster of one node.
+	// Founding is the first map of a new multi-node cluster (see NewFounding), and NodeID is this node's id in that map. All nodes
+	// must get the same map and start at the same time. Later starts need neither field. Default: a single-node cluster.
 	Founding *clusterv1.RangeMap
 	NodeID   string
-	// Raft's unit of time; elections start after 12 to 20 of them. Default 50 ms.
+	// RTT is Raft's unit of time. An election starts after 12 to 20 RTT without a leader. Default 50 ms.
 	RTT time.Duration
 	// Bytes of the store's block cache, shared by all groups. 0: the store's default.
 	CacheBytes int64
 	// Bytes of the store's memtable, shared by all groups. 0: the store's default.
 	MemTableBytes int64
-	// Files that the store keeps open for its tables. 0: the store's default.
+	// TableFiles is the number of table files that the store keeps open. 0 selects the store's default.
 	TableFiles int
-	// Bytes of the cache of index shards' strings and label sets, shared by all
-	// groups. Default 64 MiB.
+	// IndexCacheBytes is the size of the cache for the strings and label sets of index shards. All groups share it. Default 64 MiB.
 	IndexCacheBytes int
-	// Reads of data that work in the store at a time. Default 64.
+	// MaxReads is the maximum number of queries that read the store concurrently. Default 64.
 	MaxReads int
-	// Reads of data that wait for that; more are refused. Default 1,024.
+	// MaxQueuedReads is the maximum number of queries that wait for one of the MaxReads slots. Further queries are refused. Default
+	// 1,024.
 	MaxQueuedReads int
-	// Bytes of all answers under construction together. Default 512 MiB; must
-	// hold one answer of the largest size, 100 MiB.
+	// MaxAnswersBytes limits the total size of the responses that are being built. It must be at least 100 MiB, the maximum size of
+	// one response. Default 512 MiB.
 	MaxAnswersBytes int64
-	// Time that one read of data may work in the store. Default 15 s.
+	// QueryTimeout limits the time that one query may spend reading the store. Default 15 s.
 	QueryTimeout time.Duration
-	// Gets spans of reads and proposals. Default none.
+	// Tracing receives spans of reads and proposals. It may be nil.
 	Tracing trace.TracerProvider
-	// What compaction follows. Blocks of a job, by level, must be those that the
-	// queue keeps order for (queue.Full); the cluster's settings can raise it for segments. The zero value is replaced by
-	// schedule.Defaults as a whole: begin with these to change some.
+	// Compaction configures compaction. The number of blocks per job at each level must equal queue.Full, because the queue is
+	// ordered for these numbers; the cluster's settings can raise the number for segments. Only an entirely zero value is replaced
+	// by schedule.Defaults, so start from those to change single fields.
 	Compaction schedule.Config
-	// What retention follows; Periods are those of tenants without overrides, unless
-	// there is another source below. The zero value is replaced by
-	// retention.Defaults as a whole.
+	// Retention configures retention. Its Periods apply to tenants without overrides, unless OverridesPath or Periods below provide
+	// them. Only an entirely zero value is replaced by retention.Defaults.
 	Retention retention.Config
 	// Time between two sweeps of a group for expired data, and before the first one.
 	// Default 15 minutes; negative: nothing expires.
 	RetentionInterval time.Duration
-	// Pyroscope's runtime overrides file, with the retention periods of tenants. Until
-	// it was once right, nothing expires. Default none.
+	// OverridesPath names Pyroscope's runtime overrides file, which has the retention periods of tenants. Nothing expires until the
+	// file has been loaded successfully once. It may be empty.
 	OverridesPath string
-	// How often to look whether the file changed. Default overrides.Interval, 10 s.
+	// OverridesInterval is how often the overrides file is checked for changes. Default overrides.Interval, 10 s.
 	OverridesInterval time.Duration
-	// Another source of the periods, asked for before each sweep; an error means that
-	// nothing expires. It takes the place of the file. Default none.
+	// Periods, if set, provides the retention periods instead of the overrides file. It is called before each sweep. If it returns
+	// an error, nothing expires in that sweep.
 	Periods func() (retention.Periods, error)
-	// The node's clock. Durations between its answers must be right. Default time.Now.
+	// Now is the node's clock. The durations between its results must be accurate. Default time.Now.
 	Now func() time.Time
-	// What the wall clock is off by beside that, for tests of wrong clocks. Default nothing.
+	// ClockOff returns an offset that is added to the wall clock, for tests of wrong clocks. It may be nil.
 	ClockOff func() time.Duration
 }
 
@@ -201,7 +195,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Validate reports every fault.
+// Validate returns an error that lists all invalid options.
 func (o Options) Validate() error {
 	o = o.withDefaults()
 	var errs []error

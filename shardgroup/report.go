@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// report tells what the node is doing.
+// report builds the node's report for a heartbeat.
 func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 	if m := n.cluster.Map(); m != nil {
 		n.meter.Fade(time.Now(), m.Proto().GetCluster().GetSettings().LoadWindow())
@@ -41,12 +41,12 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 	return report
 }
 
-// replicas describes the node's replicas, and those that cannot run.
+// replicas describes the node's replicas, including those that cannot run.
 func (n *Node) replicas(ctx context.Context) []*nodev1.GroupReplica {
 	ctx, cancel := context.WithTimeout(ctx, min(membershipPatience, n.options.HeartbeatInterval))
 	defer cancel()
 	return append(n.host.Describe(ctx), n.member.Absent()...)
 }
 
-// membershipPatience is what a report waits at most for groups to say who is a member.
+// membershipPatience is how long a report waits for the groups to return their membership.
 const membershipPatience = 100 * time.Millisecond

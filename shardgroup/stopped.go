@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// StoppedNode reads the data directory of a node that does not run, for a backup. It changes nothing, and does not need the
-// Raft log. No node can start on the directory until Close.
+// StoppedNode reads the data directory of a stopped node, for a backup. It changes nothing, and does not need the Raft log. No
+// node can start on the directory until Close.
 type StoppedNode struct {
 	id     string
 	known  *clusterv1.RangeMap
@@ -53,7 +53,7 @@ func (s *StoppedNode) ID() string { return s.id }
 // Map returns the last map that the node knew.
 func (s *StoppedNode) Map() *clusterv1.RangeMap { return s.known }
 
-// Pin is the node API's. It pins what the store holds, as if the request were for stale states.
+// Pin implements the node API's Pin. It pins whatever state the store holds, as if the request allowed stale states.
 func (s *StoppedNode) Pin(_ context.Context, request *nodev1.PinRequest) (*nodev1.PinResponse, error) {
 	response := &nodev1.PinResponse{}
 	if request.GetEnd() {
@@ -78,19 +78,19 @@ func (s *StoppedNode) Pin(_ context.Context, request *nodev1.PinRequest) (*nodev
 	return response, nil
 }
 
-// ReadTable is the node API's.
+// ReadTable implements the node API's ReadTable.
 func (s *StoppedNode) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
 	response, err := s.scans.Read(ctx, request)
 	return response, fault.ToStatus(err, request.GetGroupId())
 }
 
-// Close frees the directory.
+// Close releases the data directory.
 func (s *StoppedNode) Close() error {
 	s.scans.Close()
 	return s.engine.Close()
 }
 
-// LogState is what the Raft log of a stopped node holds of one replica.
+// LogState describes one replica's part of a stopped node's Raft log.
 type LogState = raft.LogState
 
 // CheckLog reads the whole Raft log of a stopped node, and changes nothing. The error wraps fs.ErrNotExist if there is no log.

@@ -1,5 +1,5 @@
-// Package spread has the released names of what does adaptive placement on a node; see
-// Node.SpreadDatasets.
+// Package spread keeps the released names of the types that implement adaptive placement; see Node.SpreadDatasets. This package
+// is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package spread
 
 import (
@@ -11,26 +11,26 @@ import (
 )
 
 type (
-	// Cluster is what a manager needs of the node that it runs on.
+	// Cluster is the interface through which a Manager uses the node that it runs on.
 	Cluster = adaptive.Cluster
-	// Counters count what a process adds newly.
+	// Counters count the new blocks that a process adds.
 	Counters = adaptive.Counters
-	// Manager makes rules, again and again, as long as it is the cluster's only one.
+	// Manager periodically computes placement rules, for as long as it is the cluster's only manager.
 	Manager = adaptive.Manager
-	// Metrics are a node's, whether it is the manager or not.
+	// Metrics are the adaptive placement metrics. Every node has them, even if it runs no Manager.
 	Metrics = adaptive.Metrics
 	// Options are the settings of adaptive placement.
 	Options = adaptive.Options
-	// Sample is what counts of a block.
+	// Sample is the part of a block's metadata that Counters count.
 	Sample = adaptive.Sample
 )
 
-// NewCounters counts for a process; its id must be new with each start.
+// NewCounters returns the counters of a process. The process id must be different after each restart.
 func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counters {
 	return adaptive.NewCounters(process, now, metrics)
 }
 
-// NewManager returns the manager of a tenure. The clock is looked at once.
+// NewManager returns a manager for one term of leadership. It calls now only once.
 func NewManager(options Options, cluster Cluster, node string, now func() time.Time, log *zap.Logger, metrics *Metrics) *Manager {
 	return adaptive.NewManager(options, cluster, node, now, log, metrics)
 }

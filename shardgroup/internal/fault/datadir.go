@@ -5,13 +5,14 @@ import (
 	"fmt"
 )
 
-// A copy of a data directory is no way out of damage: the node would forget votes and entries that it has acknowledged.
+// These texts never advise to restore a copy of the data directory: the node would forget votes and entries that it has
+// acknowledged.
 const (
 	replaceAdvice = "keep the directory; in a cluster, start a node with an empty one, then run: skerry replace "
 	restoreAdvice = "skerry restore -from BACKUP -data-dir DIR"
 )
 
-// WayOut says how to go on without a data directory. The node id is empty if it is not known.
+// WayOut returns advice on how to recover from an unusable data directory. nodeID is empty if it is unknown.
 func WayOut(dir, nodeID string) string {
 	return fmt.Sprintf("%s%s; for a single server, save what can be read: skerry backup -data-dir %s -to PLACE; then restore that or an earlier backup: %s",
 		replaceAdvice, cmp.Or(nodeID, "NODE"), dir, restoreAdvice)
@@ -22,7 +23,8 @@ func Unusable(dir, nodeID, format string, args ...any) error {
 	return fmt.Errorf("%w %s: %w; %s", ErrDataDir, dir, fmt.Errorf(format, args...), WayOut(dir, nodeID))
 }
 
-// Unidentified is Unusable for a directory whose identity is missing, damaged or wrong. No backup can be made of it.
+// Unidentified is like Unusable, for a directory whose identity file is missing, damaged or wrong. Such a directory cannot be
+// backed up.
 func Unidentified(dir, format string, args ...any) error {
 	return fmt.Errorf("%w %s: %w; %sNODE; for a single server, restore a backup: %s", ErrDataDir, dir, fmt.Errorf(format, args...), replaceAdvice, restoreAdvice)
 }

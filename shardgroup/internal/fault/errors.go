@@ -1,5 +1,4 @@
-// Package fault names what may go wrong with a node and its groups, and says what each fault means
-// to callers in gRPC.
+// Package fault defines the errors of a node and its groups, and maps them to gRPC statuses.
 package fault
 
 import (
@@ -22,8 +21,7 @@ var (
 	ErrNotReady = errors.New("the group is not ready")
 	// ErrOverloaded means that the group's queue is full. The command had no effect.
 	ErrOverloaded = errors.New("the group is overloaded")
-	// ErrAmbiguous means that nobody can tell whether the command takes effect.
-	// Repeating it is safe.
+	// ErrAmbiguous means that it is unknown whether the command takes effect. Retrying it is safe.
 	ErrAmbiguous = errors.New("the outcome of the command is unknown")
 	// ErrTooSlow means that a read took longer than the node allows.
 	ErrTooSlow = errors.New("the query takes longer")
@@ -31,20 +29,20 @@ var (
 	ErrNotHere = errors.New("the node has no replica of the group")
 	// ErrBadRequest means that the request itself is wrong.
 	ErrBadRequest = errors.New("bad request")
-	// ErrUnwanted means that a cluster does not let a node in, or that a node does
-	// not let itself be founded: repeating it does not help.
+	// ErrUnwanted means that a cluster refuses to admit a node, or that a node refuses to bootstrap a cluster. Retrying does not
+	// help.
 	ErrUnwanted = errors.New("refused")
-	// ErrOtherCluster means that a node of another cluster answered: an address is
-	// wrong, or belongs to somebody else by now. It says nothing about the asking node.
+	// ErrOtherCluster means that a node of another cluster responded: the address is wrong or has been reassigned. It does not mean
+	// that anything is wrong with the calling node.
 	ErrOtherCluster = errors.New("a node of another cluster answers")
-	// ErrUnwise means that an operator's change was refused by a check; it can be
-	// forced.
+	// ErrUnwise means that a safety check refused an operator's change. The change can be forced.
 	ErrUnwise = errors.New("refused by a check")
 	// ErrDataDir is wrapped by every refusal to use a data directory.
 	ErrDataDir = errors.New("cannot use the data directory")
-	// ErrRefused means that a command contradicts what the group holds.
+	// ErrRefused means that a command conflicts with the group's state.
 	ErrRefused = errors.New("the group refused the command")
-	// ErrRetired means that an operator makes a new cluster of what is left of the node's.
+	// ErrRetired means that the node's cluster has lost its majority, and an operator is building a new cluster from its remaining
+	// nodes.
 	ErrRetired = errors.New("the node leaves a cluster that has lost its majority")
 	// ErrSuperseded means that another cluster has taken the place of the node's. The node must not run any more.
 	ErrSuperseded = errors.New("this node's cluster is superseded")
@@ -52,7 +50,7 @@ var (
 	ErrAdaptiveOff = errors.New("adaptive placement is off on this node: give all nodes the bucket that Pyroscope uses")
 )
 
-// hintedError tells who leads.
+// hintedError adds the id of the group's leader to an error.
 type hintedError struct {
 	error
 	leader string
@@ -60,10 +58,10 @@ type hintedError struct {
 
 func (e *hintedError) Unwrap() error { return e.error }
 
-// WithLeader adds to an error which node leads the group, as far as is known.
+// WithLeader attaches the node id of the group's last known leader to an error.
 func WithLeader(err error, nodeID string) error { return &hintedError{err, nodeID} }
 
-// statusRow is a row of the one table that maps errors to gRPC.
+// statusRow maps one error to a gRPC code and a routing reason.
 type statusRow struct {
 	err    error
 	code   codes.Code
@@ -123,7 +121,7 @@ func ToStatus(err error, groupID uint64) error {
 		return routeStatus(row.code, err.Error(), detail)
 	}
 	if from, ok := status.FromError(err); ok {
-		// Another node's, which was asked on the way.
+		// The status came from another node, to which the call was forwarded. Keep its code.
 		return status.Error(from.Code(), err.Error())
 	}
 	return status.Error(codes.Internal, err.Error())
@@ -149,7 +147,7 @@ func routeStatus(code codes.Code, message string, detail *clusterv1.RouteError) 
 	return detailed.Err()
 }
 
-// RouteDetail returns the detail of a refusal; nil if there is none.
+// RouteDetail returns the RouteError detail of a gRPC error, or nil if there is none.
 func RouteDetail(err error) *clusterv1.RouteError {
 	for _, detail := range status.Convert(err).Details() {
 		if found, ok := detail.(*clusterv1.RouteError); ok {
@@ -159,10 +157,10 @@ func RouteDetail(err error) *clusterv1.RouteError {
 	return nil
 }
 
-// reportedBytesMax bounds a text that is reported: it may quote what is in a file.
+// reportedBytesMax limits the length of reported texts, which may quote the contents of a file.
 const reportedBytesMax = 1 << 10
 
-// Reportable is what a message can carry.
+// Reportable truncates text and removes invalid UTF-8, so that a protobuf message can carry it.
 func Reportable(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), reportedBytesMax)], "")
 }

@@ -12,23 +12,22 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// ErrRemoved means that the cluster has removed a node, as when it was decommissioned: the
-// node's process has nothing left to do.
+// ErrRemoved means that the cluster has removed the node, for example by decommissioning. The node's process should exit.
 var ErrRemoved = errors.New("the node was removed from its cluster")
 
 const (
-	// removedReason tells this refusal from others in a status.
+	// removedReason identifies ErrRemoved in the details of a gRPC status.
 	removedReason = "NODE_REMOVED"
-	// removedAt is when, in the status' details.
+	// removedAt is the key of the removal time in the details of a gRPC status.
 	removedAt = "at"
 )
 
 type removedError struct {
 	text string
-	at   time.Time // zero if whoever refuses does not say
+	at   time.Time // time of the removal; zero if unknown
 }
 
-// NodeRemoved refuses a node that was removed from the cluster.
+// NodeRemoved returns the error with which a removed node is refused.
 func NodeRemoved(node *clusterv1.Node) error {
 	e := &removedError{text: fmt.Sprintf("%v: node %s was removed from the cluster: to use the machine again, start it with an empty data directory", ErrUnwanted, node.GetNodeId())}
 	if node.GetStateSince() > 0 {
