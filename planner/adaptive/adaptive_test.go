@@ -283,15 +283,18 @@ func TestStatisticsAreBounded(t *testing.T) {
 	// At the limit, idle rates are evicted and active ones are kept.
 	now = now.Add(61 * time.Second)
 	add("0", "x")
-	if s.Build(now, now); s.Len() != 1 {
+	s.Build(now, now)
+	if s.Len() != 1 {
 		t.Errorf("%d rates are left", s.Len())
 	}
 	now = now.Add(15 * time.Minute)
-	if s.Build(now, now); s.Len() != 1 {
+	s.Build(now, now)
+	if s.Len() != 1 {
 		t.Error("forgotten too early")
 	}
 	now++
-	if s.Build(now, now); s.Len() != 0 || len(s.tenants) != 0 {
+	s.Build(now, now)
+	if s.Len() != 0 || len(s.tenants) != 0 {
 		t.Errorf("not forgotten: %d rates, %d tenants", s.Len(), len(s.tenants))
 	}
 }
@@ -480,8 +483,9 @@ func TestLimits(t *testing.T) {
 // The encoding of the published objects must not change, because Pyroscope's distributors read them.
 func TestEncoding(t *testing.T) {
 	rules := &adaptiveplacement.PlacementRules{
-		Tenants:   []*adaptiveplacement.TenantPlacement{{TenantId: "acme"}},
-		Datasets:  []*adaptiveplacement.DatasetPlacement{{Name: "checkout", DatasetShardLimit: 3, LoadBalancing: adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT}},
+		Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "acme"}},
+		Datasets: []*adaptiveplacement.DatasetPlacement{{Name: "checkout", DatasetShardLimit: 3,
+			LoadBalancing: adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT}},
 		CreatedAt: 1735787045000000000,
 	}
 	encoded, err := rules.MarshalVT()

@@ -59,7 +59,7 @@ const (
 	// One tenant may use at most 1/tenantShare of MaxRates.
 	tenantShare = 4
 	// When MaxRates is reached, a rate that has had no sample for this long is evicted.
-	givesWay = time.Minute
+	evictIdleAfter = time.Minute
 )
 
 // NewStatistics returns empty statistics.
@@ -142,13 +142,14 @@ type Built struct {
 func (s *Statistics) Build(now, created planner.Time) Built {
 	retention := s.config.StatsRetention
 	if len(s.rates) >= s.config.MaxRates {
-		retention = min(retention, givesWay)
+		retention = min(retention, evictIdleAfter)
 	}
 	sums := map[Key]float64{}
 	for of, f := range s.rates {
 		if now.Sub(f.updated) > retention {
 			delete(s.rates, of)
-			if s.tenants[of.Tenant]--; s.tenants[of.Tenant] == 0 {
+			s.tenants[of.Tenant]--
+			if s.tenants[of.Tenant] == 0 {
 				delete(s.tenants, of.Tenant)
 			}
 			continue

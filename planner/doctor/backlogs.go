@@ -222,7 +222,8 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	d.find(&nodev1.Finding{
 		Severity: warning, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
 		Consequence: "queries find the waiting blocks, but these are not compacted further; once an outbox is full, its stream's compaction stops",
-		Command:     fmt.Sprintf("check that %s has a leader, and that its nodes have free disk space: skerry groups; skerry nodes; skerry transfers -group %d", to, group.GetGroupId()),
+		Command: fmt.Sprintf("check that %s has a leader, and that its nodes have free disk space: skerry groups; skerry nodes; "+
+			"skerry transfers -group %d", to, group.GetGroupId()),
 	})
 }
 

@@ -66,7 +66,8 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 		cause = fmt.Sprintf("a sync of its disk takes %s, on the better half of the nodes at most %s", short(sync), short(d.UsualSync))
 	}
 	if !n.SlowDisk {
-		d.find(warning, "disk-slow", "node "+n.ID, cause, "writes are slow; the node keeps its leaders, because most other disks are not much faster", "give the nodes faster or dedicated disks")
+		d.find(warning, "disk-slow", "node "+n.ID, cause,
+			"writes are slow; the node keeps its leaders, because most other disks are not much faster", "give the nodes faster or dedicated disks")
 		return
 	}
 	d.find(warning, "disk-slow", "node "+n.ID, cause, "it leads only groups that no other node can lead; groups that need it wait for its disk",

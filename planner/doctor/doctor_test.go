@@ -56,7 +56,8 @@ func diagnose(lines string) string {
 	}
 	var b strings.Builder
 	for _, f := range findings {
-		fmt.Fprintf(&b, "%s %s: %s: %s\n  so: %s\n  do: %s\n", strings.TrimPrefix(f.Severity.String(), "SEVERITY_"), f.Code, f.Subject, f.Cause, f.Consequence, f.Command)
+		fmt.Fprintf(&b, "%s %s: %s: %s\n  so: %s\n  do: %s\n", strings.TrimPrefix(f.Severity.String(), "SEVERITY_"), f.Code, f.Subject,
+			f.Cause, f.Consequence, f.Command)
 	}
 	return b.String()
 }

@@ -70,7 +70,8 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	case whole < g.Quorum:
 		remedy = "it is replaced once a majority of the group is healthy: start the nodes that are missing; if none is, " + decommission(r.Node)
 	case failure.GetRepeated():
-		remedy = "it is not the first replica to fail on this node, so it is not replaced there: check the disk and the release; or stop the node, and " + d.replacement(r.Node)
+		remedy = "it is not the first replica to fail on this node, so it is not replaced there: check the disk and the release; " +
+			"or stop the node, and " + d.replacement(r.Node)
 	}
 	if stopped(r) != nil {
 		d.find(critical, "replica-failed", subject, failure.GetError(), "the group runs without this replica", remedy)

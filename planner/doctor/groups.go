@@ -64,7 +64,8 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 	} else {
 		remedy += "; if they are lost for good: " + d.recovery()
 	}
-	d.find(critical, "no-quorum", subject, fmt.Sprintf("%d of %d voters alive, at least %d needed; missing: %s", g.Alive, g.Voters, g.Quorum, strings.Join(missing, ", ")),
+	d.find(critical, "no-quorum", subject,
+		fmt.Sprintf("%d of %d voters alive, at least %d needed; missing: %s", g.Alive, g.Voters, g.Quorum, strings.Join(missing, ", ")),
 		consequence, remedy)
 }
 
@@ -106,7 +107,8 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 			"there is one copy: if its node's disk fails, the data is lost", "skerry settings set "+setting+"=default")
 	// A directory with three voters is normal in a three-node cluster, so it is not reported.
 	case g.Voters < g.Factor && g.Voters%2 == 1 && (g.ID != placement.DirectoryGroup || g.Voters < 3):
-		d.findTogether(g.ID, info, "few-nodes", fmt.Sprintf("%s instead of %d: there are not enough nodes", count(g.Voters, "voter"), g.Factor), fails(g.Alive-g.Quorum), "add nodes")
+		d.findTogether(g.ID, info, "few-nodes",
+			fmt.Sprintf("%s instead of %d: there are not enough nodes", count(g.Voters, "voter"), g.Factor), fails(g.Alive-g.Quorum), "add nodes")
 	}
 	if g.Voters%2 == 0 && g.Alive == g.Voters && g.Voters >= g.Goal && !d.moving(g) {
 		d.findTogether(g.ID, info, "even-voters", fmt.Sprintf("%d voters", g.Voters), fails(g.Alive-g.Quorum)+", as with one voter less", "add a node")

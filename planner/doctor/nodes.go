@@ -38,7 +38,8 @@ func (d *diagnosis) reads(n placement.NodeHealth) {
 	cause := fmt.Sprintf("reads use %.1f of %.1f CPU cores; the largest part, %.1f, is queries for %s of %s",
 		processors(r.GetMillicoresAll()), processors(r.GetMillicoresMost()), processors(r.GetMillicores()), r.GetKind(), who)
 	if r.GetRefused() == 0 {
-		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and adds are not delayed", "look for dashboards that query long time ranges, or add nodes")
+		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and adds are not delayed",
+			"look for dashboards that query long time ranges, or add nodes")
 		return
 	}
 	d.find(warning, "reads-refused", "node "+n.ID, fmt.Sprintf("%d reads were refused in the last minute; %s", r.GetRefused(), cause),
@@ -65,7 +66,8 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 		consequence = "it has no replicas: nothing is missing"
 	case n.State == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING:
 	case after == math.MaxInt64:
-		consequence = fmt.Sprintf("%s missing until it is back: replicas are not rebuilt automatically, since the setting repair-after is never", count(n.Replicas, "replica"))
+		consequence = fmt.Sprintf("%s missing until it is back: replicas are not rebuilt automatically, "+
+			"since the setting repair-after is never", count(n.Replicas, "replica"))
 	case !n.Dead:
 		consequence = fmt.Sprintf("%s missing; rebuilt on other nodes in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
@@ -129,7 +131,8 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 			"it leads no groups and gets no new replicas: the others carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
-		d.find(warning, "node-leaving", "node "+n.ID, fmt.Sprintf("it is %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
+		d.find(warning, "node-leaving", "node "+n.ID,
+			fmt.Sprintf("it is %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
 			"it becomes REMOVED only after its last replica has moved", "skerry operations says what each group waits for")
 	}
 }

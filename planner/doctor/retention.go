@@ -48,7 +48,8 @@ func (d *diagnosis) retention() {
 		if n := tenants[same.text]; n > 0 {
 			consequence = fmt.Sprintf("no data expires for %s", count(int(n), "tenant"))
 		}
-		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead", "correct the file: it is read again by itself")
+		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead",
+			"correct the file: it is read again by itself")
 	}
 	if len(following.all) > 1 && !spreading {
 		var parts []string

@@ -60,7 +60,8 @@ func (d *diagnosis) backupFolders() {
 func (d *diagnosis) restoration() {
 	switch r := d.picture.Map.GetCluster().GetRestoration(); {
 	case r.Loading():
-		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()), fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
+		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()),
+			fmt.Sprintf("backup %s of %s is not loaded completely", r.GetBackupId(), r.GetPlace()),
 			"writes to these ranges and reads of them fail", "wait for the command that restores, or repeat it: it resumes where it stopped")
 	case r.Open():
 		remedy := "skerry rebuild, with the nodes' -storage settings"

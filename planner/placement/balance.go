@@ -59,7 +59,7 @@ func (w balancer) balanceReplicas() {
 func (w balancer) bestMove() (best move) {
 	leastLoad, leastStreams := math.MaxInt32, math.MaxInt32
 	for _, n := range w.nodes {
-		if n.welcomes() {
+		if n.acceptsMoves() {
 			leastLoad, leastStreams = min(leastLoad, n.load), min(leastStreams, n.streams)
 		}
 	}
@@ -76,21 +76,21 @@ func (w balancer) bestMove() (best move) {
 		}
 		// An upper bound on the gain lets the search skip nearly all groups and nodes of a balanced cluster.
 		promises := func(inZone, streams, load int) bool {
-			bound := gain{max(0, fullest-inZone-1), yes(g.streams) * (mostStreams - streams - 1), w.eases(g, g.burden(), mostLoad, load)}
+			bound := gain{max(0, fullest-inZone-1), yes(g.streams) * (mostStreams - streams - 1), w.weightGain(g, g.replicaWeight(), mostLoad, load)}
 			return bound.exceeds(best.gain)
 		}
 		if !promises(w.emptiest(in), leastStreams, leastLoad) {
 			continue
 		}
 		for _, n := range w.nodes {
-			if !promises(in[n.zone], n.streams, n.load) || !n.welcomes() || g.occupied(n.id) {
+			if !promises(in[n.zone], n.streams, n.load) || !n.acceptsMoves() || g.occupied(n.id) {
 				continue
 			}
 			r := g.displaced(n)
 			if r == nil {
 				continue
 			}
-			by := gain{streams: yes(g.streams) * (r.node.streams - n.streams - 1), load: w.eases(g, g.burden(), r.node.load, n.load)}
+			by := gain{streams: yes(g.streams) * (r.node.streams - n.streams - 1), load: w.weightGain(g, g.replicaWeight(), r.node.load, n.load)}
 			if r.node.zone != n.zone {
 				by.zones = in[r.node.zone] - in[n.zone] - 1
 			}
@@ -102,10 +102,10 @@ func (w balancer) bestMove() (best move) {
 	return best
 }
 
-// eases returns half of the decrease in the sum of squared node weights if the given weight moves between two nodes. Measured
+// weightGain returns half of the decrease in the sum of squared node weights if the given weight moves between two nodes. Measured
 // weights are noisy, so with them a move only counts if the target stays 10% lighter than the source was. The directory's weight
 // is then too small to be worth a move.
-func (w *world) eases(g *group, weight, from, to int) int {
+func (w *world) weightGain(g *group, weight, from, to int) int {
 	by := from - to - weight
 	if len(w.Weights) > 0 && (by <= from/10 || g.id == DirectoryGroup) {
 		by = min(by, 0)
@@ -172,22 +172,22 @@ func (g *group) displaced(n *node) *replica {
 // in every query and every add.
 func (g *group) weight() int { return 1 + yes(g.streams) + g.extra.Leader }
 
-// burden returns the load that one replica of the group puts on its node.
-func (g *group) burden() int { return 1 + g.extra.Replica }
+// replicaWeight returns the load that one replica of the group puts on its node.
+func (g *group) replicaWeight() int { return 1 + g.extra.Replica }
 
-// heir returns the best voter to take over leadership from the given replica. It returns nil if no other voter has caught up and
+// successor returns the best voter to take over leadership from the given replica. It returns nil if no other voter has caught up and
 // may lead.
-func (w *world) heir(g *group, from *replica) *replica {
-	var heirs []*replica
+func (w *world) successor(g *group, from *replica) *replica {
+	var successors []*replica
 	for _, r := range g.rows {
 		if r != from && w.mayLead(g, r) {
-			heirs = append(heirs, r)
+			successors = append(successors, r)
 		}
 	}
-	if len(heirs) == 0 {
+	if len(successors) == 0 {
 		return nil
 	}
-	return slices.MinFunc(heirs, func(a, b *replica) int {
+	return slices.MinFunc(successors, func(a, b *replica) int {
 		return cmp.Or(g.leadsLess(a.node, b.node), compare(a.id, b.id))
 	})
 }
@@ -228,7 +228,7 @@ func (w balancer) evacuate() {
 		if from == nil || w.transferred(g) || from.noLeader() == "" {
 			continue
 		}
-		to := w.heir(g, from)
+		to := w.successor(g, from)
 		switch {
 		case to == nil:
 			w.note("group %d is led by replica %d though %s: no other replica is caught up and allowed to lead", g.id, from.id, from.noLeader())
@@ -267,16 +267,16 @@ func (w balancer) balanceLeaders() {
 				w.stepped(g) || from.noLeader() != "" {
 				continue
 			}
-			heir := w.seasonedHeir(g, from)
-			if heir == nil {
+			successor := w.stableSuccessor(g, from)
+			if successor == nil {
 				continue
 			}
 			by := gain{
-				streams: yes(g.streams) * (from.node.streamLeads - heir.node.streamLeads - 1),
-				load:    w.eases(g, g.weight(), from.node.leads, heir.node.leads),
+				streams: yes(g.streams) * (from.node.streamLeads - successor.node.streamLeads - 1),
+				load:    w.weightGain(g, g.weight(), from.node.leads, successor.node.leads),
 			}
 			if by.exceeds(best) {
-				of, to, best = g, heir, by
+				of, to, best = g, successor, by
 			}
 		}
 		if of == nil {
@@ -295,7 +295,7 @@ func (w balancer) balanceLeaders() {
 	}
 }
 
-func (w balancer) seasonedHeir(g *group, from *replica) *replica {
+func (w balancer) stableSuccessor(g *group, from *replica) *replica {
 	var chosen *replica
 	for _, r := range g.rows {
 		if r != from && w.mayLead(g, r) && r.node.seasoned && (chosen == nil || g.leadsLess(r.node, chosen.node) < 0) {

@@ -32,7 +32,8 @@ func Check(p Picture, c Config, id string, to clusterv1.NodeState) Verdict {
 		v.impossible("there is no node %s", id)
 		return v.Verdict
 	}
-	if v.transition(n); len(v.Impossible) > 0 || n.state == to {
+	v.transition(n)
+	if len(v.Impossible) > 0 || n.state == to {
 		return v.Verdict
 	}
 	switch to {
@@ -111,7 +112,7 @@ func (v *verdict) drain(w *world, n *node) {
 		}
 		if g.leading() == r {
 			leads++
-			if w.heir(g, r) == nil {
+			if w.successor(g, r) == nil {
 				stuck = append(stuck, g.id)
 			}
 		}
@@ -207,7 +208,8 @@ func (v *verdict) retire(w, after *world, n *node) {
 		v.impossible("%s no other node to go to%s", have(nowhere[why]), why)
 	}
 	for _, change := range sortedChanges(fewer) {
-		v.obstacle("%s fewer nodes to be on: %s instead of %d, so %s", have(fewer[change]), count(change[1], "voter"), change[0], survive((change[1]-1)/2)+intended(fewer[change], change[1]))
+		v.obstacle("%s fewer nodes to be on: %s instead of %d, so %s", have(fewer[change]), count(change[1], "voter"), change[0],
+			survive((change[1]-1)/2)+intended(fewer[change], change[1]))
 	}
 	switch {
 	case moves == 0:
@@ -233,7 +235,8 @@ func intended(groups []uint64, voters int) string {
 		if id == clusterv1.DirectoryGroup {
 			setting = "directory-replicas"
 		}
-		if setting = fmt.Sprintf("%s=%d", setting, voters); !slices.Contains(settings, setting) {
+		setting = fmt.Sprintf("%s=%d", setting, voters)
+		if !slices.Contains(settings, setting) {
 			settings = append(settings, setting)
 		}
 	}

@@ -73,7 +73,8 @@ func TestComparisonsAreDaily(t *testing.T) {
 		age, every int64
 		due        bool
 	}{{6, 23 * hour, 0, false}, {6, 25 * hour, 0, true}, {5, 25 * hour, 0, false}, {6, 25 * hour, -1, false}, {6, 2 * hour, hour, true}} {
-		p := placement.Picture{Now: 100 * hour, Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ActiveVersion: c.format, Settings: &clusterv1.Settings{CompareEvery: c.every}}}}
+		p := placement.Picture{Now: 100 * hour,
+			Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{ActiveVersion: c.format, Settings: &clusterv1.Settings{CompareEvery: c.every}}}}
 		if placement.ComparisonDue(p, &clusterv1.Group{Comparison: &clusterv1.Comparison{At: 100*hour - c.age}}) != c.due {
 			t.Errorf("want %+v", c)
 		}

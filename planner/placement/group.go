@@ -216,7 +216,7 @@ func (g *group) kept() []*replica {
 func (g *group) setArriving(r *replica) {
 	count := func(r *replica, count int) {
 		if r != nil {
-			r.node.arrivingLoad += count * g.burden()
+			r.node.arrivingLoad += count * g.replicaWeight()
 			r.node.arrivingStreams += count * yes(g.streams)
 		}
 	}
@@ -230,7 +230,7 @@ func (g *group) setArriving(r *replica) {
 func (g *group) crowding(r *replica) (streams, load int) {
 	streams, load = r.node.streams-r.node.arrivingStreams, r.node.load-r.node.arrivingLoad
 	if r == g.arriving {
-		streams, load = streams+1, load+g.burden()
+		streams, load = streams+1, load+g.replicaWeight()
 	}
 	return streams * yes(g.streams), load
 }

@@ -136,5 +136,5 @@ func (w *world) crowded(g *group) bool {
 	if len(w.open) == 0 || w.emptiest(in)+1 >= fullest {
 		return false
 	}
-	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.welcomes() && in[n.zone]+1 < fullest && !g.occupied(n.id) })
+	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.acceptsMoves() && in[n.zone]+1 < fullest && !g.occupied(n.id) })
 }

@@ -68,7 +68,7 @@ func (n *node) clockWrong() bool {
 // hold adds a replica of the group to the node's counters. A count of -1 subtracts it.
 func (n *node) hold(g *group, count int) {
 	n.replicas += count
-	n.load += count * g.burden()
+	n.load += count * g.replicaWeight()
 	n.streams += count * yes(g.streams)
 }
 
@@ -81,8 +81,8 @@ func (n *node) lead(g *group, count int) {
 // eligible reports whether the node can take new replicas.
 func (n *node) eligible() bool { return n.unfit() == "" }
 
-// welcomes reports whether replicas may move to the node for balance. That excludes nodes with a slow disk.
-func (n *node) welcomes() bool { return n.eligible() && !n.slow }
+// acceptsMoves reports whether replicas may move to the node for balance. That excludes nodes with a slow disk.
+func (n *node) acceptsMoves() bool { return n.eligible() && !n.slow }
 
 // unfit returns the reason why the node cannot take new replicas, or "" if it can.
 func (n *node) unfit() string {

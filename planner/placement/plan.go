@@ -126,7 +126,7 @@ func (w *world) countPlaces() {
 		case n.hopeful():
 			w.hopeful++
 		}
-		if n.welcomes() {
+		if n.acceptsMoves() {
 			w.open[n.zone] = true
 		}
 		if !n.gone() && !n.eligible() {

@@ -38,7 +38,7 @@ func (w stepper) step(g *group) {
 		}
 		return
 	}
-	_ = w.expelStrangers(g) || w.finishLeaving(g) || w.advanceLearners(g)
+	_ = w.removeUnknownMembers(g) || w.finishLeaving(g) || w.advanceLearners(g)
 }
 
 // missing lists the nodes of the voters that do not respond.
@@ -64,8 +64,8 @@ func (w stepper) correctRows(g *group) bool {
 			w.setRole(g, r, leavingRole, "it was removed from the group")
 		case !r.member() && r.role == voterRole && r.trouble() != "" && g.otherVoterRow(r):
 			w.setRole(g, r, leavingRole, "it is not a member, and %s", r.trouble())
-		case !r.voter && r.role == learnerRole && w.hopeless(r):
-			w.setRole(g, r, leavingRole, "it has not caught up, and %s", w.hopelessness(r))
+		case !r.voter && r.role == learnerRole && w.shouldGiveUp(r):
+			w.setRole(g, r, leavingRole, "it has not caught up, and %s", w.giveUpReason(r))
 		default:
 			continue
 		}
@@ -79,11 +79,11 @@ func (g *group) otherVoterRow(r *replica) bool {
 	return slices.ContainsFunc(g.rows, func(o *replica) bool { return o != r && o.role == voterRole })
 }
 
-func (w stepper) hopeless(r *replica) bool { return w.hopelessness(r) != "" }
+func (w stepper) shouldGiveUp(r *replica) bool { return w.giveUpReason(r) != "" }
 
-// hopelessness returns the reason to give up on a learner, or "". A learner that cannot start is kept until it has a replacement,
+// giveUpReason returns the reason to give up on a learner, or "". A learner that cannot start is kept until it has a replacement,
 // because otherwise the same node would be chosen again.
-func (w stepper) hopelessness(r *replica) string {
+func (w stepper) giveUpReason(r *replica) string {
 	switch {
 	case r.node == nil || r.node.trouble() != "":
 		return r.trouble()
@@ -93,8 +93,8 @@ func (w stepper) hopelessness(r *replica) string {
 	return ""
 }
 
-// expelStrangers removes Raft members that no longer have a record in the map.
-func (w stepper) expelStrangers(g *group) bool {
+// removeUnknownMembers removes Raft members that no longer have a record in the map.
+func (w stepper) removeUnknownMembers(g *group) bool {
 	for _, id := range slices.Sorted(maps.Keys(g.replicas)) {
 		r := g.replicas[id]
 		if r.role != 0 || !r.member() {
@@ -139,7 +139,7 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 		return false
 	}
 	if g.leader == r.id && r.alive() {
-		to := w.heir(g, r)
+		to := w.successor(g, r)
 		if to == nil {
 			w.note("group %d: replica %d on node %s must go, but it is the leader and no other replica has caught up", g.id, r.id, r.nodeID)
 			return false
@@ -220,7 +220,7 @@ func (w stepper) dismiss(g *group) bool {
 	for _, r := range g.troubled() {
 		after := g.slackWithout(r)
 		switch {
-		case r.report.GetFailure() != nil && !r.gone() && !g.outlives(r): // keep it: its data may be the best copy left
+		case r.report.GetFailure() != nil && !r.gone() && !g.majorityPassed(r): // keep it: its data may be the best copy left
 		case !r.voter:
 			// A learner that cannot start is removed once the group has enough voters.
 			if voting >= goal {
@@ -264,7 +264,7 @@ func (w stepper) dismiss(g *group) bool {
 func (w stepper) dismissFailed(g *group) bool {
 	for _, r := range g.rows {
 		failure := r.report.GetFailure()
-		if failure != nil && !failure.GetRepeated() && r.node != nil && r.node.alive && g.otherVoterRow(r) && g.outlives(r) {
+		if failure != nil && !failure.GetRepeated() && r.node != nil && r.node.alive && g.otherVoterRow(r) && g.majorityPassed(r) {
 			w.setRole(g, r, leavingRole, "only this replica has failed: %s", failure.GetError())
 			return true
 		}
@@ -272,9 +272,9 @@ func (w stepper) dismissFailed(g *group) bool {
 	return false
 }
 
-// outlives reports whether a majority of the voters is healthy and has applied the entry at which a replica failed. Until then,
+// majorityPassed reports whether a majority of the voters is healthy and has applied the entry at which a replica failed. Until then,
 // the other replicas may be about to fail at the same entry.
-func (g *group) outlives(failed *replica) bool {
+func (g *group) majorityPassed(failed *replica) bool {
 	voters, whole := g.voters(), 0
 	for _, r := range voters {
 		whole += yes(r.alive() && r.report.GetFailure() == nil && r.report.GetAppliedIndex() >= failed.report.GetFailure().GetEntry())

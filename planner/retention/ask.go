@@ -67,9 +67,9 @@ type claim struct {
 
 func (c claim) due() planner.Time { return c.ended.Add(c.period) }
 
-// stoodStill reports whether this pass cannot rely on the last one: the last pass was too long ago, the clock has jumped since
+// lastPassUnreliable reports whether this pass cannot rely on the last one: the last pass was too long ago, the clock has jumped since
 // then, or removals were undone.
-func (s *sweep) stoodStill() bool {
+func (s *sweep) lastPassUnreliable() bool {
 	r := s.config.Record
 	return r != nil && (r.Undone != 0 || r.Jump > jumpMax || r.At != 0 && r.At.Add(s.config.Leap) < s.Now)
 }
@@ -87,9 +87,9 @@ func (s *sweep) confirmed() bool {
 	return r.Jump <= jumpMax && s.Stopped.Code == planner.PartitionOpen && (r.Undone == 0 || r.Undone.Add(s.config.Leap) < s.Now)
 }
 
-// leaps returns the reason why a removal needs an approval, or Unknown if it needs none. If the index shard had to wait for an
+// needsApproval returns the reason why a removal needs an approval, or Unknown if it needs none. If the index shard had to wait for an
 // older partition, waited is the time when that partition expired.
-func (s *sweep) leaps(row Row, c claim, waited planner.Time) planner.Reason {
+func (s *sweep) needsApproval(row Row, c claim, waited planner.Time) planner.Reason {
 	r := s.config.Record
 	if r == nil {
 		return planner.Reason{}
@@ -100,7 +100,7 @@ func (s *sweep) leaps(row Row, c claim, waited planner.Time) planner.Reason {
 		return planner.Reason{Code: planner.RemovalUndone, At: r.Undone, For: c.period}
 	case r.Jump > jumpMax:
 		return planner.Reason{Code: planner.ClockJumped, Have: int64(r.Jump), For: c.period}
-	case s.stoodStill():
+	case s.lastPassUnreliable():
 		return planner.Reason{Code: planner.SweepsStoodStill, At: r.At, For: c.period}
 	case row.Blocks > 0 && c.period < PartitionDuration && !slices.ContainsFunc(r.Standing, c.matches):
 		return planner.Reason{Code: planner.PeriodShort, For: c.period}
@@ -145,7 +145,7 @@ func (s *sweep) approved(c claim) bool {
 func (s *sweep) asks(row Row, before progress) planner.Reason {
 	counted, first := map[time.Duration]bool{}, planner.Reason{}
 	for _, c := range s.claims {
-		why := s.leaps(row, c, before.due)
+		why := s.needsApproval(row, c, before.due)
 		if why.Code == planner.Unknown {
 			why = before.asks
 		}

@@ -12,7 +12,8 @@ import (
 func TestPeriods(t *testing.T) {
 	p := Periods{Default: 24 * time.Hour, Overrides: map[string]time.Duration{"free": 0, "short": time.Hour, "same": 24 * time.Hour, "odd": time.Minute},
 		Doubts: map[string]string{"odd": "line 3", "gone": "line 4"}}
-	for tenant, want := range map[string]time.Duration{"": 24 * time.Hour, "other": 24 * time.Hour, "free": 0, "short": time.Hour, "same": 24 * time.Hour, "odd": 0, "gone": 0} {
+	for tenant, want := range map[string]time.Duration{"": 24 * time.Hour, "other": 24 * time.Hour, "free": 0, "short": time.Hour,
+		"same": 24 * time.Hour, "odd": 0, "gone": 0} {
 		if got := p.Of(tenant); got != want {
 			t.Errorf("tenant %q: %v, want %v", tenant, got, want)
 		}

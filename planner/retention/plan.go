@@ -104,7 +104,7 @@ func Make(view View, config Config, now planner.Time, after Place) (Plan, error)
 		return Plan{}, err
 	}
 	s.Questions, s.Standing = s.asked(), s.standing()
-	s.Doubtful = s.stoodStill() && (len(s.Questions) > 0 || s.Next == (Place{}) && !s.confirmed())
+	s.Doubtful = s.lastPassUnreliable() && (len(s.Questions) > 0 || s.Next == (Place{}) && !s.confirmed())
 	return s.Plan, nil
 }
 
@@ -197,7 +197,7 @@ func (s *sweep) judge(row Row) error {
 		}
 		// Request approval for imported data now, even if it must wait for an older partition. A later sweep could no longer
 		// recognize it as imported.
-		arrived := func(c claim) bool { return s.leaps(row, c, before.due).Code == planner.ArrivedExpired }
+		arrived := func(c claim) bool { return s.needsApproval(row, c, before.due).Code == planner.ArrivedExpired }
 		if !before.stuck || before.asks.Code != planner.Unknown || slices.ContainsFunc(s.claims, arrived) {
 			asks = s.asks(row, before)
 		}
@@ -289,7 +289,8 @@ func (s *sweep) segmentsExpired(row Row) (bool, planner.Reason, error) {
 		}
 		s.RowsRead++
 		var expired bool
-		if expired, reason = s.tenantExpired(row.Partition, tenant.Tenant, tenant.DataEnd); !expired {
+		expired, reason = s.tenantExpired(row.Partition, tenant.Tenant, tenant.DataEnd)
+		if !expired {
 			return false, reason, nil
 		}
 	}

@@ -15,7 +15,7 @@ func (p *poll) assign() error {
 		if err := p.assignWaiting(uint32(level)); err != nil {
 			return err
 		}
-		if err := p.assignSilent(uint32(level)); err != nil {
+		if err := p.assignExpired(uint32(level)); err != nil {
 			return err
 		}
 	}
@@ -50,8 +50,8 @@ func (p *poll) assignWaiting(level uint32) error {
 	return nil
 }
 
-// assignSilent reassigns the jobs of a level whose lease has expired, in order of increasing failure count.
-func (p *poll) assignSilent(level uint32) error {
+// assignExpired reassigns the jobs of a level whose lease has expired, in order of increasing failure count.
+func (p *poll) assignExpired(level uint32) error {
 	for failures := uint32(0); !p.assigned() && !p.config.exhausted(failures) && failures <= FailuresCap; {
 		next, err := p.assignClass(level, failures)
 		if err != nil {
@@ -123,12 +123,12 @@ func (p *poll) giveUp() error {
 	}
 	for level := range p.config.Compaction.Levels {
 		for _, status := range []Status{Unassigned, InProgress} {
-			silent, err := p.silent(uint32(level), status, p.config.GiveUpsMax-len(p.GiveUp))
+			overdueJobs, err := p.overdueJobs(uint32(level), status, p.config.GiveUpsMax-len(p.GiveUp))
 			if err != nil {
 				return err
 			}
-			for _, job := range silent {
-				if err := p.takeApart(job, planner.GivenUp); err != nil {
+			for _, job := range overdueJobs {
+				if err := p.removeAndRetry(job, planner.GivenUp); err != nil {
 					return err
 				}
 			}
@@ -137,8 +137,8 @@ func (p *poll) giveUp() error {
 	return nil
 }
 
-// silent returns at most limit jobs that have failed too often and whose lease expired more than GiveUpAfter ago.
-func (p *poll) silent(level uint32, status Status, limit int) ([]Job, error) {
+// overdueJobs returns at most limit jobs that have failed too often and whose lease expired more than GiveUpAfter ago.
+func (p *poll) overdueJobs(level uint32, status Status, limit int) ([]Job, error) {
 	var found []Job
 	for failures := p.config.FailuresMax; failures <= FailuresCap && len(found) < limit; failures++ {
 		class, err := p.failedClass(level, status, failures, p.Now.Add(-p.config.GiveUpAfter), limit-len(found))
@@ -205,14 +205,14 @@ func (p *poll) evictable(limit int) ([]Job, error) {
 	return found[:min(limit, len(found))], nil
 }
 
-// takeApart removes a job, and releases its source blocks and tombstones for later jobs.
-func (p *poll) takeApart(job Job, code planner.Code) error {
+// removeAndRetry removes a job, and releases its source blocks and tombstones for later jobs.
+func (p *poll) removeAndRetry(job Job, code planner.Code) error {
 	plan, err := p.view.JobPlan(job.Name)
 	if err != nil {
 		return err
 	}
 	p.touched[job.Name] = true
-	returned := p.halves(plan)
+	returned := p.splitSources(plan)
 	reason := planner.Reason{Code: code, Have: int64(job.Failures)}
 	if len(returned) > 0 {
 		reason.At = returned[0].NotBefore
@@ -221,9 +221,9 @@ func (p *poll) takeApart(job Job, code planner.Code) error {
 	return nil
 }
 
-// halves splits the source blocks of a failed job into two batches. After a few rounds, a block that cannot be compacted is alone
+// splitSources splits the source blocks of a failed job into two batches. After a few rounds, a block that cannot be compacted is alone
 // in its batch and no longer delays other blocks.
-func (p *poll) halves(plan compaction.Job) []compaction.Batch {
+func (p *poll) splitSources(plan compaction.Job) []compaction.Batch {
 	attempts := plan.Attempts + 1
 	notBefore := p.Now.Add(p.config.backoff(attempts))
 	if p.config.AttemptsMax > 0 && attempts >= p.config.AttemptsMax {

@@ -66,7 +66,7 @@ func (p poll) countExisting(due *compaction.Due, limit int) error {
 	if err := p.assignWaiting(due.Level); err != nil {
 		return err
 	}
-	if err := p.assignSilent(due.Level); err != nil {
+	if err := p.assignExpired(due.Level); err != nil {
 		return err
 	}
 	if due.Jobs > 0 || p.config.FailuresMax == 0 {
@@ -74,7 +74,7 @@ func (p poll) countExisting(due *compaction.Due, limit int) error {
 	}
 	// Only a poll with free slots gives up exhausted jobs. So count one such job, to make a router offer a slot.
 	for _, status := range []Status{Unassigned, InProgress} {
-		exhausted, err := p.silent(due.Level, status, 1-due.Jobs)
+		exhausted, err := p.overdueJobs(due.Level, status, 1-due.Jobs)
 		if err != nil {
 			return err
 		}

@@ -136,7 +136,7 @@ func (p *poll) create() error {
 		p.Stopped = queueFull
 	}
 	for _, job := range candidates[:max(0, len(plan.Jobs)-free)] {
-		if err := p.takeApart(job, planner.Evicted); err != nil {
+		if err := p.removeAndRetry(job, planner.Evicted); err != nil {
 			return err
 		}
 	}

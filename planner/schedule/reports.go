@@ -108,7 +108,7 @@ func (p *poll) success(job Job, update Update) (planner.Reason, error) {
 		}
 	}
 	plan.Sources = without(left, c.Missing)
-	c.Return = p.halves(plan)
+	c.Return = p.splitSources(plan)
 	p.Complete = append(p.Complete, c)
 	return c.Reason, nil
 }
@@ -122,7 +122,7 @@ func (p *poll) badResult(job Job, fault error) (planner.Reason, error) {
 		p.Fail = append(p.Fail, Failure{job.ref(), failures, reason})
 		return reason, nil
 	}
-	err := p.takeApart(job, planner.BadResult)
+	err := p.removeAndRetry(job, planner.BadResult)
 	p.GiveUp[len(p.GiveUp)-1].Reason = reason
 	return reason, err
 }

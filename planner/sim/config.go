@@ -19,7 +19,8 @@ const (
 // limits in a few steps.
 func Config() schedule.Config {
 	config := schedule.Defaults()
-	config.Compaction.Levels = []compaction.Level{{BlocksMax: 5, AgeMax: 36 * time.Second}, {BlocksMax: 3, AgeMax: 12 * time.Minute}, {BlocksMax: 3, AgeMax: 3 * time.Hour}}
+	config.Compaction.Levels = []compaction.Level{{BlocksMax: 5, AgeMax: 36 * time.Second}, {BlocksMax: 3, AgeMax: 12 * time.Minute},
+		{BlocksMax: 3, AgeMax: 3 * time.Hour}}
 	config.Compaction.JobsMax = JobsMax
 	config.Compaction.TombstoneDelay = Delay
 	config.BackoffMax = time.Hour

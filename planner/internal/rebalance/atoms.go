@@ -68,7 +68,8 @@ func (c Cluster) atoms(keyspace clusterv1.Keyspace, survey Survey, parts int) []
 		cuts = append(cuts, r.GetLo())
 	}
 	for _, s := range samples {
-		if cuts = append(cuts, s.GetFirst()); keyspace == tenants {
+		cuts = append(cuts, s.GetFirst())
+		if keyspace == tenants {
 			cuts = append(cuts, clusterv1.TenantStart(s.GetFirst()))
 		}
 	}

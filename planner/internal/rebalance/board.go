@@ -32,17 +32,17 @@ var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
 // shares do not depend on the assignment. So the algorithm terminates, and a second run on its result changes nothing
 // (TestNothingIsLeftAfterAPlan).
 type board struct {
-	*making
+	*planning
 	keyspace clusterv1.Keyspace
 	atoms    []*atom
-	// hands has one entry per group, sorted by group id.
-	hands []*hand
+	// groupShares has one entry per group, sorted by group id.
+	groupShares []*groupShare
 	// share is the amount that each group should have. It is 0 for a measure that is ignored.
 	share vector
 }
 
-// hand is one group's load and size, in shares, before (had) and during (has) planning.
-type hand struct {
+// groupShare is one group's load and size, in shares, before (had) and during (has) planning.
+type groupShare struct {
 	Group
 	id       uint64
 	had, has vector
@@ -51,13 +51,13 @@ type hand struct {
 }
 
 // newBoard prepares to assign atoms among the given groups. fixed is additional load of each group that cannot move.
-func (m *making) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []uint64, fixed map[uint64]vector, ignored ...int) *board {
-	b := &board{making: m, keyspace: keyspace, atoms: atoms}
+func (m *planning) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []uint64, fixed map[uint64]vector, ignored ...int) *board {
+	b := &board{planning: m, keyspace: keyspace, atoms: atoms}
 	var whole []vector
-	byID := map[uint64]*hand{}
+	byID := map[uint64]*groupShare{}
 	for _, id := range groups {
-		byID[id] = &hand{Group: m.Groups[id], id: id, has: fixed[id]}
-		b.hands, whole = append(b.hands, byID[id]), append(whole, fixed[id])
+		byID[id] = &groupShare{Group: m.Groups[id], id: id, has: fixed[id]}
+		b.groupShares, whole = append(b.groupShares, byID[id]), append(whole, fixed[id])
 	}
 	for i, a := range atoms {
 		if h := byID[a.owner]; h != nil {
@@ -69,7 +69,7 @@ func (m *making) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups []u
 			b.share[measure] = fairShare(whole, measure, len(groups))
 		}
 	}
-	for _, h := range b.hands {
+	for _, h := range b.groupShares {
 		h.has = h.has.over(b.share)
 		h.had = h.has
 	}
@@ -100,9 +100,9 @@ func excess(has vector) float64 {
 	return loadWeight*max(0, has[byLoad]-1) + max(0, has[bySize]-1) + max(0, has[byWidth]-1)
 }
 
-// deal is a proposed reassignment of adjacent atoms to another group. first and end index the source group's atoms.
-type deal struct {
-	to         *hand
+// reassignment is a proposed move of adjacent atoms to another group. first and end index the source group's atoms.
+type reassignment struct {
+	to         *groupShare
 	first, end int
 	piece      vector
 	bytes      uint64
@@ -113,8 +113,8 @@ type deal struct {
 func (b *board) even() {
 	for dealt := true; dealt; {
 		dealt = false
-		for _, from := range slices.SortedStableFunc(slices.Values(b.hands), func(x, y *hand) int { return cmp.Compare(excess(y.has), excess(x.has)) }) {
-			for excess(from.has) > b.gainLeast && b.deals < clusterv1.MaxPlannedMoves {
+		for _, from := range slices.SortedStableFunc(slices.Values(b.groupShares), func(x, y *groupShare) int { return cmp.Compare(excess(y.has), excess(x.has)) }) {
+			for excess(from.has) > b.gainLeast && b.reassignments < clusterv1.MaxPlannedMoves {
 				d := b.best(from)
 				if d.to == nil {
 					break
@@ -135,7 +135,7 @@ type cut struct {
 }
 
 // stretches returns the possible split points of each run of adjacent atoms that a group can give away.
-func (b *board) stretches(h *hand) (all [][]cut) {
+func (b *board) stretches(h *groupShare) (all [][]cut) {
 	var cuts []cut
 	var here cut
 	for at, i := range h.atoms {
@@ -144,15 +144,18 @@ func (b *board) stretches(h *hand) (all [][]cut) {
 			continue
 		}
 		next := cut{at + 1, here.before.plus(a.vector().over(b.share)), here.bytes + a.load.GetBytes(), 0}
-		if here.at = at; len(cuts) == 0 {
+		here.at = at
+		if len(cuts) == 0 {
 			cuts = append(cuts, here)
 		} else if next.before.minus(cuts[len(cuts)-1].before).most() > 1.0/cutsPerShare {
-			if here.cost = cutCost; b.keyspace == tenants && a.lo != clusterv1.TenantStart(a.lo) {
+			here.cost = cutCost
+			if b.keyspace == tenants && a.lo != clusterv1.TenantStart(a.lo) {
 				here.cost = tenantCutCost
 			}
 			cuts = append(cuts, here)
 		}
-		if here = next; at+1 == len(h.atoms) || h.atoms[at+1] != i+1 || b.atoms[i+1].pinned {
+		here = next
+		if at+1 == len(h.atoms) || h.atoms[at+1] != i+1 || b.atoms[i+1].pinned {
 			all, cuts = append(all, append(cuts, here)), nil
 		}
 	}
@@ -160,21 +163,21 @@ func (b *board) stretches(h *hand) (all [][]cut) {
 }
 
 // takers returns the target groups that are worth trying: the two emptiest overall, and the two emptiest by each measure.
-func (b *board) takers(from *hand) (takers []*hand) {
-	open := slices.DeleteFunc(slices.Clone(b.hands), func(h *hand) bool { return h == from || h.Closed != "" || b.full[h.id] != "" })
+func (b *board) takers(from *groupShare) (takers []*groupShare) {
+	open := slices.DeleteFunc(slices.Clone(b.groupShares), func(h *groupShare) bool { return h == from || h.Closed != "" || b.full[h.id] != "" })
 	for _, by := range []vector{{loadWeight, 1, 1}, {byLoad: 1}, {bySize: 1}, {byWidth: 1}} {
-		fill := func(h *hand) float64 { return by[0]*h.has[0] + by[1]*h.has[1] + by[2]*h.has[2] }
+		fill := func(h *groupShare) float64 { return by[0]*h.has[0] + by[1]*h.has[1] + by[2]*h.has[2] }
 		for range min(2, len(open)) {
-			h := slices.MinFunc(open, func(x, y *hand) int { return cmp.Compare(fill(x), fill(y)) })
-			takers, open = append(takers, h), slices.DeleteFunc(open, func(other *hand) bool { return other == h })
+			h := slices.MinFunc(open, func(x, y *groupShare) int { return cmp.Compare(fill(x), fill(y)) })
+			takers, open = append(takers, h), slices.DeleteFunc(open, func(other *groupShare) bool { return other == h })
 		}
 	}
 	return takers
 }
 
 // best returns the reassignment with the highest gain. Its target is nil if none gains enough.
-func (b *board) best(from *hand) deal {
-	best, takers := deal{gain: b.gainLeast}, b.takers(from)
+func (b *board) best(from *groupShare) reassignment {
+	best, takers := reassignment{gain: b.gainLeast}, b.takers(from)
 	for _, cuts := range b.stretches(from) {
 		for i := 0; i < len(cuts); i += 1 + len(cuts)/startsMost {
 			for _, end := range cuts[i+1 : min(len(cuts), i+1+4*cutsPerShare)] {
@@ -186,13 +189,13 @@ func (b *board) best(from *hand) deal {
 						break
 					}
 					if gain := eased + excess(to.has) - excess(to.has.plus(piece)); gain > best.gain+1e-9 && b.fits(to.id, end.bytes-cuts[i].bytes) {
-						best = deal{to, cuts[i].at, end.at, piece, end.bytes - cuts[i].bytes, gain}
+						best = reassignment{to, cuts[i].at, end.at, piece, end.bytes - cuts[i].bytes, gain}
 					}
 				}
 			}
 		}
 	}
-	if best.to == nil && slices.ContainsFunc(takers, func(h *hand) bool { return b.full[h.id] != "" }) {
+	if best.to == nil && slices.ContainsFunc(takers, func(h *groupShare) bool { return b.full[h.id] != "" }) {
 		return b.best(from) // a target had no disk space, so try again with other targets
 	}
 	return best
@@ -200,14 +203,14 @@ func (b *board) best(from *hand) deal {
 
 var measureNames = [measures]string{"the load", "the data", "the hash space"}
 
-func (b *board) give(from *hand, d deal) {
+func (b *board) give(from *groupShare, d reassignment) {
 	why := fmt.Sprintf("makes room in group %d for what is more urgent", from.id)
 	var all vector
-	for _, h := range b.hands {
+	for _, h := range b.groupShares {
 		all = all.plus(h.had)
 	}
 	part := from.had.over(all)
-	if worst, times := slices.Index(part[:], part.most()), part.most()*float64(len(b.hands)); times > 1 {
+	if worst, times := slices.Index(part[:], part.most()), part.most()*float64(len(b.groupShares)); times > 1 {
 		why = fmt.Sprintf("group %d has %.2f times its share of %s", from.id, times, measureNames[worst])
 	}
 	for _, i := range from.atoms[d.first:d.end] {
@@ -219,7 +222,7 @@ func (b *board) give(from *hand, d deal) {
 	from.atoms = slices.Delete(from.atoms, d.first, d.end)
 	from.has, d.to.has = from.has.minus(d.piece), d.to.has.plus(d.piece)
 	b.reserve(d.to.id, d.bytes)
-	b.deals++
+	b.reassignments++
 }
 
 // judge undoes the reassignments if they are not worthwhile, unless insists is set. It also records the groups whose imbalance is
@@ -228,12 +231,13 @@ func (b *board) judge(insists bool) {
 	worth := insists
 	for measure := range measures {
 		fullest := 0.0
-		for _, h := range b.hands {
+		for _, h := range b.groupShares {
 			fullest = max(fullest, h.had[measure]*b.share[measure])
 		}
-		for _, h := range b.hands {
+		for _, h := range b.groupShares {
 			if off := math.Abs(h.had[measure] - 1); off > tolerance && off-math.Abs(h.has[measure]-1) >= relief {
-				if worth = true; fullest >= b.urgentFrom()[measure] {
+				worth = true
+				if fullest >= b.urgentFrom()[measure] {
 					b.plan.uneven = append(b.plan.uneven, h.id)
 				}
 			}

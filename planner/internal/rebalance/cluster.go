@@ -100,8 +100,8 @@ func copies(op *clusterv1.Operation) bool {
 	return op.GetKind() == clusterv1.Operation_KIND_MOVE && op.GetState() == clusterv1.Operation_STATE_RUNNING
 }
 
-// cramped returns a node of the group that has no room for the given number of bytes, or "" if all have room.
-func cramped(room map[string]uint64, g Group, bytes uint64) string {
+// nodeWithoutRoom returns a node of the group that has no room for the given number of bytes, or "" if all have room.
+func nodeWithoutRoom(room map[string]uint64, g Group, bytes uint64) string {
 	for _, node := range g.Nodes {
 		if free, known := room[node]; known && free < bytes {
 			return node

@@ -20,8 +20,8 @@ const (
 	// These are multiples of the setting rebalance-after. An automatic rebalance waits for restFactor periods after a stop, and
 	// before it moves the same data again. A rebalance is stuck after stuckFactor periods without progress.
 	restFactor, stuckFactor = 6, 2
-	// newGroupsPatience is how long planning waits for all groups to become healthy, which takes new groups a moment.
-	newGroupsPatience = 30 * time.Second
+	// newGroupsTimeout is how long planning waits for all groups to become healthy, which takes new groups a moment.
+	newGroupsTimeout = 30 * time.Second
 )
 
 // Pilot decides when to start a rebalance, and returns its steps one by one. It only remembers how long conditions have lasted,
@@ -38,8 +38,8 @@ type Pilot struct {
 	uneven                              map[uint64]planner.Time
 	spreading, short, resizing, waiting planner.Time
 	// asked is the map version at which the last step was proposed.
-	asked  uint64
-	scales scales
+	asked         uint64
+	weightTracker weightTracker
 }
 
 func (c Cluster) unplanned() bool {
@@ -60,7 +60,7 @@ func (c Cluster) since(known planner.Time, is bool) planner.Time {
 
 // Due reports whether it is time to take a survey and call Look.
 func (p *Pilot) Due(c Cluster) bool {
-	return c.unplanned() || !c.off() && (c.Now.Sub(p.looked) >= c.settings().RebalanceAfterOrDefault()/looks || !c.Rebalance.Open() && p.scales.stale(c))
+	return c.unplanned() || !c.off() && (c.Now.Sub(p.looked) >= c.settings().RebalanceAfterOrDefault()/looks || !c.Rebalance.Open() && p.weightTracker.stale(c))
 }
 
 // Look makes a plan from a new survey, and updates the timers and the groups' weights.
@@ -80,7 +80,7 @@ func (p *Pilot) Look(c Cluster, survey Survey) {
 	p.short, p.spreading = c.since(p.short, p.plan.short != ""), c.since(p.spreading, p.plan.spreads)
 	p.resizing = c.since(p.resizing, p.plan.resizeReason != "")
 	existing := p.plan.GetGroups()[:len(p.plan.GetGroups())-len(p.plan.GetCreatedGroups())]
-	p.scales.weigh(c, existing, survey.Missing)
+	p.weightTracker.weigh(c, existing, survey.Missing)
 }
 
 // knows reports whether the last survey is recent enough to use.
@@ -147,8 +147,8 @@ func (p *Pilot) Next(c Cluster) *Step {
 		return nil
 	case c.unplanned():
 		p.waiting = waiting
-		ailing := slices.ContainsFunc(slices.Collect(maps.Values(c.Groups)), func(g Group) bool { return g.Refusal() != "" })
-		if !fresh || p.looked != c.Now || ailing && c.Now.Sub(waiting) < newGroupsPatience {
+		unhealthy := slices.ContainsFunc(slices.Collect(maps.Values(c.Groups)), func(g Group) bool { return g.Refusal() != "" })
+		if !fresh || p.looked != c.Now || unhealthy && c.Now.Sub(waiting) < newGroupsTimeout {
 			return nil
 		}
 		return p.adoptPlan(c)
@@ -201,7 +201,7 @@ func (p *Pilot) progress(c Cluster) progress {
 }
 
 func (p *Pilot) stuck(c Cluster) bool {
-	return p.waiting != 0 && c.Now.Sub(p.waiting) >= max(stuckFactor*c.settings().RebalanceAfterOrDefault(), newGroupsPatience)
+	return p.waiting != 0 && c.Now.Sub(p.waiting) >= max(stuckFactor*c.settings().RebalanceAfterOrDefault(), newGroupsTimeout)
 }
 
 // Status returns the state of rebalancing for operators, and the related findings for `skerry doctor`.
@@ -218,7 +218,8 @@ func (p *Pilot) Status(c Cluster) (*nodev1.RebalanceStatus, []*nodev1.Finding) {
 		status.Waits = "its plan is made once all groups are ready and their load is measured"
 	}
 	if p.advises(c) {
-		if status.AdvisedMoves = uint32(len(p.plan.GetMoves())); c.automatic() {
+		status.AdvisedMoves = uint32(len(p.plan.GetMoves()))
+		if c.automatic() {
 			status.Waits = p.holdsBack(c)
 		}
 	}

@@ -33,8 +33,8 @@ func (p Plan) reason() string {
 	return p.Moves[0].GetWhy()
 }
 
-// making holds the state of a plan under construction.
-type making struct {
+// planning holds the state of a plan under construction.
+type planning struct {
 	Cluster
 	gainLeast float64
 	// groups holds the sorted ids of the groups that take part in the plan, and mean is their mean load and size.
@@ -43,10 +43,10 @@ type making struct {
 	// surplus lists the groups that are to give away all their ranges and be removed.
 	surplus []uint64
 	// room is the remaining disk space of each node. full maps a group to its node that had no room for a move.
-	room  map[string]uint64
-	full  map[uint64]string
-	deals int
-	plan  Plan
+	room          map[string]uint64
+	full          map[uint64]string
+	reassignments int
+	plan          Plan
 }
 
 // urgentFrom returns the load and size that the fullest group must reach before an imbalance matters: the load of a fifth of a
@@ -58,7 +58,7 @@ func (c Cluster) urgentFrom() vector {
 // Plan returns the changes that would balance the groups. goal may be nil.
 func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	c, created := c.withNewGroups()
-	m := &making{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
+	m := &planning{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
 	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
 	count := c.countStreamGroups(goal, len(held(ofStreams)), sum(ofStreams).GetAdds())
 	if goal.GetFill() && goal.GetStreamGroups() == 0 {
@@ -99,7 +99,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	// Record an operator's number of stream groups even if no range moves. Otherwise the next plan would change it.
 	m.plan.Resizes = m.plan.Resizes || count.want != c.countStreamGroups(nil, count.have, sum(ofStreams).GetAdds()).want
 	m.explain(ofTenants)
-	c.foresee(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
+	c.predict(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
 	uneven := max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance
 	m.plan.Hindered = (m.plan.Hindered || len(m.full) > 0) && (uneven || goal.GetStreamGroups() > 0 || count.want != count.have)
 	if m.missingGroups() > len(created) {
@@ -109,7 +109,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	return m.plan
 }
 
-func (m *making) isSurplus(group uint64) bool { return slices.Contains(m.surplus, group) }
+func (m *planning) isSurplus(group uint64) bool { return slices.Contains(m.surplus, group) }
 
 // held returns the total load and size of each group under the current assignment.
 func held(atoms ...[]*atom) map[uint64]vector {
@@ -122,13 +122,14 @@ func held(atoms ...[]*atom) map[uint64]vector {
 
 // choose selects the groups that take part in the plan. A group that cannot receive ranges takes part only if it has more than
 // the mean. Otherwise the plan would reserve a share that the group cannot take.
-func (m *making) choose(survey Survey, has map[uint64]vector) {
+func (m *planning) choose(survey Survey, has map[uint64]vector) {
 	mean := func(groups []uint64) (mean vector) {
 		for _, id := range slices.Concat(groups, m.surplus) {
 			mean = mean.plus(has[id])
 		}
 		for measure, all := range mean {
-			if mean[measure] = 0; all > countsFrom[measure] {
+			mean[measure] = 0
+			if all > countsFrom[measure] {
 				mean[measure] = all / float64(len(groups))
 			}
 		}
@@ -160,8 +161,8 @@ func (m *making) choose(survey Survey, has map[uint64]vector) {
 }
 
 // fits reports whether all nodes of a group have room for the given bytes. If not, it records the full node.
-func (m *making) fits(group, bytes uint64) bool {
-	node := cramped(m.room, m.Groups[group], bytes)
+func (m *planning) fits(group, bytes uint64) bool {
+	node := nodeWithoutRoom(m.room, m.Groups[group], bytes)
 	if node != "" {
 		m.full[group] = node
 	}
@@ -169,7 +170,7 @@ func (m *making) fits(group, bytes uint64) bool {
 }
 
 // reserve subtracts the given bytes from the room of a group's nodes.
-func (m *making) reserve(group, bytes uint64) {
+func (m *planning) reserve(group, bytes uint64) {
 	for _, node := range m.Groups[group].Nodes {
 		if _, known := m.room[node]; known {
 			m.room[node] -= bytes
@@ -179,7 +180,7 @@ func (m *making) reserve(group, bytes uint64) {
 
 // list adds one move for each run of adjacent atoms with the same source and target. An atom that was reassigned several times
 // moves directly to its final group.
-func (m *making) list(keyspace clusterv1.Keyspace, atoms []*atom) {
+func (m *planning) list(keyspace clusterv1.Keyspace, atoms []*atom) {
 	for first, end := 0, 0; first < len(atoms); first = end {
 		a := atoms[first]
 		for end < len(atoms) && atoms[end].home == a.home && atoms[end].owner == a.owner {
@@ -202,21 +203,21 @@ func (m *making) list(keyspace clusterv1.Keyspace, atoms []*atom) {
 
 const notesMost = 20
 
-func (m *making) note(format string, args ...any) {
+func (m *planning) note(format string, args ...any) {
 	if len(m.plan.Notes) < notesMost {
 		m.plan.Notes = append(m.plan.Notes, fmt.Sprintf(format, args...))
 	}
 }
 
 // explain adds notes about imbalances that the plan cannot fix.
-func (m *making) explain(ofTenants []*atom) {
+func (m *planning) explain(ofTenants []*atom) {
 	if slices.ContainsFunc(m.Operations, copies) {
 		m.note("ranges are moving, and count where they go: see skerry operations")
 	}
 	if len(m.Groups) == 1 {
 		m.note("there is one group; to spread its load: skerry groups create -fill")
 	}
-	if max(m.deals, len(m.plan.Moves)) >= clusterv1.MaxPlannedMoves {
+	if max(m.reassignments, len(m.plan.Moves)) >= clusterv1.MaxPlannedMoves {
 		m.note("a plan has %d moves at most: make another one after this", clusterv1.MaxPlannedMoves)
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.full)) {
@@ -224,13 +225,14 @@ func (m *making) explain(ofTenants []*atom) {
 	}
 	for _, a := range ofTenants {
 		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance {
-			m.note("one shard of a tenant, at %016x, is %.1f times a group's share and cannot be divided: have Pyroscope spread the tenant over more shards", a.lo, times)
+			m.note("one shard of a tenant, at %016x, is %.1f times a group's share and cannot be divided: "+
+				"have Pyroscope spread the tenant over more shards", a.lo, times)
 		}
 	}
 }
 
-// foresee fills in each group's load and the overall skew, before and after the plan.
-func (c Cluster) foresee(plan *nodev1.RebalancePlan, atoms []*atom) {
+// predict fills in each group's load and the overall skew, before and after the plan.
+func (c Cluster) predict(plan *nodev1.RebalancePlan, atoms []*atom) {
 	byID := map[uint64]*nodev1.GroupLoad{}
 	for _, id := range slices.Sorted(maps.Keys(c.Groups)) {
 		byID[id] = &nodev1.GroupLoad{GroupId: id, Before: &nodev1.Load{}, After: &nodev1.Load{}}
@@ -283,7 +285,7 @@ func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap,
 		}
 	}
 	today := &nodev1.RebalancePlan{RemovedGroups: plan.GetRemovedGroups()}
-	c.foresee(today, slices.Concat(atoms[streams], atoms[tenants]))
+	c.predict(today, slices.Concat(atoms[streams], atoms[tenants]))
 	if worse := today.After.Load; worse > today.Before.Load && worse > (1+tolerance)*plan.GetAfter().GetLoad() {
 		return fmt.Errorf("the load has changed: its skew would go from %.2f to %.2f", today.Before.Load, worse)
 	}

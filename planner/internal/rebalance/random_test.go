@@ -36,7 +36,8 @@ func TestNothingIsLeftAfterAPlan(t *testing.T) {
 			planned++
 			w.begin(&clusterv1.Rebalance{Moves: plan.Moves})
 			for ticks := 0; w.Rebalance.Open(); ticks++ {
-				if w.tick(); ticks == 2000 {
+				w.tick()
+				if ticks == 2000 {
 					t.Fatalf("it does not end: %v", w.Rebalance)
 				}
 				if w.random.IntN(5) == 0 {

@@ -117,7 +117,7 @@ func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Ste
 
 // vacate reassigns each run of atoms in a departing group to the emptiest group that can take it. A later step evens the groups
 // out. Nothing is copied twice, because a plan lists only the first and the last owner of an atom.
-func (m *making) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
+func (m *planning) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
 	has := held(atoms)
 	for first, end := 0, 0; first < len(atoms); first = end {
 		from := atoms[first]
@@ -144,7 +144,7 @@ func (m *making) vacate(atoms []*atom, takers []uint64, leaves func(group uint64
 }
 
 // listGroupChanges records which groups the plan creates and removes.
-func (m *making) listGroupChanges(created []uint64, atoms []*atom) {
+func (m *planning) listGroupChanges(created []uint64, atoms []*atom) {
 	m.plan.CreatedGroups = created
 	has := held(atoms)
 	for _, id := range slices.Backward(m.surplus) {

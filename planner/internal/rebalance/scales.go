@@ -27,8 +27,8 @@ const (
 	fallsAfter = 25 * time.Hour
 )
 
-// scales derives the groups' weights from their peak usage. That keeps the weights stable, since each change may move replicas.
-type scales struct {
+// weightTracker derives the groups' weights from their peak usage. That keeps the weights stable, since each change may move replicas.
+type weightTracker struct {
 	peaks map[uint64]*peak
 	// layout (a hash of the ranges) and nodes are from the last survey. first is when this layout was first seen.
 	layout uint64
@@ -37,15 +37,15 @@ type scales struct {
 }
 
 type peak struct {
-	heft
+	usage
 	// heavier and lighter are the times since which every survey has found the group above, or below, its recorded peak.
 	heavier, lighter planner.Time
 }
 
-// heft is the input for a group's weight: the CPU cores used by all requests and by adds alone, and the size in bytes.
-type heft struct{ load, adds, size float64 }
+// usage is the input for a group's weight: the CPU cores used by all requests and by adds alone, and the size in bytes.
+type usage struct{ load, adds, size float64 }
 
-func (h heft) weight(unit vector) Weight {
+func (h usage) weight(unit vector) Weight {
 	return Weight{
 		Replica: int(math.Round(meanLoadWeight*h.load/unit[byLoad] + meanSizeWeight*h.size/unit[bySize])),
 		Leader:  int(math.Round(meanLoadWeight * h.adds / unit[byLoad])),
@@ -61,7 +61,7 @@ func (c Cluster) layout() (n uint64) {
 }
 
 // stale reports whether the weights are outdated: ranges have changed, a node has joined or left, or a group has no weight yet.
-func (s *scales) stale(c Cluster) bool {
+func (s *weightTracker) stale(c Cluster) bool {
 	for id, g := range c.Groups {
 		if g.Unfit == "" && s.peaks[id] == nil {
 			return true
@@ -71,7 +71,7 @@ func (s *scales) stale(c Cluster) bool {
 }
 
 // unit returns the mean peak load and size, to which weights are relative. It is at least urgentFrom.
-func (s *scales) unit(c Cluster) vector {
+func (s *weightTracker) unit(c Cluster) vector {
 	var all vector
 	for _, id := range slices.Sorted(maps.Keys(s.peaks)) {
 		all = all.plus(vector{s.peaks[id].load, s.peaks[id].size})
@@ -85,35 +85,35 @@ func (s *scales) unit(c Cluster) vector {
 //   - All peaks rise to the current usage when one group has been above its peak for a while, or when the node count changes.
 //   - A peak falls after a day of lower usage, or soon after a reset, in case the first survey caught a burst.
 //   - A group whose size is missing keeps its peak.
-func (s *scales) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) {
+func (s *weightTracker) weigh(c Cluster, groups []*nodev1.GroupLoad, missing []uint64) {
 	anew, rises := s.layout != c.layout(), s.nodes != c.Capacity.Nodes
 	s.layout, s.nodes = c.layout(), c.Capacity.Nodes
 	if anew {
 		s.first = c.Now
 	}
-	after, unit, was, hefts := c.settings().RebalanceAfterOrDefault(), s.unit(c), s.peaks, map[uint64]heft{}
+	after, unit, was, usages := c.settings().RebalanceAfterOrDefault(), s.unit(c), s.peaks, map[uint64]usage{}
 	s.peaks = map[uint64]*peak{}
 	for _, g := range groups {
-		id, now := g.GetGroupId(), heft{g.GetBefore().Processors(), g.GetBefore().WriteProcessors(), float64(g.GetBefore().GetBytes())}
+		id, now := g.GetGroupId(), usage{g.GetBefore().Processors(), g.GetBefore().WriteProcessors(), float64(g.GetBefore().GetBytes())}
 		p := was[id]
 		switch {
 		case slices.Contains(missing, id):
 		case p == nil || anew:
-			p = &peak{heft: now}
+			p = &peak{usage: now}
 		default:
 			p.heavier, p.lighter = c.since(p.heavier, now.weight(unit).exceeds(p.weight(unit))), c.since(p.lighter, p.weight(unit).exceeds(now.weight(unit)))
 			if p.lighter != 0 && (c.Now.Sub(p.lighter) >= fallsAfter || c.Now.Sub(s.first) < after) {
-				p.heft = now
+				p.usage = now
 			}
-			hefts[id], rises = now, rises || p.heavier != 0 && c.Now.Sub(p.heavier) >= after
+			usages[id], rises = now, rises || p.heavier != 0 && c.Now.Sub(p.heavier) >= after
 		}
 		if p != nil {
 			s.peaks[id] = p
 		}
 	}
-	for id, now := range hefts {
+	for id, now := range usages {
 		if p := s.peaks[id]; rises {
-			p.heft, p.heavier = heft{max(p.load, now.load), max(p.adds, now.adds), max(p.size, now.size)}, 0
+			p.usage, p.heavier = usage{max(p.load, now.load), max(p.adds, now.adds), max(p.size, now.size)}, 0
 		}
 	}
 }
@@ -125,11 +125,11 @@ func (p *Pilot) Weights(c Cluster) (weights map[uint64]Weight, steady bool) {
 	if c.off() {
 		return nil, !runs
 	}
-	weights, unit := map[uint64]Weight{}, p.scales.unit(c)
-	for id, peak := range p.scales.peaks {
+	weights, unit := map[uint64]Weight{}, p.weightTracker.unit(c)
+	for id, peak := range p.weightTracker.peaks {
 		if w := peak.weight(unit); w != (Weight{}) {
 			weights[id] = w
 		}
 	}
-	return weights, !runs && !p.scales.stale(c)
+	return weights, !runs && !p.weightTracker.stale(c)
 }

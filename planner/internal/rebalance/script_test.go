@@ -136,12 +136,17 @@ func (s *script) do(t *testing.T, words []string) {
 	case "fill":
 		s.begin(&clusterv1.Rebalance{Goal: goal})
 	case "pause", "resume", "stop":
-		state := map[string]clusterv1.Rebalance_State{"pause": clusterv1.Rebalance_STATE_PAUSED, "resume": clusterv1.Rebalance_STATE_RUNNING, "stop": clusterv1.Rebalance_STATE_STOPPED}[words[0]]
-		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{SteerRebalance: &raftlogv1.SteerRebalance{Id: s.Rebalance.Id, State: state}}})
+		state := map[string]clusterv1.Rebalance_State{"pause": clusterv1.Rebalance_STATE_PAUSED, "resume": clusterv1.Rebalance_STATE_RUNNING,
+			"stop": clusterv1.Rebalance_STATE_STOPPED}[words[0]]
+		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_SteerRebalance{
+			SteerRebalance: &raftlogv1.SteerRebalance{Id: s.Rebalance.Id, State: state},
+		}})
 	case "cancel": // cancels the newest operation
 		s.decide(s.Operations[0].OperationId, "cancelled")
 	case "hold": // pauses an operation
-		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_PauseMove{PauseMove: &raftlogv1.PauseMove{OperationId: s.Operations[0].OperationId, Paused: true}}})
+		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_PauseMove{
+			PauseMove: &raftlogv1.PauseMove{OperationId: s.Operations[0].OperationId, Paused: true},
+		}})
 	case "elect": // simulates a new leader of the directory
 		s.pilot = rebalance.Pilot{}
 	case "weights":
@@ -192,9 +197,11 @@ func (s *script) sayPlan(brief bool) {
 		if brief {
 			break
 		}
-		s.say("%s %016x-%016x: group %d to %d, %d MiB, load %.2f: %s", strings.ToLower(m.Keyspace.String()[len("KEYSPACE_"):]), m.Lo, m.Hi, m.FromGroup, m.ToGroup, m.Bytes/mib, m.Processors, m.Why)
+		s.say("%s %016x-%016x: group %d to %d, %d MiB, load %.2f: %s", strings.ToLower(m.Keyspace.String()[len("KEYSPACE_"):]), m.Lo, m.Hi,
+			m.FromGroup, m.ToGroup, m.Bytes/mib, m.Processors, m.Why)
 	}
-	s.say("%d moves: skew of load %.2f to %.2f, of size %.2f to %.2f", len(s.plan.Moves), s.plan.Before.Load, s.plan.After.Load, s.plan.Before.Size, s.plan.After.Size)
+	s.say("%d moves: skew of load %.2f to %.2f, of size %.2f to %.2f", len(s.plan.Moves), s.plan.Before.Load, s.plan.After.Load,
+		s.plan.Before.Size, s.plan.After.Size)
 	if s.follows {
 		s.say("creates %v, removes %v; streams from %d to %d", s.plan.CreatedGroups, s.plan.RemovedGroups, s.plan.StreamGroupsBefore, s.plan.StreamGroupsAfter)
 	}

@@ -62,7 +62,8 @@ func (c Cluster) stage(move *clusterv1.PlannedMove) (stage nodev1.RebalanceStatu
 			return nodev1.RebalanceStatus_STAGE_MOVING, r
 		case r.GetGroupId() == move.GetToGroup():
 		case r.GetGroupId() == move.GetFromGroup() && exists && !target.Leaving:
-			if stage = nodev1.RebalanceStatus_STAGE_PLANNED; op == nil {
+			stage = nodev1.RebalanceStatus_STAGE_PLANNED
+			if op == nil {
 				next = r
 			}
 		case stage == nodev1.RebalanceStatus_STAGE_DONE:
@@ -75,7 +76,7 @@ func (c Cluster) stage(move *clusterv1.PlannedMove) (stage nodev1.RebalanceStatu
 // obstacle returns the reason why a move cannot start, or "" if it can.
 func (c Cluster) obstacle(move *clusterv1.PlannedMove) string {
 	from, to := c.Groups[move.GetFromGroup()], c.Groups[move.GetToGroup()]
-	switch node := cramped(c.Room, to, move.GetBytes()); {
+	switch node := nodeWithoutRoom(c.Room, to, move.GetBytes()); {
 	case from.Unfit != "":
 		return fmt.Sprintf("group %d gives no ranges: %s", move.GetFromGroup(), from.Unfit)
 	case to.Refusal() != "":
@@ -129,7 +130,8 @@ func (c Cluster) progress() (p progress) {
 	for i, move := range moves {
 		p.stages[i], next[i] = c.stage(move)
 		p.streams = p.streams || move.GetKeyspace() == streams && p.stages[i] < nodev1.RebalanceStatus_STAGE_DONE
-		if count[p.stages[i]]++; p.stages[i] == nodev1.RebalanceStatus_STAGE_MOVING {
+		count[p.stages[i]]++
+		if p.stages[i] == nodev1.RebalanceStatus_STAGE_MOVING {
 			taking[move.GetToGroup()] = true
 			sending[c.Groups[move.GetFromGroup()].Leader]++
 			held := c.heldUp(move, c.operation(next[i]))
@@ -187,9 +189,10 @@ func (c Cluster) finish(done int) *Step {
 	for i, b := range ranges[1:] {
 		a := ranges[i]
 		free := a.GetOperationId() == 0 && b.GetOperationId() == 0 && c.Groups[a.GetGroupId()].Unfit == ""
-		if free && a.GetKeyspace() == b.GetKeyspace() && a.GetGroupId() == b.GetGroupId() && slices.ContainsFunc(c.Rebalance.GetMoves(), func(m *clusterv1.PlannedMove) bool {
-			return m.GetKeyspace() == b.GetKeyspace() && (m.Span().Contains(b.GetLo()) || m.GetHi() == b.GetLo())
-		}) {
+		if free && a.GetKeyspace() == b.GetKeyspace() && a.GetGroupId() == b.GetGroupId() &&
+			slices.ContainsFunc(c.Rebalance.GetMoves(), func(m *clusterv1.PlannedMove) bool {
+				return m.GetKeyspace() == b.GetKeyspace() && (m.Span().Contains(b.GetLo()) || m.GetHi() == b.GetLo())
+			}) {
 			return c.step(a, "they are neighbours in one group", &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMerge{
 				StartMerge: &raftlogv1.StartMerge{RangeId: a.GetRangeId(), Epoch: a.GetEpoch(), NextRangeId: b.GetRangeId(), NextEpoch: b.GetEpoch()},
 			}})

@@ -43,7 +43,7 @@ func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 }
 
 // evenStreams chooses the groups that have streams, and balances the streams among them.
-func (m *making) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
+func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
 	m.plan.StreamGroupsBefore, m.plan.StreamGroupsAfter = uint32(count.have), uint32(count.have)
 	if zones := m.Capacity.SmallZones; len(zones) > 0 {
 		m.note("unequal zones limit the streams to %d of the groups: add nodes to zone %s", m.Capacity.StreamGroups, strings.Join(zones, " and zone "))
@@ -85,7 +85,7 @@ func (m *making) evenStreams(atoms []*atom, count streamCount, ofTenants map[uin
 
 // chooseStreamGroups returns up to want groups, in order of their ids. Those with the most streams keep them. A further
 // group is one whose nodes hold the fewest stream replicas, so that few replicas have to move afterwards.
-func (m *making) chooseStreamGroups(has map[uint64]vector, want int, ofTenants map[uint64]vector) []uint64 {
+func (m *planning) chooseStreamGroups(has map[uint64]vector, want int, ofTenants map[uint64]vector) []uint64 {
 	groups := slices.DeleteFunc(slices.Sorted(maps.Keys(has)), m.isSurplus)
 	slices.SortStableFunc(groups, func(a, b uint64) int { return m.lighter(has)(b, a) })
 	groups = groups[:min(want, len(groups))]
@@ -115,7 +115,7 @@ func (m *making) chooseStreamGroups(has map[uint64]vector, want int, ofTenants m
 }
 
 // lighter orders groups by what they hold, the lightest first.
-func (m *making) lighter(has map[uint64]vector) func(a, b uint64) int {
+func (m *planning) lighter(has map[uint64]vector) func(a, b uint64) int {
 	return func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(has[a].over(m.mean).most(), has[b].over(m.mean).most()), cmp.Compare(has[a][byWidth], has[b][byWidth]))
 	}

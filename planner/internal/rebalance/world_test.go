@@ -132,7 +132,8 @@ func (w *world) apply(kind raftlogv1.Kind, id []byte, payload interface{ Marshal
 	w.t.Helper()
 	encoded, err := payload.MarshalVT()
 	check(w.t, err)
-	if w.index++; id == nil {
+	w.index++
+	if id == nil {
 		id = fmt.Appendf(nil, "%016d", w.index)
 	}
 	entry, err := (&raftlogv1.Entry{ProposedAt: uint64(w.now), Commands: []*raftlogv1.Command{{Kind: kind, RequestId: id, Payload: encoded}}}).MarshalVT()
@@ -179,7 +180,8 @@ func (w *world) crowd(count int, load, bytes float64) {
 	var all source
 	for i := range count {
 		size := math.Exp(w.random.NormFloat64())
-		s := &source{name: fmt.Sprint("tenant-", i), shards: 1 + w.random.IntN(4), bytes: size, load: size * math.Exp(w.random.NormFloat64()/2), phase: w.random.NormFloat64() / 2}
+		s := &source{name: fmt.Sprint("tenant-", i), shards: 1 + w.random.IntN(4), bytes: size,
+			load: size * math.Exp(w.random.NormFloat64()/2), phase: w.random.NormFloat64() / 2}
 		w.sources, all.load, all.bytes = append(w.sources, s), all.load+s.load, all.bytes+s.bytes
 	}
 	for _, s := range w.sources[len(w.sources)-count:] {
@@ -204,7 +206,8 @@ func (w *world) survey() (survey rebalance.Survey) {
 			}})
 		}
 		if lo, hi := clusterv1.TenantSpan(s.name); s.name != "" {
-			survey.Samples = append(survey.Samples, &nodev1.LoadSample{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, First: lo, Last: hi - 1, Load: &nodev1.Load{QuerySeconds: load}})
+			survey.Samples = append(survey.Samples,
+				&nodev1.LoadSample{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, First: lo, Last: hi - 1, Load: &nodev1.Load{QuerySeconds: load}})
 		}
 	}
 	return survey
@@ -299,7 +302,8 @@ func (w *world) operate(c rebalance.Cluster, op *clusterv1.Operation) {
 		}
 		copied := min(w.left[id], float64(rate)*tick.Seconds())
 		w.moved += uint64(copied)
-		if w.left[id] -= copied; w.left[id] == 0 {
+		w.left[id] -= copied
+		if w.left[id] == 0 {
 			w.moves++
 			w.decide(id, "")
 		}

@@ -34,7 +34,8 @@ func Read(text string) (*Drawing, error) {
 		Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextReplicaId: 1000, ActiveVersion: 1, Settings: &clusterv1.Settings{}}},
 	}}
 	for line := range strings.SplitSeq(text, "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		if err := d.line(strings.Fields(line)); err != nil {
@@ -197,7 +198,8 @@ func (d *Drawing) node(id string, words []string) error {
 		case "reads": // TENANT/KIND/MILLICORES/ALL/REFUSED, on a node with 2 cores
 			parts := strings.Split(value, "/")
 			view.Report.Reads = &nodev1.ReadReport{
-				Tenant: parts[0], Kind: parts[1], Millicores: uint32(number(parts[2])), MillicoresAll: uint32(number(parts[3])), MillicoresMost: 2000, Refused: number(parts[4]),
+				Tenant: parts[0], Kind: parts[1], Millicores: uint32(number(parts[2])), MillicoresAll: uint32(number(parts[3])),
+				MillicoresMost: 2000, Refused: number(parts[4]),
 			}
 		case "nameless":
 			view.Report.NamelessCallers = strings.Split(value, ",")

@@ -74,7 +74,8 @@ func (d *Drawing) group(id string, words []string) error {
 	silent := map[uint64]int64{}
 	empty, mute, blocks := false, false, uint64(1_000_000)
 	err := each(words, func(key, value string) error {
-		switch key = strings.TrimSuffix(key, ":"); key {
+		key = strings.TrimSuffix(key, ":")
+		switch key {
 		case "differs", "replaced": // must follow the list of replicas
 			g.Comparison = cmp.Or(g.Comparison, &clusterv1.Comparison{Index: applied})
 			c, found := g.Comparison, &clusterv1.Difference{ReplicaId: number(value), NodeId: rows.nodes[number(value)], Tables: []string{"queue"}}
@@ -158,7 +159,8 @@ func (d *Drawing) group(id string, words []string) error {
 			if id == r.LeaderReplicaId {
 				r.SilentFollowers = silent
 			}
-			if r.Initialised = !empty; !mute {
+			r.Initialised = !empty
+			if !mute {
 				r.Membership = membership
 			}
 			if at, heard := d.Nodes[node]; heard && !slices.Contains(at.Report.Replicas, r) {

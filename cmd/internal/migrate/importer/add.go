@@ -11,8 +11,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// passed returns nil for an error about a damaged row, and any other error unchanged.
-func passed(err error) error {
+// ignoreDamage returns nil for an error about a damaged row, and any other error unchanged.
+func ignoreDamage(err error) error {
 	var damage *pyroscopedb.DamageError
 	if errors.As(err, &damage) {
 		return nil
@@ -43,7 +43,8 @@ func (i *Import) add(ctx context.Context, there bool) error {
 		report.Added += answer.GetAdded()
 		report.Known += uint64(b.blocks-len(missing)) + answer.GetKnown()
 		for _, refused := range answer.GetRefused() {
-			if report.Refused++; report.Refused <= listedMax {
+			report.Refused++
+			if report.Refused <= listedMax {
 				i.options.Note("refused: " + refused.GetError())
 			}
 		}

@@ -86,19 +86,19 @@ func (i *Import) read(ctx context.Context, batches chan<- *batch) error {
 	}
 	for shard, err := range i.db.Shards() {
 		if err != nil {
-			if err := passed(err); err != nil {
+			if err := ignoreDamage(err); err != nil {
 				return err
 			}
 			continue
 		}
 		for block, err := range shard.Blocks() {
 			if err != nil {
-				if err := passed(err); err != nil {
+				if err := ignoreDamage(err); err != nil {
 					return err
 				}
 				continue
 			}
-			if i.isBuried(shard.Place, block.GetId()) {
+			if i.hasTombstone(shard.Place, block.GetId()) {
 				continue
 			}
 			encoded, err := block.MarshalVT()

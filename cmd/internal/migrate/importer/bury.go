@@ -17,8 +17,8 @@ import (
 // tombstonesMax limits the tombstones sent in one call.
 const tombstonesMax = 200
 
-// bury imports the source's tombstones.
-func (i *Import) bury(ctx context.Context) error {
+// importTombstones sends the source's tombstones to the cluster.
+func (i *Import) importTombstones(ctx context.Context) error {
 	total := i.report.Source.BlockTombstones + i.report.Source.ShardTombstones
 	if total == 0 {
 		return nil
@@ -30,7 +30,7 @@ func (i *Import) bury(ctx context.Context) error {
 	var next []*metastorev1.Tombstones
 	for tombstone, err := range i.db.Tombstones() {
 		if err != nil {
-			if err := passed(err); err != nil {
+			if err := ignoreDamage(err); err != nil {
 				return err
 			}
 			continue
@@ -39,15 +39,16 @@ func (i *Import) bury(ctx context.Context) error {
 			i.spare(tombstone, reason)
 			continue
 		}
-		if next = append(next, tombstone); len(next) == tombstonesMax {
-			if err := i.handOver(ctx, next); err != nil {
+		next = append(next, tombstone)
+		if len(next) == tombstonesMax {
+			if err := i.sendTombstones(ctx, next); err != nil {
 				return err
 			}
 			progress.add(len(next))
 			next = nil
 		}
 	}
-	if err := i.handOver(ctx, next); err != nil {
+	if err := i.sendTombstones(ctx, next); err != nil {
 		return err
 	}
 	progress.add(len(next))
@@ -90,7 +91,8 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 
 // spare counts and reports a tombstone that is skipped.
 func (i *Import) spare(tombstone *metastorev1.Tombstones, reason string) {
-	if i.report.Tombstones.Live++; i.report.Tombstones.Live <= listedMax {
+	i.report.Tombstones.Live++
+	if i.report.Tombstones.Live <= listedMax {
 		i.options.Note(fmt.Sprintf("tombstone %.128q is left out, its objects stay: %s", tombstoneName(tombstone), reason))
 	}
 }
@@ -99,8 +101,8 @@ func tombstoneName(tombstone *metastorev1.Tombstones) string {
 	return tombstone.GetBlocks().GetName() + tombstone.GetShard().GetName()
 }
 
-// handOver sends tombstones to the cluster. If the call is rejected, it sends them one by one to find the invalid ones.
-func (i *Import) handOver(ctx context.Context, tombstones []*metastorev1.Tombstones) error {
+// sendTombstones sends tombstones to the cluster. If the call is rejected, it sends them one by one to find the invalid ones.
+func (i *Import) sendTombstones(ctx context.Context, tombstones []*metastorev1.Tombstones) error {
 	if len(tombstones) == 0 {
 		return nil
 	}
@@ -109,7 +111,7 @@ func (i *Import) handOver(ctx context.Context, tombstones []*metastorev1.Tombsto
 	switch {
 	case status.Code(err) == codes.InvalidArgument && len(tombstones) > 1:
 		for _, one := range tombstones {
-			if err := i.handOver(ctx, []*metastorev1.Tombstones{one}); err != nil {
+			if err := i.sendTombstones(ctx, []*metastorev1.Tombstones{one}); err != nil {
 				return err
 			}
 		}

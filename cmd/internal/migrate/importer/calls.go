@@ -57,8 +57,8 @@ type step struct {
 	told  time.Time
 }
 
-// tellInterval is the minimum time between two progress reports.
-const tellInterval = 200 * time.Millisecond
+// reportInterval is the minimum time between two progress reports.
+const reportInterval = 200 * time.Millisecond
 
 func (i *Import) step(name string, total uint64) *step {
 	now := time.Now()
@@ -70,7 +70,7 @@ func (s *step) add(n int) {
 	defer s.mu.Unlock()
 	s.state.Done += uint64(n)
 	now := time.Now()
-	if now.Sub(s.told) < tellInterval {
+	if now.Sub(s.told) < reportInterval {
 		return
 	}
 	s.told, s.state.Elapsed = now, now.Sub(s.began)

@@ -118,7 +118,7 @@ func (i *Import) countExpired(ctx context.Context, periods *nodev1.RetentionPeri
 func (i *Import) expiredIn(shard *pyroscopedb.Shard, e expiry) (blocks uint64) {
 	closed := shard.Start.Add(shard.Duration).Add(e.grace)
 	for block, err := range shard.Blocks() {
-		if err != nil || i.isBuried(shard.Place, block.GetId()) {
+		if err != nil || i.hasTombstone(shard.Place, block.GetId()) {
 			continue
 		}
 		ended := time.UnixMilli(max(block.GetMaxTime(), closed.UnixMilli()))

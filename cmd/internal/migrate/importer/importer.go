@@ -141,7 +141,7 @@ func (i *Import) paused(ctx context.Context) error {
 	if err := i.verify(ctx); err != nil {
 		return err
 	}
-	if err := i.bury(ctx); err != nil {
+	if err := i.importTombstones(ctx); err != nil {
 		return err
 	}
 	i.expiring(ctx)
@@ -150,14 +150,16 @@ func (i *Import) paused(ctx context.Context) error {
 	}
 	if n := len(i.report.PausedBefore); n > 0 {
 		// The importer cannot tell whether an operator or a killed import paused these groups.
-		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, as it was before the import: if an interrupted import paused it, run: skerry compaction resume", n))
+		i.options.Note(fmt.Sprintf("compaction stays paused in %d groups, as it was before the import: "+
+			"if an interrupted import paused it, run: skerry compaction resume", n))
 	}
 	return nil
 }
 
 func (i *Import) leftOut() error {
 	if n := i.report.Source.DamagedRows + i.report.Blocks.Refused + i.report.Tombstones.Refused; n > 0 {
-		return fmt.Errorf("%w: %d rows were left out: damaged rows may be intact on another replica, and their objects have the metadata, too: see skerry rebuild -help", ErrLeftOut, n)
+		return fmt.Errorf("%w: %d rows were left out: damaged rows may be intact on another replica, "+
+			"and their objects have the metadata, too: see skerry rebuild -help", ErrLeftOut, n)
 	}
 	return nil
 }

@@ -75,7 +75,9 @@ func (f *fakeCluster) called(call string) error {
 	return nil
 }
 
-func (f *fakeCluster) GetBlockMetadata(_ context.Context, in *metastorev1.GetBlockMetadataRequest, _ ...grpc.CallOption) (*metastorev1.GetBlockMetadataResponse, error) {
+func (f *fakeCluster) GetBlockMetadata(
+	_ context.Context, in *metastorev1.GetBlockMetadataRequest, _ ...grpc.CallOption,
+) (*metastorev1.GetBlockMetadataResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := &metastorev1.GetBlockMetadataResponse{}
@@ -112,7 +114,9 @@ func (f *fakeCluster) ImportBlocks(_ context.Context, in *adminv1.ImportBlocksRe
 	return out, nil
 }
 
-func (f *fakeCluster) ImportTombstones(_ context.Context, in *adminv1.ImportTombstonesRequest, _ ...grpc.CallOption) (*adminv1.ImportTombstonesResponse, error) {
+func (f *fakeCluster) ImportTombstones(
+	_ context.Context, in *adminv1.ImportTombstonesRequest, _ ...grpc.CallOption,
+) (*adminv1.ImportTombstonesResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := &adminv1.ImportTombstonesResponse{}
@@ -161,14 +165,18 @@ func (f *fakeCluster) Status(context.Context, *adminv1.StatusRequest, ...grpc.Ca
 func (f *fakeCluster) CompactionStatus(context.Context, *adminv1.CompactionStatusRequest, ...grpc.CallOption) (*adminv1.CompactionStatusResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return &adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{GroupId: 2, Status: &nodev1.CompactionStatusResponse{Paused: f.paused}, Error: f.fault()}}}, f.called("state")
+	return &adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{GroupId: 2,
+		Status: &nodev1.CompactionStatusResponse{Paused: f.paused}, Error: f.fault()}}}, f.called("state")
 }
 
-func (f *fakeCluster) ControlCompaction(_ context.Context, in *adminv1.ControlCompactionRequest, _ ...grpc.CallOption) (*adminv1.ControlCompactionResponse, error) {
+func (f *fakeCluster) ControlCompaction(
+	_ context.Context, in *adminv1.ControlCompactionRequest, _ ...grpc.CallOption,
+) (*adminv1.ControlCompactionResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.paused = in.GetAction() == nodev1.ControlCompactionRequest_ACTION_PAUSE
-	return &adminv1.ControlCompactionResponse{Groups: []*adminv1.GroupControl{{GroupId: 2, Changed: true, Error: f.fault()}}}, f.called(map[bool]string{true: "pause", false: "resume"}[f.paused])
+	return &adminv1.ControlCompactionResponse{Groups: []*adminv1.GroupControl{{GroupId: 2, Changed: true, Error: f.fault()}}},
+		f.called(map[bool]string{true: "pause", false: "resume"}[f.paused])
 }
 
 func (f *fakeCluster) TransferStatus(context.Context, *adminv1.TransferStatusRequest, ...grpc.CallOption) (*adminv1.TransferStatusResponse, error) {
@@ -176,7 +184,8 @@ func (f *fakeCluster) TransferStatus(context.Context, *adminv1.TransferStatusReq
 	defer f.mu.Unlock()
 	waiting := f.moving
 	f.moving -= min(f.moving, 1)
-	return &adminv1.TransferStatusResponse{Groups: []*adminv1.GroupTransfers{{GroupId: 2, Status: &nodev1.TransferStatusResponse{Transfers: waiting}, Error: f.fault()}}}, f.called("moving")
+	return &adminv1.TransferStatusResponse{Groups: []*adminv1.GroupTransfers{{GroupId: 2,
+		Status: &nodev1.TransferStatusResponse{Transfers: waiting}, Error: f.fault()}}}, f.called("moving")
 }
 
 func (f *fakeCluster) PlanRetention(context.Context, *adminv1.PlanRetentionRequest, ...grpc.CallOption) (*adminv1.PlanRetentionResponse, error) {
@@ -215,7 +224,8 @@ func newCluster() *fakeCluster {
 func run(t *testing.T, db *pyroscopedb.DB, f *fakeCluster, edit func(*importer.Options)) (*importer.Report, []string, error) {
 	t.Helper()
 	var notes []string
-	options := importer.Options{Concurrency: 2, BatchBlocks: 3, CallTimeout: time.Minute, RetryFor: time.Minute, Note: func(line string) { notes = append(notes, line) }}
+	options := importer.Options{Concurrency: 2, BatchBlocks: 3, CallTimeout: time.Minute, RetryFor: time.Minute,
+		Note: func(line string) { notes = append(notes, line) }}
 	if edit != nil {
 		edit(&options)
 	}
@@ -232,7 +242,8 @@ func blocksOf(name string, blocks ...*metastorev1.BlockMeta) *metastorev1.Tombst
 }
 
 func shardOf(name, tenant string, shard uint32, start time.Time) *metastorev1.Tombstones {
-	return &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: name, Tenant: tenant, Shard: shard, Timestamp: start.UnixNano(), Duration: int64(6 * time.Hour)}}
+	return &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: name, Tenant: tenant, Shard: shard, Timestamp: start.UnixNano(),
+		Duration: int64(6 * time.Hour)}}
 }
 
 // Blocks are added while compaction is paused, and before the tombstones. Transient errors are retried.
@@ -365,7 +376,8 @@ func TestShardTombstonesSpareRows(t *testing.T) {
 		w.Tombstone(blocksOf("b", newBlock(1, "acme", 1)))
 	})
 	f = newCluster()
-	if report, _, _ = run(t, db, f, nil); report.Tombstones.Live != 1 || !slices.Equal(f.tombstones, []string{"b"}) {
+	report, _, _ = run(t, db, f, nil)
+	if report.Tombstones.Live != 1 || !slices.Equal(f.tombstones, []string{"b"}) {
 		t.Errorf("%+v, handed over: %q", report.Tombstones, f.tombstones)
 	}
 }

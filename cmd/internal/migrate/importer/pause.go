@@ -55,7 +55,9 @@ func (i *Import) control(ctx context.Context, act nodev1.ControlCompactionReques
 // The router reports an unreachable group inside a successful response. The next two methods turn that into an error, so that the
 // call is retried while the group elects a leader.
 
-func (i *Import) compactionStatus(ctx context.Context, request *adminv1.CompactionStatusRequest, options ...grpc.CallOption) (*adminv1.CompactionStatusResponse, error) {
+func (i *Import) compactionStatus(
+	ctx context.Context, request *adminv1.CompactionStatusRequest, options ...grpc.CallOption,
+) (*adminv1.CompactionStatusResponse, error) {
 	answer, err := i.cluster.Admin.CompactionStatus(ctx, request, options...)
 	if err != nil {
 		return nil, err
@@ -63,7 +65,9 @@ func (i *Import) compactionStatus(ctx context.Context, request *adminv1.Compacti
 	return answer, silent(answer.GetGroups())
 }
 
-func (i *Import) controlCompaction(ctx context.Context, request *adminv1.ControlCompactionRequest, options ...grpc.CallOption) (*adminv1.ControlCompactionResponse, error) {
+func (i *Import) controlCompaction(
+	ctx context.Context, request *adminv1.ControlCompactionRequest, options ...grpc.CallOption,
+) (*adminv1.ControlCompactionResponse, error) {
 	answer, err := i.cluster.Admin.ControlCompaction(ctx, request, options...)
 	if err != nil {
 		return nil, err

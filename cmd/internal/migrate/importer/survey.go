@@ -147,7 +147,7 @@ func (i *Import) surveyBlocks(ctx context.Context) error {
 				if err := i.damaged(err); err != nil {
 					return err
 				}
-			case i.isBuried(shard.Place, block.GetId()):
+			case i.hasTombstone(shard.Place, block.GetId()):
 				source.BuriedBlocks++
 			default:
 				source.Blocks++
@@ -169,7 +169,7 @@ func (i *Import) surveyBlocks(ctx context.Context) error {
 	return nil
 }
 
-func (i *Import) isBuried(place pyroscopedb.Place, text string) bool {
+func (i *Import) hasTombstone(place pyroscopedb.Place, text string) bool {
 	if len(i.survey.buried) == 0 {
 		return false
 	}

@@ -119,7 +119,8 @@ func (i *Import) checkBefore(ctx context.Context) (bool, error) {
 	}
 	present := c.total.blocks - c.total.missing
 	if held > present && !i.options.Merge {
-		return false, fmt.Errorf("%w: %d of its %d; if they came from this source, and were compacted since, import into an empty cluster; if others added them, use -merge",
+		return false, fmt.Errorf("%w: %d of its %d; if they came from this source, and were compacted since, "+
+			"import into an empty cluster; if others added them, use -merge",
 			ErrOthers, held-present, held)
 	}
 	return present > 0, nil

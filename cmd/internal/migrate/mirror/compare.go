@@ -67,7 +67,8 @@ func (m *Mirror) Comparison() Comparison {
 	c := m.comparison
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Comparison{Outcomes: maps.Clone(c.outcomes), Examples: slices.Clone(c.examples), Source: percentiles(c.latencies[0]), Target: percentiles(c.latencies[1])}
+	return Comparison{Outcomes: maps.Clone(c.outcomes), Examples: slices.Clone(c.examples), Source: percentiles(c.latencies[0]),
+		Target: percentiles(c.latencies[1])}
 }
 
 func percentiles(latencies []time.Duration) [2]time.Duration {

@@ -41,7 +41,8 @@ func (m *Mirror) awaitHold(ctx context.Context, id string) error {
 			return nil
 		}
 		if time.Since(started) > m.options.Quiet+m.skerry.timeout {
-			return fmt.Errorf("not all of Skerry's nodes have read the mirror's record in %s (%s): give them the same -storage settings, and upgrade them to this release",
+			return fmt.Errorf("not all of Skerry's nodes have read the mirror's record in %s (%s): "+
+				"give them the same -storage settings, and upgrade them to this release",
 				m.options.Bucket, strings.Join(others, ", "))
 		}
 		if err := sleep(ctx, holdPoll); err != nil {

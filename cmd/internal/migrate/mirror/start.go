@@ -51,7 +51,8 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	case finishing:
 		return fmt.Errorf("no mirror is in force in %s: run skerry mirror first; nothing was changed", m.options.Bucket)
 	case ownerContent != nil && !owner.Mirror && owner.ClusterID != cluster:
-		return fmt.Errorf("another Skerry cluster, %s, owns the bucket; if that cluster is stopped for good, delete %s; nothing was changed", owner.ClusterID, ownerName)
+		return fmt.Errorf("another Skerry cluster, %s, owns the bucket; if that cluster is stopped for good, delete %s; nothing was changed",
+			owner.ClusterID, ownerName)
 	default:
 		err = m.begin(ctx, cluster, ownerContent)
 	}
@@ -146,7 +147,8 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 		return err
 	}
 	if len(tenants) > 0 {
-		return fmt.Errorf("the target %s already has data, such as that of tenant %q, and a new mirror needs an empty one: are -from and -to swapped?", m.target, tenants[0])
+		return fmt.Errorf("the target %s already has data, such as that of tenant %q, and a new mirror needs an empty one: "+
+			"are -from and -to swapped?", m.target, tenants[0])
 	}
 	tenants, err = m.source.listTenants(ctx)
 	if err != nil {

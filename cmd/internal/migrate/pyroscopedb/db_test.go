@@ -200,8 +200,9 @@ func TestDamage(t *testing.T) {
 			block := newBlock(6*time.Hour, "acme", 1, 1, "cart")
 			w.AddAt(block, names...)
 		}, place, "not in the partition"},
-		"a bucket":        {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(append(slices.Clone(names), bad)...) }, place + bad, "a bucket where a block"},
-		"a strange index": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names...).Put([]byte(".index"), []byte{1}) }, place + ".index", "1 bytes, want 24"},
+		"a bucket": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(append(slices.Clone(names), bad)...) }, place + bad, "a bucket where a block"},
+		"a strange index": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names...).Put([]byte(".index"), []byte{1}) },
+			place + ".index", "1 bytes, want 24"},
 		"a shard's name": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names[0], names[1], names[2], "shard") },
 			"partition/1816b71351a6000000005460/acme/shard", "a shard of 5 bytes"},
 		"a tenant's name": {func(_ *testing.T, w *pyroscopedbtest.Writer) { w.Bucket(names[0], names[1], "\xff") },
@@ -256,9 +257,11 @@ func TestDamagedStrings(t *testing.T) {
 
 func TestTombstones(t *testing.T) {
 	blocks := func(name string) *metastorev1.Tombstones {
-		return &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{Name: name, Shard: 1, Tenant: "acme", CompactionLevel: 1, Blocks: []string{newBlock(0, "", 1, 0, "x").Id}}}
+		return &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{Name: name, Shard: 1, Tenant: "acme", CompactionLevel: 1,
+			Blocks: []string{newBlock(0, "", 1, 0, "x").Id}}}
 	}
-	shard := &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: "s", Timestamp: start.UnixNano(), Duration: int64(6 * time.Hour), Tenant: "acme", Shard: 1}}
+	shard := &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{Name: "s", Timestamp: start.UnixNano(), Duration: int64(6 * time.Hour),
+		Tenant: "acme", Shard: 1}}
 	path := write(t, func(w *pyroscopedbtest.Writer) {
 		w.Tombstone(blocks("waits"))
 		w.Tombstone(&metastorev1.Tombstones{Blocks: blocks("both").Blocks, Shard: shard.Shard})

@@ -32,7 +32,8 @@ func FuzzBlock(f *testing.F) {
 	table := newStringTable()
 	table.add([]byte{0, 0, 0, 1}, []byte{0, 0, 0, 3, 0, 0, 0, 4, 'a', 'c', 'm', 'e', 0, 0, 0, 1, 'b', 0, 0, 0, 1, 'c'})
 	place := Place{Start: time.UnixMilli(0), Duration: 1 << 62, Directory: "acme", Shard: 3}
-	good, err := (&metastorev1.BlockMeta{Id: id, Shard: 3, Tenant: 1, Datasets: []*metastorev1.Dataset{{Tenant: 1, Name: 3, Labels: []int32{1, 2, 3, 0}}}}).MarshalVT()
+	good, err := (&metastorev1.BlockMeta{Id: id, Shard: 3, Tenant: 1,
+		Datasets: []*metastorev1.Dataset{{Tenant: 1, Name: 3, Labels: []int32{1, 2, 3, 0}}}}).MarshalVT()
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -97,7 +97,8 @@ func (l lookup) has(entry Queued) bool {
 		if bucket == nil {
 			continue
 		}
-		if bucket = bucket.Bucket(binary.BigEndian.AppendUint32(nil, entry.Shard)); bucket != nil && bucket.Get([]byte(entry.ID.String())) != nil {
+		bucket = bucket.Bucket(binary.BigEndian.AppendUint32(nil, entry.Shard))
+		if bucket != nil && bucket.Get([]byte(entry.ID.String())) != nil {
 			return true
 		}
 	}

@@ -103,7 +103,8 @@ func (r *resolver) resolve(block *metastorev1.BlockMeta) error {
 }
 
 func (r *resolver) ref(shared int32) int32 {
-	if shared = r.first[shared]; shared == 0 {
+	shared = r.first[shared]
+	if shared == 0 {
 		return 0
 	}
 	if r.own[shared] == 0 {

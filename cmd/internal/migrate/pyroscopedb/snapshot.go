@@ -91,7 +91,8 @@ func readMeta(directory string) (snapshotMeta, error) {
 	var meta snapshotMeta
 	encoded, err := os.ReadFile(filepath.Join(directory, metaFile))
 	if errors.Is(err, os.ErrNotExist) {
-		return meta, fmt.Errorf("%s: %w: it has no %s: want one directory of Pyroscope's snapshots/, which has the name TERM-INDEX-TIME", directory, ErrSnapshot, metaFile)
+		return meta, fmt.Errorf("%s: %w: it has no %s: want one directory of Pyroscope's snapshots/, which has the name TERM-INDEX-TIME",
+			directory, ErrSnapshot, metaFile)
 	}
 	if err != nil {
 		return meta, err

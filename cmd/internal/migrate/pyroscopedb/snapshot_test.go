@@ -92,7 +92,8 @@ func TestSnapshotRefusals(t *testing.T) {
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := pyroscopedb.OpenSnapshot(ended, snapshot(t, true, newBlock(0, "", 1, 0, "x")), pyroscopedb.Unpacking{Directory: temporary, MaxBytes: 1 << 30}); !errors.Is(err, context.Canceled) {
+	if _, err := pyroscopedb.OpenSnapshot(ended, snapshot(t, true, newBlock(0, "", 1, 0, "x")),
+		pyroscopedb.Unpacking{Directory: temporary, MaxBytes: 1 << 30}); !errors.Is(err, context.Canceled) {
 		t.Errorf("interrupted: %v", err)
 	}
 	wantEmpty(t, temporary)

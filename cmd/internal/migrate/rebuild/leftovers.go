@@ -23,7 +23,7 @@ type Leftover struct {
 // findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The earlier verdicts
 // only select the candidates. They are no proof, because they rely on times, and on blocks that are missing from the index.
 func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
-	p := &proof{run: r, indexed: newCover(those(all, func(o *object) bool { return o.indexed })), doubts: map[*object]string{}}
+	p := &proof{run: r, indexed: newCover(filter(all, func(o *object) bool { return o.indexed })), keepReasons: map[*object]string{}}
 	var candidates []*judged
 	// Compare the datasets of each name in time order, so that the profile ids of each indexed block are read only once.
 	datasets := map[datasetKey][]span{}
@@ -47,7 +47,7 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged)
 		return err
 	}
 	for _, j := range candidates {
-		if doubt := p.doubts[j.object]; doubt != "" {
+		if doubt := p.keepReasons[j.object]; doubt != "" {
 			j.detail = "it stays: " + doubt
 			continue
 		}
@@ -64,27 +64,27 @@ type proof struct {
 	*run
 	indexed cover
 
-	doubtsMu sync.Mutex
-	doubts   map[*object]string
+	keepReasonsMu sync.Mutex
+	keepReasons   map[*object]string
 }
 
 func (p *proof) doubt(o *object, reason string) {
-	p.doubtsMu.Lock()
-	defer p.doubtsMu.Unlock()
-	p.doubts[o] = reason
+	p.keepReasonsMu.Lock()
+	defer p.keepReasonsMu.Unlock()
+	p.keepReasons[o] = reason
 }
 
-func (p *proof) doubted(o *object) bool {
-	p.doubtsMu.Lock()
-	defer p.doubtsMu.Unlock()
-	return p.doubts[o] != ""
+func (p *proof) mustKeep(o *object) bool {
+	p.keepReasonsMu.Lock()
+	defer p.keepReasonsMu.Unlock()
+	return p.keepReasons[o] != ""
 }
 
 // examine checks the candidates' datasets of one tenant and name, which must be sorted oldest first.
 func (p *proof) examine(ctx context.Context, datasets []span) error {
 	known := map[*metastorev1.Dataset][]profileids.ID{}
 	for _, candidate := range datasets {
-		if p.doubted(candidate.of) {
+		if p.mustKeep(candidate.of) {
 			continue
 		}
 		holders := (&comparison{cover: p.indexed}).beside(candidate.of, candidate.dataset)

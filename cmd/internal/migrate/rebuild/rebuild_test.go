@@ -230,7 +230,8 @@ func TestVerdicts(t *testing.T) {
 			"segment": block("", 1, 0, 12, 13, "a/x"), "one": block("a", 1, 1, 12, 14, "a/x"), "two": block("a", 1, 2, 10, 20, "a/x"),
 		}, map[string]rebuild.Verdict{"segment": rebuild.Compacted, "one": rebuild.Compacted, "two": rebuild.Added}},
 		{"sources indexed, outcome not", map[string]*metastorev1.BlockMeta{
-			"!first": block("", 1, 0, 10, 11, "a/x"), "!second": block("", 1, 0, 11, 12, "a/x"), "of a": block("a", 1, 1, 10, 12, "a/x"), "later": block("", 1, 0, 11, 12, "a/z"),
+			"!first": block("", 1, 0, 10, 11, "a/x"), "!second": block("", 1, 0, 11, 12, "a/x"), "of a": block("a", 1, 1, 10, 12, "a/x"),
+			"later": block("", 1, 0, 11, 12, "a/z"),
 		}, map[string]rebuild.Verdict{"!first": rebuild.Indexed, "!second": rebuild.Indexed, "of a": rebuild.Unfinished, "later": rebuild.Added}},
 		{"outcome indexed, a source left over", map[string]*metastorev1.BlockMeta{
 			"left": block("", 1, 0, 11, 12, "a/x"), "!of a": block("a", 1, 1, 10, 12, "a/x"),
@@ -245,7 +246,8 @@ func TestVerdicts(t *testing.T) {
 					id[14] = 1
 					b.Id = id.String()
 				}
-				if b = store(t, bucket, b); strings.HasPrefix(key, "!") {
+				b = store(t, bucket, b)
+				if strings.HasPrefix(key, "!") {
 					index.blocks[nameOf(b)] = b
 				}
 			}
@@ -268,7 +270,8 @@ func TestVerdicts(t *testing.T) {
 func TestWhatCannotComeBack(t *testing.T) {
 	bucket, index := folder(t), newFakeIndex()
 	good, young := store(t, bucket, block("", 1, 0, 1, 2, "a/x")), store(t, bucket, block("", 1, 0, 2, 3, "a/x"))
-	resized, dead, refused := store(t, bucket, block("a", 1, 1, 100, 101, "a/x")), store(t, bucket, block("a", 1, 1, 200, 201, "a/x")), store(t, bucket, block("a", 1, 1, 300, 301, "a/x"))
+	resized, dead, refused := store(t, bucket, block("a", 1, 1, 100, 101, "a/x")), store(t, bucket, block("a", 1, 1, 200, 201, "a/x")),
+		store(t, bucket, block("a", 1, 1, 300, 301, "a/x"))
 	index.tombstoned[nameOf(dead)], index.refused[nameOf(refused)] = true, true
 	entry := proto.Clone(resized).(*metastorev1.BlockMeta)
 	entry.Size++
@@ -321,7 +324,8 @@ func TestFilters(t *testing.T) {
 			"old": rebuild.Added, "of both": rebuild.Added, "a's": rebuild.Added, "covered": rebuild.Compacted, "covering": rebuild.Added,
 		}},
 		{"age", func(o *rebuild.Options) { o.MinAge = time.Hour }, map[string]rebuild.Verdict{
-			"old": rebuild.Young, "of b": rebuild.Young, "of both": rebuild.Young, "a's": rebuild.Young, "b's": rebuild.Young, "covered": rebuild.Compacted, "covering": rebuild.Young,
+			"old": rebuild.Young, "of b": rebuild.Young, "of both": rebuild.Young, "a's": rebuild.Young, "b's": rebuild.Young,
+			"covered": rebuild.Compacted, "covering": rebuild.Young,
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -245,7 +245,8 @@ func TestDoubledBlocksAreRemoved(t *testing.T) {
 		{"a part", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(3, 9), true, doubled}}, nil},
 		{"parts of several", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(5, 28), true, doubled}}, nil},
 		{"two chains", []made{
-			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(41, 60), true, indexed}, {1, 4, seconds(61, 80), true, indexed},
+			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}, {1, 3, seconds(41, 60), true, indexed},
+			{1, 4, seconds(61, 80), true, indexed},
 			{1, 5, seconds(4, 23), true, doubled}, {1, 6, seconds(24, 43), true, doubled}, {1, 7, seconds(44, 63), true, doubled}}, nil},
 		{"two chains, the other way round", []made{
 			{1, 1, seconds(4, 23), true, indexed}, {1, 2, seconds(24, 43), true, indexed}, {1, 3, seconds(44, 63), true, indexed},

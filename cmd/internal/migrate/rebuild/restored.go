@@ -56,14 +56,14 @@ func (r *run) listEntries(ctx context.Context) error {
 
 // catchUp brings one shard of a restored index up to date with the bucket. all must be sorted oldest first.
 func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
-	s := &succession{run: r, live: those(all, func(o *object) bool { return o.indexed || !r.options.Tombstones.cover(o.location) })}
+	s := &succession{run: r, live: filter(all, func(o *object) bool { return o.indexed || !r.options.Tombstones.cover(o.location) })}
 	before := newCover(s.live)
 	// If a compaction result could not be added, repeat the loop for its source blocks.
-	for open := those(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.indexed }) {
+	for open := filter(s.live, r.asked); len(open) > 0; open = s.without(func(o *object) bool { return o.judged && !o.indexed }) {
 		if err := s.settle(ctx, open); err != nil {
 			return err
 		}
-		if err := r.bringBack(ctx, shard, those(s.live, func(o *object) bool { return !o.succeeded })); err != nil {
+		if err := r.bringBack(ctx, shard, filter(s.live, func(o *object) bool { return !o.succeeded })); err != nil {
 			return err
 		}
 	}
@@ -78,7 +78,7 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all []*object) error {
 			r.found(Tombstoned, o.entry.Name, "")
 		}
 	}
-	return r.giveWay(ctx, shard, all, before)
+	return r.replaceSources(ctx, shard, all, before)
 }
 
 // batch is the key by which blocks are grouped into calls of Forget.
@@ -87,10 +87,10 @@ type batch struct {
 	verdict Verdict
 }
 
-// giveWay removes the source blocks whose compaction results are now indexed. It also handles indexed blocks without an object.
-func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before cover) error {
+// replaceSources removes the source blocks whose compaction results are now indexed. It also handles indexed blocks without an object.
+func (r *run) replaceSources(ctx context.Context, shard uint32, all []*object, before cover) error {
 	stays := func(o *object) bool { return o.indexed && !o.succeeded }
-	c := newCover(those(all, stays))
+	c := newCover(filter(all, stays))
 	absent, err := r.withoutObjects(ctx, shard, all)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (r *run) giveWay(ctx context.Context, shard uint32, all []*object, before c
 			going[key] = append(going[key], o)
 		}
 	}
-	for _, o := range append(those(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
+	for _, o := range append(filter(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
 		// If the bucket has no compaction result for one of a segment's tenants, that tenant was deleted.
 		key, gone := batch{blockobject.Tenant(o.block), Replaced}, !o.succeeded
 		switch {

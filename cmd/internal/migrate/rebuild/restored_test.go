@@ -102,7 +102,8 @@ func (l *life) compact(completed bool) {
 		for _, source := range sources {
 			pushes = append(pushes, source.pushes...)
 		}
-		if pushes = slices.DeleteFunc(pushes, func(p push) bool { return !strings.HasPrefix(p.dataset, tenant) }); len(pushes) == 0 || !completed && l.IntN(3) == 0 {
+		pushes = slices.DeleteFunc(pushes, func(p push) bool { return !strings.HasPrefix(p.dataset, tenant) })
+		if len(pushes) == 0 || !completed && l.IntN(3) == 0 {
 			continue
 		}
 		if result := l.write(tenant, like.level+1, sources[0].second, pushes); completed {
@@ -169,7 +170,8 @@ func TestRestoredIndexCatchesUp(t *testing.T) {
 		}
 		for _, o := range l.objects {
 			b, content := o.object()
-			if stored[nameOf(b)] = o; bucket.Put(t.Context(), nameOf(b), content) != nil {
+			stored[nameOf(b)] = o
+			if bucket.Put(t.Context(), nameOf(b), content) != nil {
 				t.Fatal("cannot write")
 			}
 			if err := os.Chtimes(filepath.Join(bucket.Path(), nameOf(b)), time.Time{}, epoch.Add(time.Duration(o.number)*time.Second)); err != nil {
@@ -256,7 +258,8 @@ func TestSegmentOfADeletedTenantGivesWay(t *testing.T) {
 	var names []string
 	for _, o := range []*lived{{"", 0, 1, 1, []push{kept, {"b/x", 1, 1}}}, {"a", 2, 1, 2, []push{kept, {"a/x", 2, 2}, {"a/x", 3, 3}}}} {
 		b, content := o.object()
-		if names = append(names, nameOf(b)); o.level == 0 {
+		names = append(names, nameOf(b))
+		if o.level == 0 {
 			index.blocks[nameOf(b)] = b
 		}
 		if err := bucket.Put(t.Context(), nameOf(b), content); err != nil {

@@ -46,10 +46,10 @@ func (s *succession) settle(ctx context.Context, open []*object) error {
 // without removes the matching blocks from s.live, and returns the blocks that had one of them as a holder.
 func (s *succession) without(out func(*object) bool) []*object {
 	s.live = slices.DeleteFunc(s.live, out)
-	return those(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
+	return filter(s.live, func(o *object) bool { return slices.ContainsFunc(o.holders, out) })
 }
 
-func those(all []*object, are func(*object) bool) []*object {
+func filter(all []*object, are func(*object) bool) []*object {
 	return slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !are(o) })
 }
 
@@ -98,7 +98,7 @@ func leftBehind(source, result *object) bool {
 // rivals returns the results that would be added, but share profiles with another remaining block. It starts from the open
 // blocks, and follows the blocks that they share profiles with.
 func (s *succession) rivals(ctx context.Context, open []*object) (found []*object, err error) {
-	last, seen := newCover(those(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
+	last, seen := newCover(filter(s.live, func(o *object) bool { return !o.succeeded })), map[*object]bool{}
 	for ; len(open) > 0; open = open[1:] {
 		o := open[0]
 		if seen[o] || o.indexed || o.succeeded || o.block.CompactionLevel == 0 {
@@ -108,7 +108,8 @@ func (s *succession) rivals(ctx context.Context, open []*object) (found []*objec
 		if err != nil {
 			return nil, err
 		}
-		if seen[o] = true; len(others) > 0 {
+		seen[o] = true
+		if len(others) > 0 {
 			found, open = append(found, o), append(open, others...)
 		}
 	}

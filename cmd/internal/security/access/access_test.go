@@ -268,7 +268,8 @@ func TestHugeHeader(t *testing.T) {
 	ctx := limited(t)
 	for range 3 {
 		conn := dial(t, address, Client{})
-		if _, err := adminv1.NewAdminServiceClient(conn).Status(metadata.AppendToOutgoingContext(bearer(ctx, "Bearer "+token), "x-other", strings.Repeat("x", 1<<20)), &adminv1.StatusRequest{}); err == nil {
+		if _, err := adminv1.NewAdminServiceClient(conn).Status(metadata.AppendToOutgoingContext(bearer(ctx, "Bearer "+token), "x-other",
+			strings.Repeat("x", 1<<20)), &adminv1.StatusRequest{}); err == nil {
 			t.Error("a megabyte of headers was taken")
 		}
 	}
@@ -290,7 +291,8 @@ func TestBeforeTheMessage(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	for _, method := range []string{"/no.Service/Method", "/skerry.admin.v1.AdminService/", "/" + strings.Repeat("x", 3000) + "/y"} {
-		if err := conn.Invoke(ctx, method, &emptypb.Empty{}, &emptypb.Empty{}); method != "/skerry.admin.v1.AdminService/" && status.Code(err) != codes.PermissionDenied || err == nil {
+		if err := conn.Invoke(ctx, method, &emptypb.Empty{}, &emptypb.Empty{}); method != "/skerry.admin.v1.AdminService/" &&
+			status.Code(err) != codes.PermissionDenied || err == nil {
 			t.Errorf("%.40s: got %v", method, err)
 		}
 	}
@@ -470,27 +472,28 @@ func TestFile(t *testing.T) {
 		content string
 		want    []string
 	}{
-		"empty":             {"", nil},
-		"JSON":              {`{"tokens": [{"name": "a", "sha256": "` + hash + `", "roles": ["read", "write"]}]}`, nil},
-		"unknown key":       {"token: []", []string{"line 1"}},
-		"not YAML":          {"\xff\xfe{{{", []string{"not the YAML"}},
-		"a list":            {"- a", []string{"line 1"}},
-		"two documents":     {"anonymous: []\n---\nanonymous: [read]", []string{"more than one"}},
-		"token for hash":    {"tokens: [{name: a, sha256: secret-token, roles: [read]}]", []string{"sha256sum", `"a"`}},
-		"short hash":        {"tokens: [{name: a, sha256: abcd, roles: [read]}]", []string{"64 hexadecimal"}},
-		"empty token":       {"tokens: [{name: a, sha256: " + HashToken("") + ", roles: [read]}]", []string{"empty"}},
-		"empty line":        {"tokens: [{name: a, sha256: " + HashToken("\n") + ", roles: [read]}]", []string{"empty"}},
-		"other command":     {"tokens: [{name: a, sha256: 'SHA2-256(stdin)= " + hash + "', roles: [read]}]", []string{"printf", "sha256sum"}},
-		"no name":           {"tokens: [{sha256: " + hash + "}]", []string{"name is missing"}},
-		"twice":             {"tokens: [{name: a, sha256: " + hash + "}, {name: b, sha256: " + hash + "}, {name: a, sha256: " + HashToken("y") + "}]", []string{"has the token of", "twice"}},
+		"empty":          {"", nil},
+		"JSON":           {`{"tokens": [{"name": "a", "sha256": "` + hash + `", "roles": ["read", "write"]}]}`, nil},
+		"unknown key":    {"token: []", []string{"line 1"}},
+		"not YAML":       {"\xff\xfe{{{", []string{"invalid YAML"}},
+		"a list":         {"- a", []string{"line 1"}},
+		"two documents":  {"anonymous: []\n---\nanonymous: [read]", []string{"more than one"}},
+		"token for hash": {"tokens: [{name: a, sha256: secret-token, roles: [read]}]", []string{"sha256sum", `"a"`}},
+		"short hash":     {"tokens: [{name: a, sha256: abcd, roles: [read]}]", []string{"64 hexadecimal"}},
+		"empty token":    {"tokens: [{name: a, sha256: " + HashToken("") + ", roles: [read]}]", []string{"empty"}},
+		"empty line":     {"tokens: [{name: a, sha256: " + HashToken("\n") + ", roles: [read]}]", []string{"empty"}},
+		"other command":  {"tokens: [{name: a, sha256: 'SHA2-256(stdin)= " + hash + "', roles: [read]}]", []string{"printf", "sha256sum"}},
+		"no name":        {"tokens: [{sha256: " + hash + "}]", []string{"name is missing"}},
+		"twice": {"tokens: [{name: a, sha256: " + hash + "}, {name: b, sha256: " + hash + "}, {name: a, sha256: " +
+			"" + HashToken("y") + "}]", []string{"has the same token as", "duplicate name"}},
 		"unknown roles":     {"tokens: [{name: a, sha256: " + hash + ", roles: [root, Read]}]", []string{`"root"`, `"Read"`}},
 		"many faults":       {"tokens: [{name: a, sha256: x, roles: [q]}]\ncertificates: [{name: '', roles: [z]}]", []string{"sha256", `"q"`, "missing", `"z"`}},
-		"certificate twice": {"certificates: [{name: a}, {name: a, roles: [read]}]", []string{"twice"}},
+		"certificate twice": {"certificates: [{name: a}, {name: a, roles: [read]}]", []string{"duplicate name"}},
 		"anonymous operate": {"anonymous: [operate]", []string{"read and write at most"}},
 		"anonymous node":    {"anonymous: [read, node]", []string{"read and write at most"}},
 		"control character": {`certificates: [{name: "a\nb"}]`, []string{"unprintable"}},
 		"long name":         {"certificates: [{name: " + strings.Repeat("x", 200) + "}]", []string{"128"}},
-		"aliases":           {"a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]", []string{"not the YAML"}},
+		"aliases":           {"a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]", []string{"invalid YAML"}},
 		"older encoding":    {"# secret-token\n# Zo\xeb\nanonymous: [read]", []string{"line 2 is not in UTF-8"}},
 		"huge":              {strings.Repeat("#", 5<<20), []string{"more than"}},
 	} {

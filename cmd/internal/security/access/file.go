@@ -102,7 +102,8 @@ func parse(content []byte) (*policy, error) {
 		if cause := textfile.CheckPasted(content); cause != nil {
 			return nil, fmt.Errorf("access file: %w", cause)
 		}
-		return nil, errors.New("access file: invalid YAML: want the lists tokens (name, sha256, roles), certificates (name, roles) and anonymous (roles)" + yamlLine(err))
+		return nil, errors.New("access file: invalid YAML: want the lists tokens (name, sha256, roles), certificates (name, " +
+			"roles) and anonymous (roles)" + yamlLine(err))
 	}
 	if err := decoder.Decode(new(fileContent)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("access file: more than one YAML document")

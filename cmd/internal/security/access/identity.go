@@ -140,7 +140,8 @@ func permit(identity Identity, role Roles, what string) *refusal {
 	case identity.Roles == 0:
 		return &refusal{reasonNoRoles, false, fmt.Sprintf("%s has no role, and %s requires %s: %s", identity, what, role, howToPermit(identity, role))}
 	default:
-		return &refusal{reasonMissingRole, false, fmt.Sprintf("%s has the roles %s, and %s requires %s: %s", identity, identity.Roles, what, role, howToPermit(identity, role))}
+		return &refusal{reasonMissingRole, false,
+			fmt.Sprintf("%s has the roles %s, and %s requires %s: %s", identity, identity.Roles, what, role, howToPermit(identity, role))}
 	}
 }
 

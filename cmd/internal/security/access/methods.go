@@ -67,7 +67,8 @@ func reading(otherwise Roles) func(string) (Roles, bool) {
 		}
 		for _, suffix := range readSuffixes {
 			// Accept only known nouns before the suffix, because any other word could be a verb.
-			if noun, ok := strings.CutSuffix(method, suffix); ok && (noun == "Compaction" || noun == "Transfer" || noun == "Cluster" || noun == "Group" || noun == "Node") {
+			if noun, ok := strings.CutSuffix(method, suffix); ok &&
+				(noun == "Compaction" || noun == "Transfer" || noun == "Cluster" || noun == "Group" || noun == "Node") {
 				return Read, true
 			}
 		}

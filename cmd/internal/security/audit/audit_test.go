@@ -144,7 +144,8 @@ func TestWho(t *testing.T) {
 	bob, bobHash := access.NewToken()
 	dir := t.TempDir()
 	path, file := filepath.Join(dir, "audit.log"), filepath.Join(dir, "access.yaml")
-	must(t, os.WriteFile(file, []byte(fmt.Sprintf("tokens: [{name: alice, sha256: %s, roles: [operate]}, {name: bob, sha256: %s, roles: [read]}]", aliceHash, bobHash)), 0o600))
+	must(t, os.WriteFile(file, []byte(fmt.Sprintf("tokens: [{name: alice, sha256: %s, roles: [operate]}, {name: bob, sha256: %s, "+
+		"roles: [read]}]", aliceHash, bobHash)), 0o600))
 	ca := certstest.NewCA(t)
 	files := certstest.Write(t, t.TempDir(), ca.Issue(t, certstest.Leaf{CommonName: "op-cert", OrganizationalUnits: []string{"skerry:operate"}}), ca.PEM)
 	r, err := certs.Open(certs.Options{CertFile: files.Cert, KeyFile: files.Key, CAFile: files.CA}, nil, nil)
@@ -176,7 +177,8 @@ func TestWho(t *testing.T) {
 	if got := header.Get(RequestIDHeader); len(got) != 1 || got[0] != "ticket-17" {
 		t.Errorf("answered with request id %q", got)
 	}
-	if _, err := adminv1.NewAdminServiceClient(dial(t, address, access.Client{TLS: r.ClientGRPC()})).Operate(ctx, split(false)); status.Code(err) != codes.FailedPrecondition {
+	if _, err := adminv1.NewAdminServiceClient(dial(t, address, access.Client{TLS: r.ClientGRPC()})).Operate(ctx,
+		split(false)); status.Code(err) != codes.FailedPrecondition {
 		t.Fatal(err)
 	}
 	if _, err := client(bob).Status(ctx, &adminv1.StatusRequest{}); err != nil {
@@ -191,7 +193,8 @@ func TestWho(t *testing.T) {
 		t.Fatalf("%d records, %d calls: %+v", len(records), b.done.Load(), records)
 	}
 	for i, want := range []Record{
-		{Phase: Attempt, Who: "alice", How: "token", DryRun: true, RequestID: "ticket-17", Request: json.RawMessage(`{"operation":{"dry_run":true,"reason":"too hot","split":{"range_id":"7"}}}`)},
+		{Phase: Attempt, Who: "alice", How: "token", DryRun: true, RequestID: "ticket-17",
+			Request: json.RawMessage(`{"operation":{"dry_run":true,"reason":"too hot","split":{"range_id":"7"}}}`)},
 		{Phase: Outcome, Who: "alice", How: "token", DryRun: true, RequestID: "ticket-17", Code: "OK"},
 		{Phase: Attempt, Who: "op-cert", How: "certificate", Request: json.RawMessage(`{"operation":{"reason":"too hot","split":{"range_id":"7"}}}`)},
 		{Phase: Outcome, Who: "op-cert", How: "certificate", Code: "FailedPrecondition", Message: "the range is being moved"},
@@ -366,7 +369,8 @@ func TestHostileRequests(t *testing.T) {
 		}
 		records, err := Read(path, 2)
 		must(t, err)
-		if len(records) != 2 || records[0].Phase != Attempt || !strings.HasPrefix(string(records[0].Request), test.want) || !records[0].DryRun || len(records[0].RequestID) != 16 {
+		if len(records) != 2 || records[0].Phase != Attempt || !strings.HasPrefix(string(records[0].Request), test.want) ||
+			!records[0].DryRun || len(records[0].RequestID) != 16 {
 			t.Errorf("%.20q: got %.300v", test.reason, records)
 		}
 	}
@@ -407,7 +411,8 @@ func TestMovesAreDescribed(t *testing.T) {
 }
 
 func TestSecretsAreLeftOut(t *testing.T) {
-	field := func(name string, number int32, kind descriptorpb.FieldDescriptorProto_Type, label descriptorpb.FieldDescriptorProto_Label) *descriptorpb.FieldDescriptorProto {
+	field := func(name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
+		label descriptorpb.FieldDescriptorProto_Label) *descriptorpb.FieldDescriptorProto {
 		f := &descriptorpb.FieldDescriptorProto{Name: proto.String(name), Number: proto.Int32(number), Type: kind.Enum(), Label: label.Enum()}
 		if kind == descriptorpb.FieldDescriptorProto_TYPE_MESSAGE {
 			f.TypeName = proto.String(".x.M")
@@ -529,7 +534,8 @@ func TestTornLine(t *testing.T) {
 	must(t, l.write(Record{Phase: Attempt, Who: "b"}))
 	must(t, l.write(Record{Phase: Outcome, Who: "b"}))
 	got := read(t, path)
-	if len(got) != 4 || got[0].Who != "a" || got[1].Phase != Unreadable || !strings.Contains(got[1].Message, "outc") || got[2].Who != "b" || got[3].Phase != Outcome {
+	if len(got) != 4 || got[0].Who != "a" || got[1].Phase != Unreadable || !strings.Contains(got[1].Message, "outc") || got[2].Who != "b" ||
+		got[3].Phase != Outcome {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -599,7 +605,8 @@ func TestElsewhere(t *testing.T) {
 		t.Error(err)
 	}
 	lines := logs.All()
-	if len(lines) != 2 || lines[0].Message != "attempt" || lines[1].Message != "outcome" || lines[1].ContextMap()["code"] != "OK" || lines[0].ContextMap()["method"] != operate {
+	if len(lines) != 2 || lines[0].Message != "attempt" || lines[1].Message != "outcome" || lines[1].ContextMap()["code"] != "OK" ||
+		lines[0].ContextMap()["method"] != operate {
 		t.Errorf("lines %+v", lines)
 	}
 	encoded, err := zapcore.NewJSONEncoder(zapcore.EncoderConfig{}).EncodeEntry(lines[0].Entry, lines[0].Context)

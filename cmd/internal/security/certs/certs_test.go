@@ -382,7 +382,7 @@ func TestFaultyReload(t *testing.T) {
 	second := ca.Issue(t, certstest.Leaf{CommonName: "second"})
 	certstest.Write(t, dir, certstest.Pair{Cert: second.Cert}, nil) // the key comes later
 	for range 5 {
-		if err := r.Reload(); err == nil || !strings.Contains(err.Error(), "no pair") {
+		if err := r.Reload(); err == nil || !strings.Contains(err.Error(), "do not match") {
 			t.Fatalf("got %v", err)
 		}
 	}
@@ -447,17 +447,17 @@ func TestValidate(t *testing.T) {
 		"no key":              {certs.Options{CertFile: good.Cert}, []string{"has no key"}},
 		"no certificate":      {certs.Options{KeyFile: good.Key}, []string{"has no certificate"}},
 		"required, no CA":     {certs.Options{CertFile: good.Cert, KeyFile: good.Key, RequireClientCert: true}, []string{"no CA"}},
-		"required, no TLS":    {certs.Options{CAFile: good.CA, RequireClientCert: true}, []string{"takes TLS"}},
+		"required, no TLS":    {certs.Options{CAFile: good.CA, RequireClientCert: true}, []string{"needs TLS"}},
 		"missing files":       {certs.Options{CertFile: gone, KeyFile: gone, CAFile: gone}, []string{"certificate cannot", "key cannot", "CA cannot"}},
-		"other key":           {certs.Options{CertFile: good.Cert, KeyFile: otherKey}, []string{"no pair"}},
-		"swapped":             {certs.Options{CertFile: good.Key, KeyFile: good.Cert}, []string{"no pair"}},
+		"other key":           {certs.Options{CertFile: good.Cert, KeyFile: otherKey}, []string{"do not match"}},
+		"swapped":             {certs.Options{CertFile: good.Key, KeyFile: good.Cert}, []string{"do not match"}},
 		"expired":             {certs.Options{CertFile: expired, KeyFile: keyOf(expired)}, []string{"expired at", "clock says", "renew"}},
 		"not yet":             {certs.Options{CertFile: future, KeyFile: keyOf(future)}, []string{"not valid before", "clock"}},
 		"garbage":             {certs.Options{CertFile: garbage, KeyFile: garbage, CAFile: garbage}, []string{"no PEM", "no certificate"}},
 		"garbage key":         {certs.Options{CertFile: good.Cert, KeyFile: garbage}, []string{"key", "no PEM"}},
 		"empty":               {certs.Options{CertFile: empty, KeyFile: empty, CAFile: empty}, []string{"no PEM", "no certificate"}},
 		"huge":                {certs.Options{CAFile: huge}, []string{"more than"}},
-		"malformed":           {certs.Options{CertFile: badBlock, KeyFile: good.Key, CAFile: badBlock}, []string{"no pair", "CA "}},
+		"malformed":           {certs.Options{CertFile: badBlock, KeyFile: good.Key, CAFile: badBlock}, []string{"do not match", "CA "}},
 		"encrypted key":       {certs.Options{CertFile: good.Cert, KeyFile: encrypted}, []string{"encrypted", "decrypt"}},
 		"expired CA":          {certs.Options{CAFile: oldCA}, []string{"CA", "expired at"}},
 		"key in CA":           {certs.Options{CAFile: good.Key}, []string{"certificates only"}},
@@ -569,7 +569,7 @@ func TestClocksAreNamed(t *testing.T) {
 	server := open(t, o)
 	address, _ := serve(t, server, certs.Port{})
 	server.UseClock(func() time.Time { return time.Now().Add(2 * time.Hour) })
-	wantRefused(t, call(t, r.ClientGRPC(), address), "by the other side's clock the certificate shown to it is not valid")
+	wantRefused(t, call(t, r.ClientGRPC(), address), "the peer rejects this certificate as expired or not yet valid")
 	r.UseClock(func() time.Time { return time.Now().Add(2 * time.Hour) })
 	server.UseClock(time.Now)
 	wantRefused(t, call(t, r.ClientGRPC(), address), "clock says")

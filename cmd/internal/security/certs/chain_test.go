@@ -69,7 +69,7 @@ func TestEndsOfAuthoritiesAreReported(t *testing.T) {
 					t.Errorf("the metric is %v, the report %v", got, report)
 				}
 			}
-			if warned := logs.FilterMessageSnippet("ends soon").Len(); warned != due || (due == 1) != (test.file != "") {
+			if warned := logs.FilterMessageSnippet("expires soon").Len(); warned != due || (due == 1) != (test.file != "") {
 				t.Errorf("%d are due, %d warnings: %v", due, warned, r.Report())
 			}
 		})

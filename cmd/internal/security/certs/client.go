@@ -72,28 +72,28 @@ func (c clientCredentials) ClientHandshake(ctx context.Context, authority string
 	if err != nil {
 		return nil, nil, err
 	}
-	return judgedConn{conn}, info, nil
+	return certErrorConn{conn}, info, nil
 }
 
-// judgedConn explains the error that a server sends if it considers the client's certificate expired. With TLS 1.3, that error
+// certErrorConn explains the error that a server sends if it considers the client's certificate expired. With TLS 1.3, that error
 // arrives only with the first read after the handshake.
-type judgedConn struct{ net.Conn }
+type certErrorConn struct{ net.Conn }
 
-var errJudged = errors.New("the peer rejects this certificate as expired or not yet valid: correct the peer's clock, or renew the certificate")
+var errPeerRejectsValidity = errors.New("the peer rejects this certificate as expired or not yet valid: correct the peer's clock, or renew the certificate")
 
-func (c judgedConn) Read(p []byte) (int, error) {
+func (c certErrorConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if err != nil && strings.Contains(err.Error(), "remote error: tls: expired certificate") {
-		err = fmt.Errorf("%w: %w", errJudged, err)
+		err = fmt.Errorf("%w: %w", errPeerRejectsValidity, err)
 	}
 	return n, err
 }
 
 // Write also returns the certificate error, if the server closed the connection before the client read that error.
-func (c judgedConn) Write(p []byte) (int, error) {
+func (c certErrorConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
-		if _, why := c.Read(make([]byte, 1)); errors.Is(why, errJudged) {
+		if _, why := c.Read(make([]byte, 1)); errors.Is(why, errPeerRejectsValidity) {
 			err = why
 		}
 	}

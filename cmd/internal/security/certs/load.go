@@ -140,7 +140,8 @@ func (o Options) explainPair(read content, err error) error {
 	case key.Type == "ENCRYPTED PRIVATE KEY" || key.Headers["DEK-Info"] != "":
 		return fmt.Errorf("key %s is encrypted: decrypt it (openssl pkey -in … -out …); password-protected keys are not supported", o.KeyFile)
 	}
-	return fmt.Errorf("certificate %s and key %s do not match: %w: name the key that the certificate was made for, leaf certificate first", o.CertFile, o.KeyFile, err)
+	return fmt.Errorf("certificate %s and key %s do not match: %w: name the key that the certificate was made for, leaf certificate first",
+		o.CertFile, o.KeyFile, err)
 }
 
 // parseAuthorities loads all certificates in the CA file. Expired ones are tolerated if at least one is valid, because bundles
@@ -153,7 +154,8 @@ func (o Options) parseAuthorities(m *material, now time.Time) error {
 	rest := m.content.ca
 	for {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

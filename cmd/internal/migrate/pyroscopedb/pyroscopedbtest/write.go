@@ -96,7 +96,8 @@ func Shard(block *metastorev1.BlockMeta) []string {
 	if tenant == "" {
 		tenant = "-"
 	}
-	return []string{"partition", string(PartitionKey(time.UnixMilli(int64(id.Time())).UTC().Truncate(PartitionDuration), PartitionDuration)), tenant, string(binary.BigEndian.AppendUint32(nil, block.GetShard()))}
+	return []string{"partition", string(PartitionKey(time.UnixMilli(int64(id.Time())).UTC().Truncate(PartitionDuration), PartitionDuration)),
+		tenant, string(binary.BigEndian.AppendUint32(nil, block.GetShard()))}
 }
 
 // PartitionKey names a partition's bucket.
