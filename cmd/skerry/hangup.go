@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 )
 
-// outliveHangups keeps SIGHUP from ending a server: people and tools send it to have files
-// read again. Who started it in a terminal still ends it with that.
+// outliveHangups keeps SIGHUP from stopping a server, because people and tools send it to request a reload. A server that runs in
+// a terminal still stops on SIGHUP.
 func outliveHangups(std cli.Streams, log *zap.Logger) (stop func()) {
 	if std.Terminal {
 		return func() {}

@@ -13,8 +13,7 @@ import (
 	"github.com/skerrydb/skerry/internal/netfault"
 )
 
-// newLogger writes to standard error: standard output is for what the operator
-// asked for.
+// newLogger creates a logger that writes to standard error. Standard output is reserved for the results of commands.
 func newLogger(settings config.Server) (*zap.Logger, error) {
 	level, err := zapcore.ParseLevel(settings.LogLevel)
 	if err != nil {
@@ -34,10 +33,10 @@ func newLogger(settings config.Server) (*zap.Logger, error) {
 	}))
 }
 
-// readableCore words fields for who reads a log at night.
+// readableCore rewrites errors and byte counts in log fields to make them easier to read.
 type readableCore struct {
 	zapcore.Core
-	sizes bool // numbers of bytes as people write them; programs want them as they are
+	sizes bool // format byte counts with units; off for JSON logs, which programs read
 }
 
 func (c readableCore) With(fields []zapcore.Field) zapcore.Core {
@@ -73,7 +72,7 @@ func (c readableCore) readable(fields []zapcore.Field) []zapcore.Field {
 	return plain
 }
 
-// plainError is worded when it is written, if at all.
+// plainError simplifies the text of a network error. It does so lazily, only if the entry is written.
 type plainError struct{ error }
 
 func (e plainError) Error() string { return netfault.Plain(e.error.Error()) }

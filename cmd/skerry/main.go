@@ -1,11 +1,8 @@
-// Command skerry is a metadata store for profiling blocks, and the tool to
-// operate it: one binary whose first words choose what it does.
+// Command skerry is a metadata store for profiling blocks, and the tool that operates it. The first arguments select the command.
 //
-// This package parses, wires, runs and exits; what it finds goes to standard
-// output, what went wrong to standard error, one line each. It exits with 0, 1
-// for a failure, 2 for wrong usage, and 3 when a node gave up because it must not
-// go on, as when its disk fails, or when a change was accepted and waited for, but
-// is not complete yet.
+// Results go to standard output, and errors go to standard error, one line each. The exit code is 0 for success, 1 for a failure,
+// and 2 for a usage error. It is 3 if a node stopped because it was unsafe to continue, such as after a disk failure, or if a
+// command timed out while it waited for an accepted change.
 package main
 
 import (
@@ -46,7 +43,7 @@ const (
 	exitFailure = 1
 	exitUsage   = 2
 	exitFault   = 3
-	// A command that waits has waited long enough.
+	// exitPending means that a command timed out while it waited for a change to complete.
 	exitPending = 3
 )
 
@@ -57,7 +54,7 @@ const heapSampleBytes = 2 << 20
 func main() {
 	runtime.MemProfileRate = heapSampleBytes
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// A second signal ends the process, should the first one take too long.
+	// Restore the default signal handling after the first signal, so that a second one ends a slow shutdown.
 	context.AfterFunc(ctx, stop)
 	code := run(ctx, cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Terminal: isTerminal(os.Stderr)}, os.Args[1:])
 	os.Exit(code)
@@ -95,7 +92,7 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 	return exitFailure
 }
 
-// commands is the table, in the order of help.
+// commands returns the command table, in the order of the help.
 func commands() []cli.Command {
 	return slices.Concat(demo.Commands(), serverCommands(), []cli.Command{founding.Command(), configcheck.Command()},
 		blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},

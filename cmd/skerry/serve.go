@@ -41,7 +41,7 @@ func serverCommand(name config.Command, summary string) cli.Command {
 	}
 }
 
-// logUnused names what was set and changes nothing, in a line for each reason.
+// logUnused logs the settings that were given but have no effect, with one line for each reason.
 func logUnused(log *zap.Logger, unused []config.Unused) {
 	keys := map[string][]string{}
 	for _, u := range unused {

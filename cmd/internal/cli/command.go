@@ -1,4 +1,4 @@
-// Package cli is what a command of skerry is made of: a row of the table, its flags, its streams and its help.
+// Package cli is the framework of skerry's commands: the command table, dispatch, standard streams and help.
 package cli
 
 import (
@@ -12,22 +12,21 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// Action does a command's work. args are what flags left over.
+// Action does a command's work. args holds the positional arguments.
 type Action func(ctx context.Context, std Streams, args []string) error
 
-// Command is a row of the table. It has either setup or run.
+// Command is an entry of the command table. Exactly one of Setup and Run is set.
 type Command struct {
-	// One or two words.
+	// Name has one or two words.
 	Name string
-	// Positional arguments, for help.
+	// Args describes the positional arguments in the help.
 	Args    string
 	Summary string
-	// More help, which ends in a new line; may be empty.
+	// Detail is optional further help. It ends with a newline.
 	Detail string
-	// Setup declares flags and returns what to do once they are parsed.
+	// Setup declares the flags, and returns the action to run once they are parsed.
 	Setup func(set *flag.FlagSet) Action
-	// Run is for a command that reads its whole command line itself; flags are those
-	// that it knows.
+	// Run is set for a command that parses its own command line. Flags then returns the flags that the command accepts.
 	Run   Action
 	Flags func() *flag.FlagSet
 }
@@ -83,7 +82,7 @@ func (c *Command) execute(ctx context.Context, std Streams, args []string) error
 	return act(ctx, std, positional)
 }
 
-// Find takes two words before one.
+// Find returns the command that args start with, and the remaining arguments. It prefers a two-word name to a one-word name.
 func Find(table []Command, args []string) (*Command, []string) {
 	for words := min(2, len(args)); words > 0; words-- {
 		name := strings.Join(args[:words], " ")
@@ -96,7 +95,7 @@ func Find(table []Command, args []string) (*Command, []string) {
 	return nil, args
 }
 
-// WithPrefix lists the commands whose first word it is.
+// WithPrefix returns the two-word commands that start with the given word.
 func WithPrefix(table []Command, word string) []Command {
 	var under []Command
 	for _, c := range table {
@@ -107,8 +106,7 @@ func WithPrefix(table []Command, word string) []Command {
 	return under
 }
 
-// mistyped tells which command is meant by words that are near to one, but not
-// it; nil if there is none.
+// mistyped returns a "did you mean" error if args look like a misspelled command, and nil otherwise.
 func mistyped(table []Command, args []string) error {
 	var meant []string
 	for _, word := range args[:min(2, len(args))] {
@@ -129,7 +127,7 @@ func mistyped(table []Command, args []string) error {
 	return nil
 }
 
-// NextWords lists the words that may follow the first ones of a command, each once.
+// NextWords returns the distinct words that can follow the given first words of a command name.
 func NextWords(table []Command, first []string) []string {
 	var next []string
 	for _, c := range table {
@@ -149,7 +147,7 @@ func names(table []Command) string {
 	return strings.Join(all, ", ")
 }
 
-// IsHelp tells whether a word asks for help.
+// IsHelp reports whether an argument is a request for help.
 func IsHelp(word string) bool {
 	switch word {
 	case "help", "-help", "--help", "-h":
@@ -187,26 +185,25 @@ func (c *Command) writeHelp(w io.Writer, set *flag.FlagSet) error {
 	return flags.WriteHelp(w, set)
 }
 
-// Streams is the world as a command sees it.
+// Streams holds a command's standard streams and environment.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Env      func(string) (string, bool)
-	// Whether err is a terminal: only then is progress shown.
+	// Terminal is true if Err is a terminal. Live progress is shown only on a terminal.
 	Terminal bool
 }
 
-// PendingError is a change that was accepted and goes on.
+// PendingError reports a change that the cluster has accepted but not yet completed.
 type PendingError struct{ Text string }
 
 func (e *PendingError) Error() string { return e.Text }
 
-// environmentFlags are those of client commands that hold for a whole session at
-// a terminal: SKERRY_ADDR is as good as -addr.
+// environmentFlags are the client flags that can also be set in the environment. For example, SKERRY_ADDR sets -addr.
 var environmentFlags = []string{"addr", "tls-ca", "tls-cert", "tls-key", "tls-server-name", "token-file"}
 
-// FromEnvironment sets the flags of a client command, before the command line
-// does.
+// FromEnvironment sets the flags of a client command from the environment. It must run before the command line is parsed, so that
+// the command line takes precedence.
 func FromEnvironment(set *flag.FlagSet, env func(string) (string, bool)) error {
 	if env == nil || set.Lookup("token-file") == nil {
 		return nil
@@ -222,7 +219,7 @@ func FromEnvironment(set *flag.FlagSet, env func(string) (string, bool)) error {
 	return nil
 }
 
-// Argument is the placeholder of a positional argument; empty if there is none.
+// Argument returns the placeholder of the i-th positional argument, or "" if there is none.
 func (c *Command) Argument(i int) string {
 	all := strings.Fields(c.Args)
 	if i < len(all) {
@@ -234,13 +231,13 @@ func (c *Command) Argument(i int) string {
 	return ""
 }
 
-// ArgumentName takes away what tells that an argument, or a part of it, may be left out or repeated.
+// ArgumentName strips the brackets and dots that mark a placeholder as optional or repeatable.
 func ArgumentName(placeholder string) string {
 	name, _, _ := strings.Cut(strings.TrimPrefix(placeholder, "["), "[")
 	return strings.TrimSuffix(strings.TrimSuffix(name, "]"), "...")
 }
 
-// FlagSet is the flags that the command knows.
+// FlagSet returns the flags that the command accepts.
 func (c *Command) FlagSet() *flag.FlagSet {
 	if c.Flags != nil {
 		return c.Flags()

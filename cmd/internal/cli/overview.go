@@ -9,15 +9,15 @@ import (
 // section is a part of the overview of commands.
 type section struct {
 	title string
-	// Names of commands, or the first word of those that share a line; with More if that is a command, too.
+	// Lines holds command names, or the first word of a family of commands that share a line. If that word is itself a command, More
+	// is appended to it.
 	Lines []string
 }
 
-// More stands for the second words of a family.
+// More is the suffix that stands for the subcommands of a family in the overview.
 const More = " ..."
 
-// Sections order the commands by what people want to do. Each command has its
-// place here.
+// Sections groups the commands by task. Every command must appear here exactly once.
 var Sections = []section{
 	{"Serve", []string{"demo", "demo" + More, "serve", "node", "router", "init", "config check", "kubernetes"}},
 	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "audit"}},
@@ -32,8 +32,7 @@ var Sections = []section{
 	{"This program", []string{"completion", "version"}},
 }
 
-// Families are commands that share their first word and a line; their second
-// words follow.
+// Families maps the first word of a family of commands to its summary. The overview lists the subcommands after the summary.
 var Families = map[string]string{
 	"compaction": "what waits for compaction, and why",
 	"retention":  "what retention removes",
@@ -51,7 +50,7 @@ var Families = map[string]string{
 	"inspect":    "a stopped node's store",
 }
 
-// Overview writes all commands.
+// Overview writes the list of all commands.
 func Overview(w io.Writer, table []Command) error {
 	var text strings.Builder
 	text.WriteString("usage: skerry COMMAND [arguments]\n")
@@ -79,7 +78,7 @@ func Overview(w io.Writer, table []Command) error {
 
 const moreHelp = "skerry COMMAND -help tells more. Flags take one dash or two, and may stand anywhere.\n"
 
-// list writes a few commands, a line each.
+// list writes the given commands, one on each line.
 func list(w io.Writer, table []Command) error {
 	var text strings.Builder
 	text.WriteString("usage: skerry COMMAND [arguments]\n\n")

@@ -7,17 +7,17 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// ProgressLine is a line of the terminal that is written again and again.
+// ProgressLine shows progress on one terminal line, which each update overwrites.
 type ProgressLine struct {
 	Std Streams
-	// How often a line is written if there is no terminal, 0 for never; and when the last one was.
+	// Lines is the interval between progress lines when there is no terminal, or 0 for none. Told is the time of the last such line.
 	Lines time.Duration
 	Told  time.Time
 
 	written bool
 }
 
-// Write shows a text in place of the last one.
+// Write replaces the progress text.
 func (p *ProgressLine) Write(text string) {
 	switch {
 	case p.Std.Terminal:
@@ -29,14 +29,14 @@ func (p *ProgressLine) Write(text string) {
 	}
 }
 
-// Clear takes the line away.
+// Clear erases the progress line.
 func (p *ProgressLine) Clear() {
 	if p.written {
 		fmt.Fprint(p.Std.Err, output.ClearLine)
 	}
 }
 
-// ShowProgress runs work that reports what it does, and with how many of about how many blocks, and shows that to the user.
+// ShowProgress runs work and displays its progress. The work reports its current step, the blocks done, and the estimated total.
 func ShowProgress(std Streams, work func(progress func(what string, blocks, of uint64)) error) error {
 	line := ProgressLine{Std: std, Lines: output.ImportLineInterval, Told: time.Now()}
 	defer line.Clear()

@@ -1,19 +1,17 @@
 // Package blockfile reads files of block metadata, one block at a time, in
 // memory bounded by the largest block allowed.
 //
-// Three formats are told apart by their first byte, which none of them shares:
+// The first byte identifies which of three formats a file has:
 //
 //	framed  blocks, each a 4-byte big-endian length and that many bytes of
 //	        protobuf. No length is over BlockBytesMax, so the first byte is
 //	        0 to 6; in protobuf it would name field 0, which does not exist.
 //	JSON    protobuf's JSON mapping: one object, several, or an array of them;
 //	        or a ReadableList.
-//	        After white space the first byte is { or [, in protobuf the begin
-//	        of a group, which the metadata does not have.
 //	bare    one block in protobuf; everything else.
 //
-// So a damaged file is reported as what it is, where it is damaged, and a
-// stream need not be read twice.
+// Because the format is known from the first byte, damage is reported with its format and position, and a stream is read only
+// once.
 package blockfile
 
 import (
@@ -29,8 +27,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// BlockBytesMax is the largest encoded block: a message that is larger can
-// neither be sent nor received.
+// BlockBytesMax is the size limit of an encoded block. A larger gRPC message can be neither sent nor received.
 const BlockBytesMax = 100 << 20
 
 const (
@@ -38,9 +35,8 @@ const (
 	lengthSize = 4
 )
 
-// Blocks yields the blocks of a file of any format. An error ends the sequence;
-// the blocks before it are good. An empty file, or one of
-// white space, holds no blocks.
+// Blocks yields the blocks of a file in any of the formats. An error ends the sequence, and the blocks before it are valid. A file
+// that is empty or has only white space yields no blocks.
 func Blocks(r io.Reader) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return blocks(r, BlockBytesMax)
 }
@@ -48,7 +44,7 @@ func Blocks(r io.Reader) iter.Seq2[*metastorev1.BlockMeta, error] {
 // blocks is Blocks with another limit, of at most BlockBytesMax.
 func blocks(r io.Reader, limit int64) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
-		// No block begins with a byte-order mark.
+		// Stripping a byte-order mark is safe, because no encoded block starts with one.
 		buffered := bufio.NewReaderSize(textfile.NewReader(r), readBytes)
 		read, err := detect(buffered, limit)
 		if err != nil {
@@ -92,9 +88,8 @@ func detect(r *bufio.Reader, limit int64) (reader, error) {
 	}
 }
 
-// firstVisible returns the first byte that is not white space; io.EOF if there
-// is none. A run of it longer than the buffer, for which it returns 0, is no
-// JSON that anybody wrote.
+// firstVisible returns the first byte that is not white space, or io.EOF if there is none. It returns 0 if the white space fills
+// the whole buffer, because such a file is unlikely to be JSON.
 func firstVisible(r *bufio.Reader) (byte, error) {
 	for n := 1; n <= r.Size(); n++ {
 		head, err := r.Peek(n)
@@ -113,7 +108,7 @@ func firstVisible(r *bufio.Reader) (byte, error) {
 type framed struct {
 	r      *bufio.Reader
 	limit  int64
-	offset int64 // of the next frame
+	offset int64 // position of the next frame in the file
 	buffer bytes.Buffer
 }
 
@@ -129,7 +124,7 @@ func (f *framed) next() (*metastorev1.BlockMeta, error) {
 	if int64(length) > f.limit {
 		return nil, f.broken("length %d is over the limit of %d", length, f.limit)
 	}
-	// The buffer grows with what is there, not with what is announced.
+	// The buffer grows as data arrives, so a corrupt length cannot cause a large allocation.
 	f.buffer.Reset()
 	n, err := io.CopyN(&f.buffer, f.r, int64(length))
 	if errors.Is(err, io.EOF) {

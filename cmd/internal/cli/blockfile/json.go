@@ -9,14 +9,14 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// jsonReader reads objects one after the other, or out of one array.
+// jsonReader reads JSON objects that are either concatenated or the elements of one array.
 type jsonReader struct {
 	source  *allowance
 	decoder *json.Decoder
 	inArray bool
-	opened  bool // the array's bracket was consumed
+	opened  bool // whether the array's opening bracket has been consumed
 	count   int
-	read    []*metastorev1.BlockMeta // of the last object, not returned yet
+	read    []*metastorev1.BlockMeta // blocks of the last object that have not been returned yet
 }
 
 func newJSONReader(r io.Reader, limit int64, inArray bool) *jsonReader {
@@ -41,7 +41,7 @@ func (j *jsonReader) next() (*metastorev1.BlockMeta, error) {
 		return nil, io.EOF
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		// Must not be taken for the end of the file.
+		// Replace the error, so that the caller does not mistake truncation for a clean end of file.
 		err = errors.New("the file ends inside of JSON")
 	}
 	return nil, fmt.Errorf("JSON object %d: %w", j.count+1, err)
@@ -67,7 +67,7 @@ func (j *jsonReader) object() ([]*metastorev1.BlockMeta, error) {
 	return decodeJSON(object)
 }
 
-// leaveArray consumes the closing bracket and demands that nothing follows.
+// leaveArray consumes the closing bracket and checks that nothing follows it.
 func (j *jsonReader) leaveArray() error {
 	if _, err := j.decoder.Token(); err != nil {
 		if err == io.EOF {
@@ -81,8 +81,8 @@ func (j *jsonReader) leaveArray() error {
 	return io.EOF
 }
 
-// allowance fails a read after so many bytes: it bounds what the decoder
-// gathers for one object. The owner renews it.
+// allowance is a reader that fails after limit bytes, which bounds the decoder's memory for one object. The caller calls renew
+// before each object.
 type allowance struct {
 	r     io.Reader
 	limit int64

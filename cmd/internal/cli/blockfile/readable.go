@@ -12,19 +12,19 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Readable is a block for people and scripts, with all that it takes to add it.
+// Readable is the JSON form of a block: readable fields, plus the encoded metadata that is needed to add the block again.
 type Readable struct {
 	blockview.Block
-	// Metadata is the block in protobuf.
+	// Metadata is the block, encoded as protobuf.
 	Metadata []byte `json:"metadata"`
 }
 
-// ReadableList is a document that the JSON format takes, too.
+// ReadableList is the JSON document that skerry block get writes. Blocks accepts it as input.
 type ReadableList struct {
 	Blocks []Readable `json:"blocks"`
 }
 
-// NewReadableList makes a document of blocks.
+// NewReadableList converts blocks to a ReadableList.
 func NewReadableList(blocks []*metastorev1.BlockMeta) (ReadableList, error) {
 	list := ReadableList{Blocks: make([]Readable, 0, len(blocks))}
 	for _, block := range blocks {
@@ -37,8 +37,7 @@ func NewReadableList(blocks []*metastorev1.BlockMeta) (ReadableList, error) {
 	return list, nil
 }
 
-// block returns what the metadata says. Who changed the fields beside it should learn
-// that they do not count.
+// block decodes the Metadata field. It fails if the readable fields were edited, because such edits would be silently ignored.
 func (r Readable) block() (*metastorev1.BlockMeta, error) {
 	if len(r.Metadata) == 0 {
 		return nil, errors.New("has no field metadata, so it is for reading only: take what skerry block get writes")
@@ -53,7 +52,7 @@ func (r Readable) block() (*metastorev1.BlockMeta, error) {
 	return block, nil
 }
 
-// decodeJSON returns the blocks of an object: itself, or those of a ReadableList.
+// decodeJSON returns the blocks of a JSON object, which is either a single block or a ReadableList.
 func decodeJSON(object json.RawMessage) ([]*metastorev1.BlockMeta, error) {
 	block := new(metastorev1.BlockMeta)
 	fault := protojson.Unmarshal(object, block)

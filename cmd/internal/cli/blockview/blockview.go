@@ -1,9 +1,8 @@
-// Package blockview turns block metadata into what people and scripts read: all
-// string references resolved, times as text, label sets as maps.
+// Package blockview converts block metadata to a readable form, with string references resolved, times as text, and label sets as
+// maps.
 //
-// It takes metadata as a server sent it and trusts none of it: references
-// outside the string table and label lists that do not add up are shown as
-// such, never followed.
+// The package does not trust the metadata that a server sent. It reports references outside the string table and malformed label
+// lists, and never follows them.
 package blockview
 
 import (
@@ -13,7 +12,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Block is a block in the order of fields that JSON output promises.
+// Block is the readable form of a block. The order of its fields is part of the JSON output format.
 type Block struct {
 	ID        string    `json:"id"`
 	Tenant    string    `json:"tenant"`
@@ -28,7 +27,7 @@ type Block struct {
 	Datasets  []Dataset `json:"datasets"`
 }
 
-// Dataset is a part of a block.
+// Dataset is the readable form of one dataset of a block.
 type Dataset struct {
 	Tenant    string   `json:"tenant"`
 	Name      string   `json:"name"`
@@ -39,14 +38,14 @@ type Dataset struct {
 	MaxTimeMS int64    `json:"max_time_ms"`
 	Size      uint64   `json:"size"`
 	Labels    []Labels `json:"labels"`
-	// What is wrong with the labels; those before the fault are kept.
+	// Fault describes a malformed label list. Labels then holds the sets that come before the malformed one.
 	Fault string `json:"fault,omitempty"`
 }
 
 // Labels is one label set.
 type Labels map[string]string
 
-// New resolves a block.
+// New converts block metadata to a Block.
 func New(block *metastorev1.BlockMeta) Block {
 	table := stringTable(block.GetStringTable())
 	view := Block{
@@ -68,7 +67,7 @@ func New(block *metastorev1.BlockMeta) Block {
 	return view
 }
 
-// NewList resolves blocks; the result is never nil.
+// NewList converts a list of blocks. The result is never nil.
 func NewList(blocks []*metastorev1.BlockMeta) []Block {
 	views := make([]Block, 0, len(blocks))
 	for _, block := range blocks {
@@ -93,14 +92,14 @@ func newDataset(dataset *metastorev1.Dataset, table stringTable) Dataset {
 	}
 }
 
-// Time writes Unix milliseconds as RFC 3339 in UTC, with milliseconds.
+// Time formats Unix milliseconds as RFC 3339 in UTC, with milliseconds.
 func Time(ms int64) string {
 	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z07:00")
 }
 
 type stringTable []string
 
-// at resolves a reference; 0 is the empty string also if there is no table.
+// at resolves a string reference. Reference 0 is the empty string, even if the table is empty.
 func (t stringTable) at(ref int32) string {
 	if ref >= 0 && int(ref) < len(t) {
 		return t[ref]
@@ -111,16 +110,16 @@ func (t stringTable) at(ref int32) string {
 	return fmt.Sprintf("<string %d of %d>", ref, len(t))
 }
 
-// All sets without labels are this one: a list of nothing but zeroes is short.
+// noLabels is shared by all empty label sets, so that a long list of empty sets takes little memory.
 var noLabels = Labels{}
 
-// labelSets reads a flattened list: for each set a count of pairs, then the
-// pairs. A set that announces more than follows ends the walk.
+// labelSets parses a flattened label list, in which each set is a count of pairs followed by the pairs. Parsing stops at a set
+// whose count exceeds the remaining data.
 func (t stringTable) labelSets(refs []int32) (sets []Labels, fault string) {
 	sets = []Labels{}
 	for len(refs) > 0 {
 		pairs, rest := refs[0], refs[1:]
-		// Compared in 64 bits: a count near 2^31 must not wrap.
+		// Compare in 64 bits, so that a count near 2^31 cannot overflow.
 		if pairs < 0 || 2*int64(pairs) > int64(len(rest)) {
 			return sets, fmt.Sprintf("label set %d announces %d pairs, %d references follow", len(sets), pairs, len(rest))
 		}
@@ -129,7 +128,7 @@ func (t stringTable) labelSets(refs []int32) (sets []Labels, fault string) {
 			refs = rest
 			continue
 		}
-		set := Labels{} // not sized by what was announced: all names may be one
+		set := Labels{} // not preallocated: the count is untrusted, and all pairs may have the same name
 		for i := int32(0); i < 2*pairs; i += 2 {
 			set[t.at(rest[i])] = t.at(rest[i+1])
 		}

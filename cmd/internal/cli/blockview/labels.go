@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// String writes a label set as a selector would name it, sorted by name.
+// String formats a label set in selector syntax, sorted by name.
 func (l Labels) String() string {
 	var out strings.Builder
 	out.WriteByte('{')

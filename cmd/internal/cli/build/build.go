@@ -10,12 +10,12 @@ import (
 // Version is the version of this source. deploy/packages/build reads it from this line, and the Helm chart has the same one.
 const Version = "0.1.0"
 
-// shortCommit is the number of a commit's digits in a version.
+// shortCommit is the number of digits of the commit hash that a version includes.
 const shortCommit = 7
 
 // Info describes a build.
 type Info struct {
-	// Version has the commit after a plus sign if the build knows it, such as 0.1.0+5bc6933. So builds of one version differ.
+	// Version ends with a plus sign and the commit, if that is known, as in 0.1.0+5bc6933. This distinguishes builds of one release.
 	Version string `json:"version"`
 	// Revision is the whole commit, with " (modified)" if the tree had changes. It is "unknown" without version control.
 	Revision string `json:"revision"`
@@ -23,7 +23,7 @@ type Info struct {
 	Platform string `json:"platform"`
 }
 
-// Read returns what the toolchain recorded.
+// Read returns the build information that the Go toolchain recorded in the binary.
 func Read() Info {
 	info, _ := debug.ReadBuildInfo()
 	return describe(info)

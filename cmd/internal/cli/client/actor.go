@@ -5,7 +5,7 @@ import (
 	"os/user"
 )
 
-// Actor names who runs the command.
+// Actor returns USER@HOST for the user who runs the command.
 func Actor() string {
 	name, host := "unknown", "unknown"
 	if current, err := user.Current(); err == nil {

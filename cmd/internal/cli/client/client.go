@@ -1,4 +1,4 @@
-// Package client has the flags by which commands reach a router, makes their calls, and words what failed.
+// Package client declares the flags with which commands connect to a router. It also makes their calls and formats their errors.
 package client
 
 import (
@@ -28,7 +28,7 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// Servers send and accept messages up to this size.
+// messageBytesMax is the size of the largest message that servers send and accept.
 const messageBytesMax = 100 << 20
 
 const (
@@ -37,7 +37,7 @@ const (
 	FormatProto = "proto"
 )
 
-// Client holds the flags of every command that asks a router.
+// Client holds the flags of every command that calls a router.
 type Client struct {
 	Addr     string
 	Timeout  time.Duration
@@ -47,7 +47,7 @@ type Client struct {
 	incomplete *atomic.Bool
 }
 
-// Flags declares them; more formats may follow table and json.
+// Flags declares the connection and output flags. moreFormats lists output formats in addition to table and json.
 func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	c := &Client{Format: flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...), incomplete: new(atomic.Bool)}
 	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
@@ -71,7 +71,7 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	options = append(options,
-		// Explanations of queries are trailers.
+		// Query explanations arrive in trailers, which can be large.
 		grpc.WithMaxHeaderListSize(1<<20),
 		grpc.WithChainUnaryInterceptor(c.noteIncomplete),
 		grpc.WithDefaultCallOptions(
@@ -86,7 +86,7 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// Call makes one call within the timeout; its error tells what to do.
+// Call makes one call with the client's timeout. Its error includes advice for the user.
 func Call[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request, options ...grpc.CallOption) (*Response, error) {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -100,10 +100,10 @@ func Call[Request, Response any](ctx context.Context, c *Client, method func(con
 	return nil, &Error{Addr: c.Addr, Timeout: c.Timeout, Status: status.Convert(err)}
 }
 
-// ErrInterrupted is the error of a call that a signal ended.
+// ErrInterrupted is the error of a call that was cancelled by a signal.
 var ErrInterrupted = errors.New("interrupted")
 
-// Error is a failed call, worded for people.
+// Error is a failed call, with a message for the user.
 type Error struct {
 	Addr    string
 	Timeout time.Duration
@@ -112,7 +112,7 @@ type Error struct {
 
 func (e *Error) Error() string {
 	if e.Status.Code() == codes.DeadlineExceeded {
-		return codeName(codes.DeadlineExceeded) + ": " + e.Hint() // gRPC only says that time is over
+		return codeName(codes.DeadlineExceeded) + ": " + e.Hint() // gRPC's own message adds nothing to the code
 	}
 	if hint := e.Hint(); hint != "" {
 		return e.Short() + "; " + hint
@@ -120,12 +120,12 @@ func (e *Error) Error() string {
 	return e.Short()
 }
 
-// Short leaves out what to do.
+// Short returns the message without the hint.
 func (e *Error) Short() string {
 	return codeName(e.Status.Code()) + ": " + netfault.Plain(e.Status.Message())
 }
 
-// Hint tells what to do; it may be empty.
+// Hint returns advice on what to do about the error. It may be empty.
 func (e *Error) Hint() string {
 	switch e.Status.Code() {
 	case codes.Unavailable:
@@ -133,7 +133,7 @@ func (e *Error) Hint() string {
 			return cmp.Or(OtherProtocol(e.Status.Message()), fmt.Sprintf("is a router listening on %s? start one with: skerry serve", e.Addr))
 		}
 		if e.Unfounded() {
-			return "" // it says what to do
+			return "" // the server's message already has advice
 		}
 		return "this may pass: try again, and see: skerry doctor"
 	case codes.DeadlineExceeded:
@@ -164,14 +164,13 @@ func (e *Error) Hint() string {
 	return ""
 }
 
-// Unfounded tells a router whose nodes all wait for a cluster.
+// Unfounded reports whether the call failed because all nodes of the router are still waiting for a cluster to be created.
 func (e *Error) Unfounded() bool {
 	return e.Status.Code() == codes.Unavailable && strings.HasPrefix(e.Status.Message(), "no node that answers belongs to a cluster")
 }
 
-// Unreachable tells a connection that was not made from a server that says it
-// is unavailable, perhaps since it reaches nobody itself. Only the beginning of the
-// text has the difference.
+// Unreachable reports whether the connection failed. A server that cannot reach other nodes returns the same gRPC code, so only
+// the start of the message distinguishes the two cases.
 func (e *Error) Unreachable() bool {
 	for _, made := range []string{"connection error", "connection refused", "name resolver error", "error reading server preface"} {
 		if strings.HasPrefix(e.Status.Message(), made) {
@@ -181,8 +180,8 @@ func (e *Error) Unreachable() bool {
 	return false
 }
 
-// OtherProtocol tells what to do about a server that runs, but does not speak as the
-// command does; empty for other faults of a connection.
+// OtherProtocol returns advice for a connection error that is caused by a TLS or protocol mismatch. For other errors it returns
+// "".
 func OtherProtocol(fault string) string {
 	switch plain := netfault.Plain(fault); {
 	case strings.Contains(plain, netfault.Closed):
@@ -199,7 +198,7 @@ func OtherProtocol(fault string) string {
 	return ""
 }
 
-// codeName writes a code as gRPC's documents do: INVALID_ARGUMENT.
+// codeName formats a code as gRPC's documentation does, such as INVALID_ARGUMENT.
 func codeName(code codes.Code) string {
 	if code == codes.Canceled {
 		return "CANCELLED"
@@ -214,8 +213,7 @@ func codeName(code codes.Code) string {
 	return name.String()
 }
 
-// Show writes a document as JSON or as text; either way the error of groups that
-// did not answer follows.
+// Show writes a result as JSON or as text. In both cases it then returns incomplete, the error for groups that did not respond.
 func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, incomplete error) error {
 	var err error
 	if c.Format.Value == FormatJSON {
@@ -226,7 +224,7 @@ func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, 
 	return errors.Join(err, incomplete)
 }
 
-// WithPort adds a port to an address that is only a host. It returns anything else as it is.
+// WithPort adds a port to an address that is only a host. It returns other addresses unchanged.
 func WithPort(address, port string) string {
 	if ip, err := netip.ParseAddr(address); err == nil {
 		return net.JoinHostPort(ip.String(), port)
@@ -237,7 +235,7 @@ func WithPort(address, port string) string {
 	return net.JoinHostPort(address, port)
 }
 
-// servesNoOperators tells whether a server answered that it has no API for operators.
+// servesNoOperators reports whether the status means that the server has no admin API.
 func servesNoOperators(s *status.Status) bool {
 	return s.Code() == codes.Unimplemented && strings.HasPrefix(s.Message(), "unknown service skerry.admin.")
 }

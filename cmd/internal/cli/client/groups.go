@@ -15,25 +15,25 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
-// GroupsHelp follows in the help of commands that ask groups.
+// GroupsHelp is appended to the help of commands that query groups.
 const GroupsHelp = `The answering router asks all groups, or those of -group. One that does not answer
 is listed with the reason, and the exit code is 1: the rest is still shown.
 `
 
-// GroupFlags are those of commands that ask groups.
+// GroupFlags holds the flags of commands that query groups.
 type GroupFlags struct {
 	names flags.List
 	Limit uint
 }
 
-// GroupIDFlag declares the flag that names groups.
+// GroupIDFlag declares the flag -group.
 func GroupIDFlag(set *flag.FlagSet) *GroupFlags {
 	g := &GroupFlags{}
 	set.Var(&g.names, "group", "`GROUP` ask only this group; may be repeated or comma separated")
 	return g
 }
 
-// GroupListFlags also declares how much each may list.
+// GroupListFlags declares -group, and -limit for the number of items that each group may list.
 func GroupListFlags(set *flag.FlagSet) *GroupFlags {
 	g := GroupIDFlag(set)
 	set.UintVar(&g.Limit, "limit", 100, "`N` how much each group may list, 1 to 10000")
@@ -59,17 +59,16 @@ func (g *GroupFlags) check() error {
 	return nil
 }
 
-// Silence is what groups that did not answer leave: a table, and an error that
-// tells that the answer is not whole.
+// Silence collects the groups that did not respond. It provides a table of them, and an error that marks the output as incomplete.
 type Silence struct {
 	Asked int
 	Table *output.Grid
 }
 
-// NewSilence begins with no group asked.
+// NewSilence returns an empty Silence.
 func NewSilence() *Silence { return &Silence{Table: output.NewGrid("GROUP", "ERROR")} }
 
-// Heard counts a group, and tells whether it answered.
+// Heard records a group's error text, which is empty on success. It reports whether the group responded.
 func (s *Silence) Heard(group uint64, fault string) bool {
 	s.Asked++
 	if fault != "" {
@@ -78,7 +77,7 @@ func (s *Silence) Heard(group uint64, fault string) bool {
 	return fault == ""
 }
 
-// Write tells which groups did not answer, if any.
+// Write lists the groups that did not respond, if there are any.
 func (s *Silence) Write(w io.Writer) error {
 	if len(s.Table.Rows) == 0 {
 		return nil
@@ -89,7 +88,7 @@ func (s *Silence) Write(w io.Writer) error {
 	return s.Table.Write(w)
 }
 
-// Err is nil if all groups answered.
+// Err returns an error unless all groups responded.
 func (s *Silence) Err() error {
 	if len(s.Table.Rows) == 0 {
 		return nil
@@ -97,17 +96,17 @@ func (s *Silence) Err() error {
 	return fmt.Errorf("%d of %s did not answer: what is shown is not all; see: skerry status", len(s.Table.Rows), output.Plural(uint64(s.Asked), "group"))
 }
 
-// Cut lists the groups that have more than they listed.
+// Cut holds the groups whose lists were truncated.
 type Cut []string
 
-// Note keeps a group that has more.
+// Note records the group if its list was truncated.
 func (c *Cut) Note(group uint64, truncated bool) {
 	if truncated {
 		*c = append(*c, strconv.FormatUint(group, 10))
 	}
 }
 
-// Write tells how to see the rest, if there is any.
+// Write explains how to see the rest of the truncated lists, if there are any.
 func (c Cut) Write(w io.Writer, limit uint) error {
 	if len(c) == 0 {
 		return nil
@@ -120,7 +119,7 @@ func (c Cut) Write(w io.Writer, limit uint) error {
 	return err
 }
 
-// AskOperator makes a call of the operator's API about groups.
+// AskOperator calls a method of the admin API for the groups that the flags select.
 func AskOperator[Request, Response any](ctx context.Context, c *Client, g *GroupFlags, args []string,
 	method func(adminv1.AdminServiceClient, context.Context, *Request, ...grpc.CallOption) (*Response, error), request func([]uint64) *Request,
 ) (*Response, error) {

@@ -9,16 +9,16 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// IncompleteTrailer is in each response of a server whose index was restored, and has not caught up with the bucket.
+// IncompleteTrailer is the trailer that a server sets on each response while its restored index has not caught up with the bucket.
 const IncompleteTrailer = "skerry-incomplete"
 
-// IncompleteText says what that means.
+// IncompleteText explains IncompleteTrailer to the user.
 const IncompleteText = "results are incomplete: the index was restored, and has not caught up with the bucket; see: skerry doctor"
 
-// Incomplete reports whether a response has had IncompleteTrailer. Only a client that was made by Flags keeps track.
+// Incomplete reports whether any response had IncompleteTrailer. Only a client that was created by Flags tracks this.
 func (c *Client) Incomplete() bool { return c.incomplete != nil && c.incomplete.Load() }
 
-// WarnIfIncomplete writes a warning if Incomplete.
+// WarnIfIncomplete writes a warning if any response had IncompleteTrailer.
 func (c *Client) WarnIfIncomplete(w io.Writer) {
 	if c.Incomplete() {
 		fmt.Fprintln(w, "warning:", IncompleteText)

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 )
 
-// Security is how a command makes sure of the router, and says who calls.
+// Security holds the flags for TLS and for the caller's credentials.
 type Security struct {
 	Certs         certs.Options
 	tokenFile     string
@@ -30,7 +30,7 @@ func (s *Security) Declare(set *flag.FlagSet) {
 	set.BoolVar(&s.insecureToken, "insecure-token", false, "send the token to other machines without TLS, too")
 }
 
-// Given repeats the flags, for a command line that is suggested.
+// Given returns the security flags that are set, quoted for use in a suggested command line.
 func (s *Security) Given() string {
 	var out strings.Builder
 	for _, f := range [][2]string{
@@ -45,12 +45,12 @@ func (s *Security) Given() string {
 	return out.String()
 }
 
-// DialOptions are what the flags make of a connection.
+// DialOptions returns the gRPC options that the flags call for.
 func (s *Security) DialOptions() ([]grpc.DialOption, error) {
 	client := access.Client{TokenFile: s.tokenFile, SendTokenInPlaintext: s.insecureToken}
 	if s.Certs.Enabled() || s.Certs.ServerName != "" {
 		options := s.Certs
-		options.ReloadInterval = -1 // a command ends before its files change
+		options.ReloadInterval = -1 // commands are short-lived, so certificates need no reloading
 		files, err := certs.Open(options, nil, nil)
 		if err != nil {
 			return nil, fmt.Errorf("-tls-ca, -tls-cert, -tls-key: %w", err)

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// From large to small, binary before decimal: the first unit that divides a
-// number is the one to write it in.
+// byteUnits lists binary units before decimal ones, each from large to small. FormatBytes uses the first unit that divides a
+// number.
 var byteUnits = []struct {
 	suffix string
 	size   int64
@@ -31,7 +31,7 @@ func ParseBytes(text string) (int64, error) {
 			break
 		}
 	}
-	// Without a unit, a point is more likely a separator of thousands.
+	// Reject a decimal point without a unit: it is more likely to be a thousands separator than a fraction of a byte.
 	if !decimal.MatchString(digits) || size == 1 && strings.Contains(digits, ".") {
 		return 0, errors.New("want bytes, such as 268435456, 256MiB, 1.5GiB or 1GB")
 	}
@@ -44,7 +44,7 @@ func ParseBytes(text string) (int64, error) {
 	return whole.Int64(), nil
 }
 
-// FormatBytes writes what ParseBytes reads.
+// FormatBytes formats a size in a form that ParseBytes accepts.
 func FormatBytes(n int64) string {
 	for _, unit := range byteUnits[:4] {
 		if n != 0 && n%unit.size == 0 {

@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// WriteHelp lists a set's flags, each with its placeholder, what it means, and
-// its default. The placeholder is a word in back quotes that the usage begins
-// with; switches have none.
+// WriteHelp lists the flags of a set, each with its placeholder, description and default. The placeholder is the back-quoted word
+// at the start of the usage text. Boolean flags have none.
 func WriteHelp(w io.Writer, set *flag.FlagSet) error {
 	var text strings.Builder
 	set.VisitAll(func(f *flag.Flag) {
@@ -28,8 +27,7 @@ func WriteHelp(w io.Writer, set *flag.FlagSet) error {
 	return err
 }
 
-// SplitUsage parts the placeholder of a flag's value, which may be missing, from
-// what the flag means.
+// SplitUsage splits a flag's usage text into the optional placeholder and the description.
 func SplitUsage(text string) (placeholder, usage string) {
 	if rest, quoted := strings.CutPrefix(text, "`"); quoted {
 		if placeholder, usage, closed := strings.Cut(rest, "` "); closed {

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// CheckHome refuses a path that starts with the shell's ~. Nothing expands it in a file or after -flag=, so the path would
-// name a folder called ~. It is not expanded here, because a process that has kept its data in such a folder would start empty.
+// CheckHome rejects a path that starts with ~. The shell does not expand ~ in a config file or after -flag=, so the path would
+// name a folder called ~. Skerry does not expand it either, because a server that already keeps its data in such a folder would
+// then start empty.
 func CheckHome(path string) error {
 	if path != "~" && !strings.HasPrefix(path, "~/") {
 		return nil
@@ -16,12 +17,12 @@ func CheckHome(path string) error {
 	return errors.New("~ is not expanded here: write ${HOME} or the full path, or ./~ for a folder that is really called ~")
 }
 
-// IsPath reports whether the placeholder of a value in help stands for a path.
+// IsPath reports whether a flag's placeholder denotes a file system path.
 func IsPath(placeholder string) bool {
 	return placeholder == "FILE" || placeholder == "DIR" || placeholder == "PLACE"
 }
 
-// checkPath checks the value that a flag has just been given.
+// checkPath applies CheckHome to the value of a flag that takes a path.
 func checkPath(f *flag.Flag) error {
 	if placeholder, _ := flag.UnquoteUsage(f); !IsPath(placeholder) {
 		return nil

@@ -2,18 +2,18 @@ package flags
 
 import "flag"
 
-// Place is what the next argument of a command line would be.
+// Place describes the role that the next argument of an unfinished command line would have.
 type Place struct {
-	// Flag has it as its value; nil if none does.
+	// Flag is the flag that would take the argument as its value, or nil.
 	Flag *flag.Flag
-	// Positional counts the positional arguments before it.
+	// Positional is the number of positional arguments so far.
 	Positional int
-	// Ended tells that it cannot be a flag: there was --.
+	// Ended is true after --, when the argument cannot be a flag.
 	Ended bool
 }
 
-// Locate reads a line that is still written, by the rules of Parse: it sets the
-// flags as far as they are right, and tells what comes next.
+// Locate parses an unfinished command line by the rules of Parse, for shell completion. It sets the valid flags, and returns the
+// role of the next argument.
 func Locate(set *flag.FlagSet, args []string) Place {
 	var place Place
 	for len(args) > 0 {
@@ -33,7 +33,7 @@ func Locate(set *flag.FlagSet, args []string) Place {
 			place.Flag = set.Lookup(nameOf(arg))
 			return place
 		}
-		_ = set.Parse(args[:n]) // what is wrong is told when the line is run
+		_ = set.Parse(args[:n]) // errors are reported when the command is run
 		args = args[n:]
 	}
 	return place

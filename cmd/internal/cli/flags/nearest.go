@@ -2,12 +2,11 @@ package flags
 
 import "strings"
 
-// Longer words are no slips of a keyboard.
+// slipBytesMax is the length above which a word is not treated as a typo.
 const slipBytesMax = 64
 
-// Nearest returns the word that somebody meant who wrote another one: that with
-// the fewest slips, or else the only one that begins so. It is empty if none is
-// near.
+// Nearest returns the candidate that a misspelled word most likely means: the one with the smallest edit distance, or else the
+// only one that starts with the word. It returns "" if no candidate is close.
 func Nearest(word string, among []string) string {
 	word = strings.ToLower(word)
 	if len(word) > slipBytesMax {
@@ -31,8 +30,7 @@ func Nearest(word string, among []string) string {
 	return best
 }
 
-// slips counts the letters that are missing, too many, wrong, or swapped with
-// their neighbour.
+// slips returns the edit distance of two words. Inserting, deleting or replacing a letter, or swapping two adjacent ones, costs 1.
 func slips(a, b string) int {
 	above, row := make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {

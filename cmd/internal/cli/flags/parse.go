@@ -1,8 +1,7 @@
-// Package flags parses command lines with the standard flag package, and adds
-// what that lacks: flags may stand between positional arguments, wrong usage is
-// an error of its own kind, and help is laid out for reading.
+// Package flags extends the standard flag package. Flags may appear between positional arguments, usage errors have their own
+// type, and help is easier to read.
 //
-// It never prints unless asked to and never ends the process.
+// The package never prints on its own, and never exits the process.
 package flags
 
 import (
@@ -14,16 +13,15 @@ import (
 	"time"
 )
 
-// UsageError tells that a command was called in a wrong way: the remedy is
-// another command line, not another try.
+// UsageError reports an invalid command line. Retrying the same command cannot succeed.
 type UsageError struct{ err error }
 
-// Usagef makes a UsageError; %w wraps.
+// Usagef formats a UsageError, as fmt.Errorf does.
 func Usagef(format string, args ...any) error {
 	return &UsageError{fmt.Errorf(format, args...)}
 }
 
-// Usage turns an error, which may be nil, into a UsageError.
+// Usage wraps an error in a UsageError. It returns nil for nil.
 func Usage(err error) error {
 	if err == nil {
 		return nil
@@ -43,10 +41,8 @@ func New(name string) *flag.FlagSet {
 	return set
 }
 
-// Parse sets the flags that args name, wherever they stand, and returns the
-// positional arguments. One dash is as good as two; a value may begin with a
-// dash; -- ends the flags; - alone is positional. The error is flag.ErrHelp, as
-// is, or a UsageError.
+// Parse sets the flags in args, at any position, and returns the positional arguments. A flag may have one dash or two, and its
+// value may start with a dash. "--" ends the flags, and "-" is positional. The error is either flag.ErrHelp or a UsageError.
 func Parse(set *flag.FlagSet, args []string) ([]string, error) {
 	var positional []string
 	for len(args) > 0 {
@@ -59,8 +55,8 @@ func Parse(set *flag.FlagSet, args []string) ([]string, error) {
 			args = args[1:]
 			continue
 		}
-		// The set is shown one flag at a time: it stops silently at --, so after
-		// a longer run nobody could tell a -- from a value that looks like one.
+		// Parse one flag at a time. FlagSet.Parse stops silently at "--", so after parsing several flags we could not distinguish that
+		// terminator from a flag value "--".
 		n := min(width(set, arg), len(args))
 		if err := set.Parse(args[:n]); err != nil {
 			if errors.Is(err, flag.ErrHelp) {
@@ -81,7 +77,7 @@ func Parse(set *flag.FlagSet, args []string) ([]string, error) {
 
 func isFlag(arg string) bool { return len(arg) > 1 && arg[0] == '-' }
 
-// withWanted says what a flag takes, where package flag only says that a value is none.
+// withWanted replaces package flag's bare "parse error" with a description of the values that the flag accepts.
 func withWanted(f *flag.Flag, fault error) error {
 	text, wrong := strings.CutSuffix(fault.Error(), ": parse error")
 	getter, ok := f.Value.(flag.Getter)
@@ -100,7 +96,7 @@ func withWanted(f *flag.Flag, fault error) error {
 	return errors.New(text + ": want " + want)
 }
 
-// withNearest adds to the fault of an unknown flag which one was meant.
+// withNearest adds a "did you mean" suggestion to the error for an unknown flag.
 func withNearest(set *flag.FlagSet, arg string, fault error) error {
 	var known []string
 	set.VisitAll(func(f *flag.Flag) { known = append(known, f.Name) })
@@ -110,13 +106,13 @@ func withNearest(set *flag.FlagSet, arg string, fault error) error {
 	return fault
 }
 
-// nameOf takes dashes and value from a flag.
+// nameOf returns the name of a flag argument, without dashes and value.
 func nameOf(arg string) string {
 	name, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
 	return name
 }
 
-// width is the number of arguments a flag takes, with itself.
+// width returns the number of arguments that a flag occupies, including the flag itself.
 func width(set *flag.FlagSet, arg string) int {
 	if strings.Contains(arg, "=") {
 		return 1
@@ -131,7 +127,7 @@ func width(set *flag.FlagSet, arg string) int {
 	return 2
 }
 
-// IsSwitch tells whether a flag may stand without a value.
+// IsSwitch reports whether a flag is boolean, and so needs no value.
 func IsSwitch(f *flag.Flag) bool {
 	boolean, ok := f.Value.(interface{ IsBoolFlag() bool })
 	return ok && boolean.IsBoolFlag()

@@ -12,7 +12,7 @@ import (
 // Empty elements are dropped.
 type List []string
 
-// Set appends.
+// Set appends the comma-separated elements of value.
 func (l *List) Set(value string) error {
 	for element := range strings.SplitSeq(value, ",") {
 		if element = strings.TrimSpace(element); element != "" {
@@ -33,7 +33,7 @@ type Choice struct {
 // NewChoice makes a choice whose default is the first value.
 func NewChoice(values ...string) *Choice { return &Choice{values[0], values} }
 
-// Set accepts only the choice's values, in letters of any case.
+// Set accepts one of the allowed values, ignoring case.
 func (c *Choice) Set(value string) error {
 	i := slices.IndexFunc(c.among, func(one string) bool { return strings.EqualFold(one, value) })
 	if i < 0 {
@@ -45,16 +45,16 @@ func (c *Choice) Set(value string) error {
 
 func (c *Choice) String() string { return c.Value }
 
-// Words are the choice's values.
+// Words returns the allowed values.
 func (c *Choice) Words() []string { return c.among }
 
-// Shard is a flag for a data shard number; IsSet tells 0 from nothing.
+// Shard is a flag for a data shard number. IsSet distinguishes shard 0 from a missing flag.
 type Shard struct {
 	Value uint32
 	IsSet bool
 }
 
-// Set accepts a whole number of 32 bits.
+// Set accepts an unsigned 32-bit integer.
 func (s *Shard) Set(value string) error {
 	n, err := strconv.ParseUint(value, 10, 32)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package output writes what commands found: tables and texts for people, JSON for programs.
+// Package output formats the results of commands: tables and text for people, and JSON for programs.
 package output
 
 import (
@@ -18,7 +18,7 @@ func WriteJSON(w io.Writer, document any) error {
 	return encoder.Encode(document)
 }
 
-// Grid is a table for people: columns apart by spaces, no lines.
+// Grid is a text table whose columns are separated by spaces, without borders.
 type Grid struct {
 	writer table.Writer
 	Rows   []table.Row
@@ -37,7 +37,7 @@ func NewGrid(columns ...any) *Grid {
 	return &Grid{writer: writer}
 }
 
-// Row adds a row. Text of others is made harmless.
+// Row adds a row. String cells are escaped, because they may hold untrusted text.
 func (g *Grid) Row(cells ...any) {
 	for i, cell := range cells {
 		if words, ok := cell.(string); ok {
@@ -57,8 +57,7 @@ func (g *Grid) Write(w io.Writer) error {
 	return err
 }
 
-// WriteAll writes parts of a table output, one after the other, up to the first
-// error.
+// WriteAll writes the parts in order, and stops at the first error.
 func WriteAll(w io.Writer, parts ...func(io.Writer) error) error {
 	for _, part := range parts {
 		if err := part(w); err != nil {
@@ -68,7 +67,7 @@ func WriteAll(w io.Writer, parts ...func(io.Writer) error) error {
 	return nil
 }
 
-// Titled is a table under a line that names it; an empty one is that line alone.
+// Titled returns a function that writes a table below a title. For an empty table it writes "title: none".
 func Titled(title string, table *Grid) func(io.Writer) error {
 	return func(w io.Writer) error {
 		if len(table.Rows) == 0 {

@@ -10,11 +10,11 @@ import (
 	"github.com/skerrydb/skerry/internal/netfault"
 )
 
-// OneLine keeps what others wrote, servers too, from spoiling the terminal.
+// OneLine makes untrusted text, such as a server's error, safe to print on one terminal line.
 func OneLine(text string) string { return netfault.OneLine(text) }
 
-// Printable shows nothing as a dash, and quotes what a terminal might obey. New
-// lines part the lines of a cell.
+// Printable prepares text for a table cell. It shows an empty string as a dash, and quotes text with control characters. Newlines
+// are kept, because they separate the lines of a cell.
 func Printable(text string) string {
 	if text == "" {
 		return "-"
@@ -29,7 +29,7 @@ func Printable(text string) string {
 
 var sizeUnits = []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 
-// Size writes bytes in the largest unit that they fill: 1.5 KiB.
+// Size formats a byte count in the largest unit that fits, such as 1.5 KiB.
 func Size(bytes uint64) string {
 	value, unit := float64(bytes), 0
 	for value >= 1024 && unit+1 < len(sizeUnits) {
@@ -52,13 +52,13 @@ func Thousands(n uint64) string {
 	return strings.Join(append([]string{digits}, groups...), ",")
 }
 
-// ClearLine takes the progress away, for a line that stays.
+// ClearLine is the escape sequence that erases the progress line, so that other output can be written.
 const ClearLine = "\r\x1b[K"
 
-// Progress is redrawn at most this often.
+// ProgressInterval is the minimum time between two redraws of the progress line.
 const ProgressInterval = 200 * time.Millisecond
 
-// Roughly leaves out the digits of a duration that nobody reads.
+// Roughly rounds a duration for display.
 func Roughly(d time.Duration) time.Duration {
 	if d < time.Second {
 		return d.Round(time.Millisecond)
@@ -66,7 +66,7 @@ func Roughly(d time.Duration) time.Duration {
 	return d.Round(100 * time.Millisecond)
 }
 
-// Plural writes 1 block, 2 blocks.
+// Plural formats a count with its noun, such as "1 block" or "2 blocks".
 func Plural(n uint64, thing string) string {
 	if n == 1 {
 		return "1 " + thing
@@ -74,7 +74,7 @@ func Plural(n uint64, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// Age writes how long ago a moment was, both in Unix nanoseconds; 0 is none.
+// Age formats the time between at and now, both in Unix nanoseconds. It returns "" if at is 0.
 func Age(now, at int64) string {
 	if at == 0 {
 		return ""
@@ -100,7 +100,7 @@ func Span(d time.Duration) string {
 	}
 }
 
-// Moment writes Unix nanoseconds; 0 is none.
+// Moment formats Unix nanoseconds as RFC 3339. It returns "" for 0.
 func Moment(at int64) string {
 	if at == 0 {
 		return ""
@@ -108,7 +108,7 @@ func Moment(at int64) string {
 	return time.Unix(0, at).UTC().Format(time.RFC3339Nano)
 }
 
-// Short cuts a node's id to what tells nodes apart at a glance.
+// Short abbreviates a node id for display.
 func Short(id string) string {
 	const digits = 8
 	if len(id) > digits {
@@ -117,10 +117,11 @@ func Short(id string) string {
 	return id
 }
 
-// Progress in a log of lines.
+// ImportLineInterval is the interval between progress lines when the output is not a terminal.
 const ImportLineInterval = 10 * time.Second
 
-// QuoteForBash writes a text within the quotes that are open, or 0 for none; false if that cannot be.
+// QuoteForBash escapes text for bash. quote is the quote character that is currently open, or 0. The result is false if the text
+// cannot be written inside that kind of quotes.
 func QuoteForBash(text string, quote byte) (string, bool) {
 	var quoted strings.Builder
 	for i := range len(text) {
@@ -131,7 +132,7 @@ func QuoteForBash(text string, quote byte) (string, bool) {
 				return "", false
 			}
 		case '"':
-			if letter == '!' { // may stand for an older command
+			if letter == '!' { // would trigger history expansion
 				return "", false
 			}
 			if strings.IndexByte("$`\"\\", letter) >= 0 {
@@ -147,7 +148,7 @@ func QuoteForBash(text string, quote byte) (string, bool) {
 	return quoted.String(), true
 }
 
-// isWordLetter tells what bash takes as it is wherever it stands.
+// isWordLetter reports whether a character never needs escaping in bash.
 func isWordLetter(letter byte) bool {
 	return letter >= 'a' && letter <= 'z' || letter >= 'A' && letter <= 'Z' || letter >= '0' && letter <= '9' ||
 		strings.IndexByte("-_./:=,@%+", letter) >= 0

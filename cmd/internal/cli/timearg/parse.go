@@ -1,5 +1,4 @@
-// Package timearg reads the times that people write on a command line. It never
-// asks the clock: now is an argument.
+// Package timearg parses times given on a command line. It never reads the clock: the caller passes the current time.
 package timearg
 
 import (
@@ -10,11 +9,11 @@ import (
 	"time"
 )
 
-// Whole numbers from here up are milliseconds: as seconds they would lie after
-// the year 5138, as milliseconds they begin in 1973.
+// Integers from unixMillisecondsMin up are read as milliseconds. As seconds they would be after the year 5138, and as milliseconds
+// they start in 1973.
 const unixMillisecondsMin = 100_000_000_000
 
-// From here up not even milliseconds make sense: somebody gave nanoseconds.
+// Integers from unixMillisecondsMax up are rejected. They are too large for milliseconds, and are probably nanoseconds.
 const unixMillisecondsMax = 100_000_000_000_000
 
 const want = "want now, -1h, now-2d, 2026-01-31, 2026-01-31T12:00:00Z, or Unix seconds or milliseconds"
@@ -23,7 +22,7 @@ var units = []struct {
 	name string
 	size time.Duration
 }{
-	// ms comes before m: the longer name wins.
+	// "ms" must come before "m", because the first match wins.
 	{"ms", time.Millisecond},
 	{"s", time.Second},
 	{"m", time.Minute},
@@ -32,13 +31,11 @@ var units = []struct {
 	{"w", 7 * 24 * time.Hour},
 }
 
-// Layouts of RFC 3339, and what people leave out of it. Without a zone it is UTC, as in
-// all that skerry writes.
+// layouts are RFC 3339 and its shortened forms. A time without a zone is UTC, like all times that skerry prints.
 var layouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly}
 
-// Parse understands now, an offset (-1h, now-1d12h, now+5m; units ms, s, m, h,
-// d, w), RFC 3339, also cut short to a date, which is its begin, and Unix seconds or
-// milliseconds.
+// Parse accepts "now", an offset (-1h, now-1d12h, now+5m; units ms, s, m, h, d, w), RFC 3339, and Unix seconds or milliseconds.
+// RFC 3339 may be shortened, down to a date, which means the start of that day.
 func Parse(text string, now time.Time) (time.Time, error) {
 	offset, relative := strings.CutPrefix(text, "now")
 	if relative && offset == "" {

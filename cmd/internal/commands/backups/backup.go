@@ -1,4 +1,4 @@
-// Package backups has the commands that make backups, and that bring a cluster back from one or from what is left of it.
+// Package backups has the commands that make backups, and that restore a cluster from a backup or from its surviving nodes.
 package backups
 
 import (
@@ -24,7 +24,7 @@ const placesHelp = `A PLACE is a folder, or s3://BUCKET/PREFIX (also gcs://, azu
 endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or a PLACE for its newest.
 `
 
-// Commands are all of them.
+// Commands returns the backup, restore and recover commands.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
@@ -94,7 +94,7 @@ func showSaved(std cli.Streams, c *client.Client, b backup.Backup, began time.Ti
 	}, nil)
 }
 
-// operating runs a function with a router that answers, and its map.
+// operating connects to the router, fetches the range map, and calls do with both.
 func operating(ctx context.Context, c *client.Client, do func(bucket.Operator, *clusterv1.RangeMap) error) error {
 	conn, err := c.Dial()
 	if err != nil {
@@ -135,7 +135,7 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 	return b, nil
 }
 
-// interrupted words the error of work that a signal ended.
+// interrupted returns client.ErrInterrupted if a signal cancelled ctx, and err otherwise.
 func interrupted(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return client.ErrInterrupted

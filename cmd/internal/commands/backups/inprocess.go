@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// takeOverInProcess runs the take-over against a node of this process. Its router is reached through memory: a port
-// would open the operators' API to all users of the machine.
+// takeOverInProcess runs the take-over against a node in this process. It connects to the router in memory, because a TCP port
+// would expose the admin API to all users of the machine.
 func takeOverInProcess(ctx context.Context, std cli.Streams, takeOver *bucket.TakeOver, node *shardgroup.Node) (complete bool, err error) {
 	pool, err := router.NewPool(router.PoolOptions{})
 	if err != nil {
@@ -38,7 +38,7 @@ func takeOverInProcess(ctx context.Context, std cli.Streams, takeOver *bucket.Ta
 	server, listener := grpc.NewServer(append(options, grpc.WaitForHandlers(true))...), bufconn.Listen(1<<20)
 	routing.RegisterIndex(server)
 	routing.RegisterAdmin(server)
-	go func() { _ = server.Serve(listener) }() // ends only with Stop
+	go func() { _ = server.Serve(listener) }() // Serve returns only after Stop
 	defer server.Stop()
 	c := &client.Client{Addr: "restore", Timeout: time.Minute}
 	conn, err := grpc.NewClient("passthrough:///"+c.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()),

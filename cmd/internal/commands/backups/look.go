@@ -18,7 +18,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// look is a command that needs a place, and no cluster.
+// look holds the arguments of a command that reads or changes a backup location and needs no cluster.
 type look struct {
 	std    cli.Streams
 	places backup.Places
@@ -51,7 +51,7 @@ func (l look) say(document any, format string, args ...any) error {
 	})
 }
 
-// view is a backup in the order of fields that JSON output promises.
+// view describes a backup. The order of its fields is part of the JSON output format.
 type view struct {
 	ID          string      `json:"id"`
 	Name        string      `json:"name"`
@@ -104,7 +104,7 @@ func list(ctx context.Context, l look) error {
 	for _, e := range entries {
 		b, err := store.Open(ctx, e)
 		if errors.Is(err, objects.ErrNotFound) {
-			continue // it was just removed
+			continue // the backup was removed after it was listed
 		}
 		if err != nil {
 			views, unread = append(views, view{ID: e.ID, Cluster: e.Cluster, Error: err.Error()}), err

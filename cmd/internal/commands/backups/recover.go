@@ -37,7 +37,7 @@ If it is interrupted, repeat it. Afterwards run skerry rebuild, unless you gave 
 
 ` + bucket.TakeOverHelp
 
-// recovery is one run of the command.
+// recovery holds the flags and state of one run of skerry recover.
 type recovery struct {
 	client              *client.Client
 	places              backup.Places
@@ -87,7 +87,7 @@ func (r *recovery) say(format string, args ...any) {
 	fmt.Fprintln(r.std.Out, output.OneLine(fmt.Sprintf(format, args...)))
 }
 
-// errDryRun ends a recovery that was only to be looked at.
+// errDryRun stops a recovery after the preview when -dry-run is given.
 var errDryRun = errors.New("dry run")
 
 func unlessDryRun(err error) error {
@@ -97,7 +97,7 @@ func unlessDryRun(err error) error {
 	return err
 }
 
-// save tells what is left and what will happen. If that is confirmed, it makes a backup of what is left.
+// save prints the surviving data and the planned steps. If the user has confirmed the recovery, it then backs up that data.
 func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, runs func(node string) bool, steps []string) (b backup.Backup, err error) {
 	cut, err := backup.NewCut(ctx, options.Reach, m, options.Lost)
 	if err != nil {
@@ -133,7 +133,7 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	if err != nil {
 		return b, err
 	}
-	forced := map[uint64]bool{} // the backup itself refuses to lose anything to an unreadable replica without -force
+	forced := map[uint64]bool{} // groups whose unreadable replicas -force has skipped; without -force the backup fails instead
 	options.Force, options.Unreadable = r.force, func(group uint64, _ error) { forced[group] = r.force }
 	if b, err = take(ctx, r.std, store, options); err != nil {
 		return b, err
@@ -149,8 +149,8 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	return b, nil
 }
 
-// checkSaved fails if less was saved of a lost group than was shown, unless the group is exempt. A node may have gone
-// meanwhile, and what it had would be given up without a word.
+// checkSaved fails if the backup holds less of a lost group than the preview showed, unless the group is exempt. A node may have
+// gone down since the preview, and its data would otherwise be dropped silently.
 func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]bool) error {
 	for _, part := range saved.GetParts() {
 		id := part.GetGroup().GetGroupId()
@@ -206,7 +206,7 @@ func (r *recovery) describe(cut *backup.Cut) error {
 	return err
 }
 
-// groups puts new groups in the place of lost ones, or goes on with that.
+// groups replaces lost groups with new ones, or resumes an interrupted replacement.
 func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.RangeMap, lost []uint64) error {
 	if err := r.takeOver.CheckAccess(ctx, r.client); err != nil {
 		return err
@@ -259,7 +259,8 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	return r.fill(ctx, o, b)
 }
 
-// replaced reports whether the last recovery has loaded its backup, and these groups are in that backup and gone now.
+// replaced reports whether the last recovery has already replaced these groups: its backup is loaded and contains them, and the
+// current map does not.
 func (r *recovery) replaced(ctx context.Context, m *clusterv1.RangeMap, lost []uint64) bool {
 	last := m.GetCluster().GetRestoration()
 	if last.GetClusterId() != m.GetCluster().GetClusterId() || last.Loading() || len(last.GetGroupIds()) != len(lost) {
@@ -282,7 +283,8 @@ func (r *recovery) fill(ctx context.Context, o bucket.Operator, b backup.Backup)
 		err = cmp.Or(err, errors.New("the directory does not answer"))
 	}
 	if err == nil {
-		// Other groups must not compact what a rebuild has to recognise. One that is down does not, and must hold nothing up.
+		// Pause compaction in the other groups, so that the rebuild can still recognise their blocks. A group that is down does not
+		// compact, so its error is only a warning.
 		if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE, restored.GetGroupIds()...); err != nil {
 			r.say("warning: %v; skerry rebuild tries again", err)
 		}

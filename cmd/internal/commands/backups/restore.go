@@ -71,23 +71,23 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// soleRestore makes the data directory of one server.
+// soleRestore restores a backup into the data directory of a single server.
 type soleRestore struct {
 	std      cli.Streams
 	backup   backup.Backup
 	groups   int
 	takeOver *bucket.TakeOver
 
-	// Objects that the catch-up could not add. They fail the command, but the directory is kept.
+	// leftOut reports the objects that the catch-up could not add. They make the command fail, but the directory is kept.
 	leftOut error
-	// The take-over has begun, so the owner record may have changed.
+	// tookOver is set once the take-over has started, after which the bucket's owner record may have changed.
 	tookOver bool
 }
 
-// run runs a node that serves nobody, until it is filled.
+// run starts a temporary node that serves no clients, loads the backup into it, and stops it.
 func (r *soleRestore) run(ctx context.Context, dir string) error {
 	b := r.backup
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // Raft wants a port
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // Raft needs an address, even for a single node
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,8 @@ func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *cl
 	}
 	fmt.Fprint(r.std.Out, bucket.Loaded(r.backup))
 	r.tookOver = true
-	// The node needs the bucket for the owner record. Dead letters wait for the server, since this directory may yet be discarded.
+	// The node needs the bucket to write the owner record. Recovery of dead letters stays off (interval 0), because this directory may
+	// still be discarded.
 	if err := node.RecoverDeadLetters(r.takeOver.Bucket(), 0); err != nil {
 		return err
 	}

@@ -12,20 +12,22 @@ import (
 )
 
 const (
-	// A data directory may be a mount point, so it is made in a folder within. Servers refuse files without an identity.
+	// The data directory may be a mount point, so the restore is staged in a subfolder of it. Servers refuse to start on a directory
+	// that has files but no identity file.
 	stageName, identityName = "restore-unfinished", "identity.json"
-	// In the stage, it lists what was about to be moved up.
+	// movingName is a file in the staging folder. It lists the entries that are about to be moved into the data directory.
 	movingName = "moving"
 )
 
-// staged has a function make a data directory, and puts it in place as a whole. What an earlier attempt left goes first.
+// staged calls fill to build a data directory in a staging folder, and moves the result into dir once it is complete. It first
+// removes the leftovers of an earlier attempt.
 func staged(dir string, fill func(stage string) error) error {
 	stage := filepath.Join(dir, stageName)
-	listed, _ := os.ReadFile(filepath.Join(stage, movingName)) // there seldom is one
+	listed, _ := os.ReadFile(filepath.Join(stage, movingName)) // exists only after an interrupted move
 	left := strings.Fields(string(listed))
-	entries, _ := os.ReadDir(dir) // else it is made, or that fails
+	entries, _ := os.ReadDir(dir) // if dir is missing or unusable, MkdirAll below creates it or fails
 	for _, e := range entries {
-		// Beside a lost index its default bucket may be left.
+		// "objects" is the default bucket, which may have survived the loss of the index.
 		if name := e.Name(); name != stageName && name != "lost+found" && name != "objects" && !slices.Contains(left, name) {
 			return fmt.Errorf("%s is not empty, it has %s: move what is there away, or choose another -data-dir", dir, name)
 		}
@@ -56,7 +58,7 @@ func staged(dir string, fill func(stage string) error) error {
 	return errors.Join(err, os.RemoveAll(stage))
 }
 
-// moveUp moves the identity last, and durably after the rest.
+// moveUp moves the restored files into dir. The identity file moves last, after the other moves are synced to disk.
 func moveUp(made, stage, dir string) error {
 	names, err := vfs.Default.List(made)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// stoppedNode answers a backup's calls from the data directory of a node that does not run.
+// stoppedNode serves the RPCs of a backup from the data directory of a stopped node.
 type stoppedNode struct{ node *shardgroup.StoppedNode }
 
 func (s stoppedNode) Pin(ctx context.Context, request *nodev1.PinRequest, _ ...grpc.CallOption) (*nodev1.PinResponse, error) {
@@ -34,8 +34,8 @@ func (stoppedNode) RestoreGroup(context.Context, *nodev1.RestoreGroupRequest, ..
 	return nil, errors.ErrUnsupported
 }
 
-// saveStopped makes a backup of a stopped node's store, as skerry recover does of the nodes that are left. It notes on
-// standard error what the backup lacks.
+// saveStopped backs up the store of a stopped node, as skerry recover does for surviving nodes. It reports on standard error what
+// the backup is missing.
 func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create func() (backup.Store, error), force bool) (b backup.Backup, err error) {
 	node, err := shardgroup.OpenStopped(dataDir)
 	if errors.Is(err, kv.ErrInUse) {
@@ -58,7 +58,7 @@ func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create fu
 		Unreadable: func(group uint64, _ error) { damaged[group] = true },
 	}
 	for _, g := range node.Map().GetGroups() {
-		if g.GetGroupId() != clusterv1.DirectoryGroup { // the map has all that a restore needs of the directory
+		if g.GetGroupId() != clusterv1.DirectoryGroup { // a restore needs only the map from the directory group
 			options.Lost = append(options.Lost, g.GetGroupId())
 		}
 	}
@@ -75,7 +75,7 @@ func saveStopped(ctx context.Context, std cli.Streams, dataDir string, create fu
 	return b, nil
 }
 
-// lacks describes what the backup of a stopped node does not have.
+// lacks describes the data that is missing from the backup of a stopped node.
 func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (notes []string) {
 	saved := map[uint64]*nodev1.PinnedGroup{}
 	for _, part := range b.GetParts() {
@@ -120,9 +120,9 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 	return notes
 }
 
-// directoryStopped reports whether a node's replica of the directory has stopped for good.
+// directoryStopped reports whether the node's replica of the directory group has stopped permanently.
 func directoryStopped(ctx context.Context, node nodev1.NodeServiceClient) bool {
-	status, _ := node.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // without an answer the replica counts as running
+	status, _ := node.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // on an error, the replica counts as running
 	return slices.ContainsFunc(status.GetReplicas(), func(r *nodev1.GroupReplica) bool {
 		return r.GetGroupId() == clusterv1.DirectoryGroup && r.GetFailure() != nil && r.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED
 	})

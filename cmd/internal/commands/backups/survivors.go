@@ -23,17 +23,18 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-// retirePatience is what a node may take to stop, and to start empty.
+// retirePatience is how long a node may take to stop and restart with an empty data directory.
 const retirePatience = 2 * time.Minute
 
-// peer is a node that answered. Calls mean just that node of its cluster.
+// peer is a node that responded. Its client names the node and cluster in each call, so that no other node accepts the call.
 type peer struct {
 	nodev1.NodeServiceClient
 	address, cluster string
 	hello            *nodev1.HelloResponse
 }
 
-// greet connects to a node, until the context ends. The peer has the address of the node API, whichever port was given.
+// greet connects to a node. The connection stays open until ctx ends. The peer's address is that of the node API, whichever port
+// was given.
 func (r *recovery) greet(ctx context.Context, address string) (*peer, error) {
 	c := *r.client
 	c.Addr = client.WithPort(strings.TrimSpace(address), signpost.NodePort)
@@ -51,7 +52,8 @@ func (r *recovery) greet(ctx context.Context, address string) (*peer, error) {
 	return &peer{nodev1.NamedClient(conn, names, false), reached, names.ClusterID, hello}, nil
 }
 
-// greetAny is greet, but for the address of a router it returns one of the router's nodes that has a cluster.
+// greetAny is like greet, but also accepts a router's address. It then returns one of the router's nodes that belongs to a
+// cluster.
 func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) {
 	p, err := r.greet(ctx, address)
 	var failed *client.Error
@@ -65,21 +67,21 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 	greeted := make(chan *peer, len(referral.Addresses))
 	for _, node := range referral.Addresses {
 		go func() {
-			p, _ := r.greet(ctx, node) // most nodes are lost
+			p, _ := r.greet(ctx, node) // errors are expected, since most nodes are lost
 			greeted <- p
 		}()
 	}
 	for range referral.Addresses {
 		p := <-greeted
 		if p != nil && p.cluster != "" && (referral.From.Cluster == "" || referral.From.Cluster == p.cluster) {
-			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // a name of -join may stand for several nodes
+			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // connect again, because a -join name may resolve to several nodes
 		}
 	}
 	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start one that is left; to go on with a recovery, give its -to and -confirm",
 		address, strings.Join(referral.Addresses, ", "))
 }
 
-// cluster makes a new cluster of the nodes that are left, or goes on with that.
+// cluster creates a new cluster from the surviving nodes, or resumes an interrupted attempt.
 func (r *recovery) cluster(ctx context.Context, from []string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -103,17 +105,18 @@ func (r *recovery) cluster(ctx context.Context, from []string) error {
 	if err := retiring.Wait(); err != nil {
 		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s", interrupted(ctx, err), b.Name())
 	}
-	// Further ones find the cluster by their -join.
+	// Survivors beyond MaxReplicas join the new cluster later, through their -join addresses.
 	return founding.Restore(ctx, r.std, *r.client, addresses[:min(len(addresses), clusterv1.MaxReplicas)], b, why, r.takeOver)
 }
 
-// begun returns the remains that were saved last, if a node has left the cluster since: it may have had the best replicas.
+// begun returns the backup of an interrupted recovery, if a survivor has already left the old cluster. That backup must be reused,
+// because the node that left may have had the most up-to-date replicas.
 func (r *recovery) begun(ctx context.Context) (backup.Backup, bool) {
 	store, err := r.places.Existing(r.to)
 	if err != nil || r.confirm == "" || r.dryRun {
 		return backup.Backup{}, false
 	}
-	entries, _ := store.List(ctx) // saving fails, too, and says why
+	entries, _ := store.List(ctx) // if listing fails, saving will also fail and report the error
 	for _, e := range slices.Backward(entries) {
 		if b, err := store.Open(ctx, e); err == nil && e.Cluster == r.confirm && b.GetKind() == nodev1.Manifest_KIND_REMAINS {
 			return b, slices.ContainsFunc(b.GetSurvivors(), func(node *clusterv1.Node) bool {
@@ -171,7 +174,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 	})
 }
 
-// survivors returns the nodes at some addresses, and those others of their cluster that answer, by id.
+// survivors returns, by id, the nodes at the given addresses and all other nodes of their cluster that respond.
 func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*peer, error) {
 	left, others, cluster := map[string]*peer{}, map[string]bool{}, ""
 	for _, address := range from {
@@ -208,7 +211,7 @@ func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*pe
 	return left, nil
 }
 
-// lastMap returns the newest map that is left, if the directory has no majority.
+// lastMap returns the newest map that a survivor has. It fails if the directory group still has a majority.
 func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*clusterv1.RangeMap, error) {
 	best := slices.MaxFunc(slices.Collect(maps.Values(left)), func(a, b *peer) int { return int(a.hello.GetMapVersion()) - int(b.hello.GetMapVersion()) })
 	ctx, cancel := context.WithTimeout(ctx, r.client.Timeout)
@@ -235,7 +238,7 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 	return m.Proto(), nil
 }
 
-// retire returns once the node at an address is not of the old cluster any more.
+// retire makes the node at an address leave the old cluster, and waits until it has left.
 func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, why string) error {
 	accepted := false
 	err := retry.Transient(ctx, retirePatience, func() error {

@@ -1,4 +1,4 @@
-// Package blocks has the commands that use the index: they add and import blocks, and ask for blocks, labels and tenants.
+// Package blocks has the commands that use the index: they add and import blocks, and query blocks, labels and tenants.
 package blocks
 
 import (
@@ -19,10 +19,10 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Failures and ids that are named one by one; the rest is counted.
+// listedMax is the number of failures or ids that are listed individually. The rest are only counted.
 const listedMax = 10
 
-// Commands are those that use the index.
+// Commands returns the commands that use the index.
 func Commands() []cli.Command {
 	return []cli.Command{
 		blockAddCommand(), blockGetCommand(), queryCommand(), labelsCommand(), tenantsCommand(), tenantsDeleteCommand(), importCommand(),
@@ -83,8 +83,8 @@ func setUpBlockAdd(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// addBlocks sends the files' blocks and reports. A router that cannot be reached
-// at all ends it at once: no other block would fare better.
+// addBlocks sends the blocks of the files and prints a report. It stops at once if the router is unreachable, because all other
+// blocks would fail too.
 func addBlocks(ctx context.Context, std cli.Streams, sender *sender, files []string, format string) error {
 	sending, stop := context.WithCancel(ctx)
 	defer stop()
@@ -94,7 +94,7 @@ func addBlocks(ctx context.Context, std cli.Streams, sender *sender, files []str
 		var failed *client.Error
 		switch {
 		case sending.Err() != nil && errors.Is(result.err, client.ErrInterrupted):
-			// Neither added nor refused.
+			// The call was cancelled, so the block counts as neither added nor failed.
 		case report.Added == 0 && errors.As(result.err, &failed) && failed.Unreachable():
 			if unreachable == nil {
 				unreachable = failed
@@ -121,32 +121,31 @@ func addBlocks(ctx context.Context, std cli.Streams, sender *sender, files []str
 	return nil
 }
 
-// sender reads files one after the other and sends their blocks, a bounded
-// number at a time.
+// sender reads files in order and sends their blocks, with a bounded number of calls in flight.
 type sender struct {
 	concurrency int
 	open        func(name string) (io.ReadCloser, error)
 	send        func(context.Context, *metastorev1.BlockMeta) error
 }
 
-// sent is the fate of one block, or of a file that cannot be read (on).
+// sent is the result of sending one block, or the error from reading a file.
 type sent struct {
 	file string
-	// Empty if the failure is the file's.
+	// block is the block's id. It is empty if the file could not be read.
 	block string
 	err   error
 }
 
-// job is a block to send, or a failure to pass on.
+// job is either a block to send or a read error to report.
 type job struct {
 	file  string
 	block *metastorev1.BlockMeta
 	err   error
 }
 
-// start returns what becomes of each block. The channel must be drained; it
-// closes at the end, or once calls under way have ended after ctx has. The
-// reader is not waited for: nothing ends a read of a silent terminal.
+// start sends the blocks and returns a channel of results, which the caller must drain. The channel closes when all blocks are
+// sent, or when ctx has ended and the calls in flight have returned. It does not wait for the goroutine that reads the files,
+// because a read from a terminal cannot be cancelled.
 func (s *sender) start(ctx context.Context, files []string) <-chan sent {
 	jobs, results := make(chan job), make(chan sent)
 	go func() {
@@ -186,7 +185,7 @@ func (s *sender) work(ctx context.Context, jobs <-chan job, results chan<- sent)
 	}
 }
 
-// put tells whether the job was taken before ctx ended.
+// put queues a job. It returns false if ctx ends first.
 func put(ctx context.Context, jobs chan<- job, j job) bool {
 	select {
 	case jobs <- j:
@@ -220,13 +219,12 @@ func openInput(name string, stdin io.Reader) (io.ReadCloser, error) {
 	return os.Open(name)
 }
 
-// addReport counts what becomes of blocks, names the first failures, and shows
-// progress on a terminal. One goroutine uses it.
+// addReport counts the results, lists the first failures, and shows progress on a terminal. It is not safe for concurrent use.
 type addReport struct {
 	Added    uint64       `json:"added"`
 	Failed   uint64       `json:"failed"`
 	Seconds  float64      `json:"seconds"`
-	Failures []addFailure `json:"failures"` // the first of them
+	Failures []addFailure `json:"failures"` // at most listedMax
 
 	std   cli.Streams
 	began time.Time
@@ -273,7 +271,7 @@ func (r *addReport) fail(result sent) {
 	r.print("skerry: " + output.OneLine(text))
 }
 
-// print writes a line that stays.
+// print writes a permanent line, after erasing the progress line.
 func (r *addReport) print(line string) {
 	if r.std.Terminal {
 		line = output.ClearLine + line

@@ -24,7 +24,7 @@ and the time of each group. It stands after a table; with other formats it goes
 to standard error, so that the results stay what they are.
 `
 
-// explainer asks for the cost of a query and shows it.
+// explainer implements -explain: it requests the cost of a query and prints it.
 type explainer struct {
 	on      bool
 	trailer metadata.MD
@@ -36,7 +36,7 @@ func explainFlag(set *flag.FlagSet) *explainer {
 	return e
 }
 
-// prepare makes a call come back with its cost.
+// prepare returns the context and call options that make the server report the query's cost.
 func (e *explainer) prepare(ctx context.Context) (context.Context, []grpc.CallOption) {
 	if !e.on {
 		return ctx, nil
@@ -44,8 +44,7 @@ func (e *explainer) prepare(ctx context.Context) (context.Context, []grpc.CallOp
 	return metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), []grpc.CallOption{grpc.Trailer(&e.trailer)}
 }
 
-// finish shows the cost of a call that ended, with whatever error, which it
-// returns.
+// finish prints the cost of a completed call, even a failed one. It returns the call's error.
 func (e *explainer) finish(std cli.Streams, format string, err error) error {
 	if !e.on {
 		return err
@@ -104,7 +103,7 @@ bytes   %s returned, %s loaded
 	return err
 }
 
-// fine writes nanoseconds with as many digits as tell something.
+// fine formats nanoseconds as a duration, rounded to a precision that suits its size.
 func fine(nanoseconds int64) string {
 	d := time.Duration(nanoseconds)
 	switch {
@@ -124,7 +123,7 @@ func tries(n uint32, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// rounds tells nothing of the usual case.
+// rounds formats the number of extra rounds. It returns "" if there were none, which is typical.
 func rounds(extra uint32) string {
 	if extra == 0 {
 		return ""
@@ -132,7 +131,7 @@ func rounds(extra uint32) string {
 	return ", " + tries(extra, "extra round", "extra rounds")
 }
 
-// explanationView is an explanation as JSON.
+// explanationView is the JSON form of a query explanation.
 type explanationView struct {
 	Cost     map[string]uint64 `json:"cost"`
 	Groups   uint32            `json:"groups_asked"`

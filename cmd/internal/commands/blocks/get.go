@@ -70,8 +70,7 @@ func setUpBlockGet(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// missing is an error that names the ids without an answer: servers leave
-// unknown ones out.
+// missing returns an error that lists the ids that were not found. Servers omit unknown ids from the response without an error.
 func missing(ids []string, found []*metastorev1.BlockMeta) error {
 	lacking := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
 		return slices.ContainsFunc(found, func(block *metastorev1.BlockMeta) bool { return block.GetId() == id })

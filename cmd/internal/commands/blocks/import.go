@@ -36,7 +36,7 @@ became of the source's: -merge accepts them. The role operate is needed.
 	}
 }
 
-// importFlags are those of the command.
+// importFlags holds the flags of skerry import.
 type importFlags struct {
 	client     *client.Client
 	adminAddr  string
@@ -124,7 +124,7 @@ func (f *importFlags) open(ctx context.Context) (*pyroscopedb.DB, error) {
 	return pyroscopedb.OpenSnapshot(ctx, f.snapshot, pyroscopedb.Unpacking{Directory: f.unpackDir, MaxBytes: int64(f.unpackMax) << 30})
 }
 
-// connect reaches both APIs; that takes no answer yet.
+// connect creates clients for the index API and the admin API. It does not contact the servers yet.
 func (f *importFlags) connect() (importer.Cluster, func(), error) {
 	public, err := f.client.Dial()
 	if err != nil {

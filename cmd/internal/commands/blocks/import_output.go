@@ -18,11 +18,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
-// importProgress shows how far an import is: on a terminal all the time, elsewhere now
-// and then.
+// importProgress shows the progress of an import: continuously on a terminal, and at intervals otherwise.
 type importProgress struct {
 	std   cli.Streams
-	quiet bool // standard error says only what is wrong
+	quiet bool // without a terminal, write only notes and no progress lines
 	shown time.Time
 	step  string
 }
@@ -31,7 +30,7 @@ func newImportProgress(std cli.Streams, quiet bool) *importProgress {
 	return &importProgress{std: std, quiet: quiet, shown: time.Now()}
 }
 
-// note writes a line that stays.
+// note writes a permanent line, after erasing the progress line.
 func (p *importProgress) note(line string) {
 	p.clear()
 	fmt.Fprintln(p.std.Err, "skerry: "+output.OneLine(line))
@@ -68,7 +67,7 @@ func importLine(now importer.Progress) string {
 	return line
 }
 
-// interrupted names the end of the context as what it is.
+// interrupted returns client.ErrInterrupted if ctx has ended, and err otherwise.
 func interrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return client.ErrInterrupted
@@ -76,7 +75,7 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// explained words errors of calls as other commands do.
+// explained adds the same hints to a failed call's error that other commands give.
 func (f *importFlags) explained(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -84,7 +83,7 @@ func (f *importFlags) explained(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", client.ErrInterrupted, err)
 	}
-	// As the call got it: status.FromError has the text of all that wraps it, too.
+	// Use errors.As to get the original status. status.FromError would include the text of the wrapping errors.
 	var called interface{ GRPCStatus() *status.Status }
 	if !errors.As(err, &called) {
 		return err
@@ -100,7 +99,7 @@ func (f *importFlags) explained(ctx context.Context, err error) error {
 	return err
 }
 
-// ImportView is the report as JSON, and whether it is good.
+// ImportView is the JSON output of skerry import: the report, and the error if the import failed.
 type ImportView struct {
 	DryRun bool `json:"dry_run"`
 	*importer.Report

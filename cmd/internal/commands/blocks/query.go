@@ -117,7 +117,7 @@ func setUpLabels(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// unlabelled tells an answer about data that has none of the labels asked for.
+// unlabelled reports whether the response has no value for any of the requested labels.
 func unlabelled(answer *metastorev1.QueryMetadataLabelsResponse) bool {
 	for _, set := range answer.GetLabels() {
 		if slices.ContainsFunc(set.GetLabels(), func(pair *typesv1.LabelPair) bool { return pair.GetValue() != "" }) {
@@ -156,7 +156,7 @@ func writeLabels(w io.Writer, format string, names []string, answer *metastorev1
 	return table.Write(w)
 }
 
-// search holds the flags of commands that look for blocks of tenants in time.
+// search holds the flags that select tenants and a time range.
 type search struct {
 	tenants  flags.List
 	from, to string
@@ -175,7 +175,7 @@ func searchFlags(set *flag.FlagSet) *search {
 	return s
 }
 
-// span returns the times in Unix milliseconds.
+// span validates the flags and returns the time range in Unix milliseconds.
 func (s *search) span(now time.Time) (from, to int64, err error) {
 	if len(s.tenants) == 0 {
 		return 0, 0, flags.Usagef("-tenant is needed")
@@ -194,7 +194,7 @@ func (s *search) span(now time.Time) (from, to int64, err error) {
 	return begin.UnixMilli(), end.UnixMilli(), nil
 }
 
-// nothingFound tells people where was searched: they may not have chosen it.
+// nothingFound reports an empty result. It shows the time range, because the user may have relied on the default.
 func nothingFound(w io.Writer, what string, from, to int64) {
 	fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; who has data: skerry tenants\n", what, blockview.Time(from), blockview.Time(to))
 }
@@ -204,7 +204,7 @@ what was stored is not missing if something stored later is there. All is read
 at least twice. Without it each stream is exact by itself.
 `
 
-// strictness asks for one snapshot.
+// strictness implements -strict, which requests one consistent snapshot across streams.
 type strictness struct{ on bool }
 
 func strictFlag(set *flag.FlagSet) *strictness {

@@ -14,7 +14,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// shiftAsked returns by how much -end moves the blocks of files.
+// shiftAsked returns the time shift that -end requests for the blocks in the files.
 func shiftAsked(end string, files []string) (time.Duration, error) {
 	if end == "" {
 		return 0, nil
@@ -29,8 +29,7 @@ func shiftAsked(end string, files []string) (time.Duration, error) {
 	return ShiftTo(moment, files)
 }
 
-// ShiftTo returns by how much blocks must move in time for the newest of them to be of a
-// moment.
+// ShiftTo returns the time shift that makes the newest block in the files end at the given time.
 func ShiftTo(end time.Time, files []string) (time.Duration, error) {
 	newest := int64(0)
 	for _, file := range files {
@@ -55,7 +54,7 @@ func ShiftTo(end time.Time, files []string) (time.Duration, error) {
 	return time.Duration(end.UnixMilli()-newest) * time.Millisecond, nil
 }
 
-// Shift moves a block in time, with its name: that tells when it was made.
+// Shift moves a block in time. It also changes the block's id, because the id encodes the creation time.
 func Shift(block *metastorev1.BlockMeta, by time.Duration) error {
 	id, err := metastorev1.ParseID(block.GetId())
 	if err != nil {

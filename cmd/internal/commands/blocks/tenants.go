@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// Tenants whose statistics are asked for in one call; servers take no more.
+	// tenantsPerCall is the largest number of tenants that servers accept in one request for statistics.
 	tenantsPerCall = 1000
-	// Calls at a time to servers that are asked about each tenant.
+	// tenantCallsMax limits the calls in flight when each tenant needs its own call.
 	tenantCallsMax = 16
 )
 
@@ -83,8 +83,8 @@ type tenantStats struct {
 	NewestMS     int64  `json:"newest_profile_time_ms"`
 }
 
-// askStats fills in the statistics of all tenants, or fails with the first error. Servers
-// that cannot be asked about many at once are asked about each.
+// askStats fills in the statistics of all tenants, or returns the first error. It falls back to one call for each tenant if the
+// server has no batch call.
 func askStats(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, tenants []tenant) error {
 	many, service := adminv1.NewTenantStatsServiceClient(conn), metastorev1.NewTenantServiceClient(conn)
 	for batch := range slices.Chunk(tenants, tenantsPerCall) {
@@ -109,8 +109,7 @@ func askStats(ctx context.Context, c *client.Client, conn grpc.ClientConnInterfa
 	return nil
 }
 
-// servedTogether tells whether a server takes questions about many tenants, as those of older
-// releases do not.
+// servedTogether reports whether the server implements the batch call for statistics. Older releases do not.
 func servedTogether(err error) bool {
 	failed := (*client.Error)(nil)
 	return !errors.As(err, &failed) || failed.Status.Code() != codes.Unimplemented
@@ -127,7 +126,7 @@ func askEach(ctx context.Context, c *client.Client, service metastorev1.TenantSe
 			for t := range next {
 				answer, err := client.Call(calls, c, service.GetTenant, &metastorev1.GetTenantRequest{TenantId: t.Tenant})
 				if err != nil {
-					cancel(err) // the first cause stays
+					cancel(err) // only the first error is kept
 					continue
 				}
 				t.Stats = newTenantStats(answer.GetStats())
@@ -209,7 +208,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		}
 		defer conn.Close()
 		tenants := metastorev1.NewTenantServiceClient(conn)
-		// Who may not list them may delete nevertheless.
+		// Ignore an error from listing: a caller may be allowed to delete tenants but not to list them.
 		listed, listErr := client.Call(ctx, c, tenants.GetTenants, &metastorev1.GetTenantsRequest{})
 		var trailer metadata.MD
 		request := &metastorev1.DeleteTenantRequest{TenantId: args[0]}
@@ -219,7 +218,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		if listErr == nil && !slices.Contains(listed.GetTenantIds(), args[0]) {
 			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if another one was meant, see: skerry tenants\n", output.OneLine(args[0]))
 		}
-		until := "" // the first release does not tell
+		until := "" // the first release does not send this trailer
 		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {
 			until = ": what it stored until " + told[0]
 		}
