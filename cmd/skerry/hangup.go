@@ -20,7 +20,7 @@ func outliveHangups(std cli.Streams, log *zap.Logger) (stop func()) {
 	signal.Notify(hangups, syscall.SIGHUP)
 	go func() {
 		for range hangups {
-			log.Info("SIGHUP changes nothing: certificates, access and overrides are read again by themselves; other settings need a restart")
+			log.Info("ignoring SIGHUP: certificates, the access file and overrides are reloaded automatically; other settings need a restart")
 		}
 	}()
 	return func() {

@@ -15,7 +15,7 @@ import (
 
 func serverCommands() []cli.Command {
 	return []cli.Command{
-		serverCommand(config.CommandServe, "run everything in one process: a node that needs no others, and a router"),
+		serverCommand(config.CommandServe, "run a standalone node and a router in one process"),
 		serverCommand(config.CommandNode, "run a node of a cluster"),
 		serverCommand(config.CommandRouter, "run a router of a cluster"),
 	}

@@ -12,7 +12,7 @@ import (
 
 func versionCommand() cli.Command {
 	return cli.Command{
-		Name: "version", Summary: "tell what this binary was built from",
+		Name: "version", Summary: "show the version and commit of this binary",
 		Setup: func(*flag.FlagSet) cli.Action {
 			return func(_ context.Context, std cli.Streams, args []string) error {
 				if len(args) > 0 {

@@ -26,27 +26,27 @@ var Sections = []section{
 		"rebalance", "ranges" + More, "operations" + More, "settings set", "upgrade",
 	}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
-	{"Look after what goes on by itself", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
-	{"Move data and bring it back", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
+	{"Manage background work", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
+	{"Migrate, back up and restore", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
 	{"Measure and examine", []string{"bench", "inspect"}},
 	{"This program", []string{"completion", "version"}},
 }
 
 // Families maps the first word of a family of commands to its summary. The overview lists the subcommands after the summary.
 var Families = map[string]string{
-	"compaction": "what waits for compaction, and why",
-	"retention":  "what retention removes",
+	"compaction": "inspect and control compaction",
+	"retention":  "inspect and control retention",
 	"rebalance":  "even out the groups",
-	"check":      "see that all works and agrees",
-	"backup":     "backups that there are",
-	"operations": "steer the move of a range",
-	"kubernetes": "what the jobs of the Helm chart run",
+	"check":      "run consistency checks",
+	"backup":     "manage existing backups",
+	"operations": "control the move of a range",
+	"kubernetes": "jobs of the Helm chart",
 	"demo":       "change a running demo",
 	"groups":     "change the number of groups",
 	"ranges":     "change the ranges",
 	"upgrade":    "complete an upgrade",
 	"dlq":        "dead letters",
-	"bench":      "measure",
+	"bench":      "run benchmarks",
 	"inspect":    "a stopped node's store",
 }
 
@@ -76,7 +76,7 @@ func Overview(w io.Writer, table []Command) error {
 	return err
 }
 
-const moreHelp = "skerry COMMAND -help tells more. Flags take one dash or two, and may stand anywhere.\n"
+const moreHelp = "skerry COMMAND -help shows details. Flags take one dash or two, and may appear anywhere.\n"
 
 // list writes the given commands, one on each line.
 func list(w io.Writer, table []Command) error {

@@ -118,7 +118,7 @@ func (f *framed) next() (*metastorev1.BlockMeta, error) {
 		if n == 0 {
 			return nil, err
 		}
-		return nil, f.broken("the length ends after %d of %d bytes", n, lengthSize)
+		return nil, f.broken("the length prefix is truncated after %d of %d bytes", n, lengthSize)
 	}
 	length := binary.BigEndian.Uint32(prefix[:])
 	if int64(length) > f.limit {
@@ -173,7 +173,7 @@ func (b *bare) next() (*metastorev1.BlockMeta, error) {
 func decode(encoded []byte) (*metastorev1.BlockMeta, error) {
 	block := new(metastorev1.BlockMeta)
 	if err := block.UnmarshalVT(encoded); err != nil {
-		return nil, fmt.Errorf("no block metadata: %w", err)
+		return nil, fmt.Errorf("not valid block metadata: %w", err)
 	}
 	return block, nil
 }

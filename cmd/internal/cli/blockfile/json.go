@@ -42,7 +42,7 @@ func (j *jsonReader) next() (*metastorev1.BlockMeta, error) {
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		// Replace the error, so that the caller does not mistake truncation for a clean end of file.
-		err = errors.New("the file ends inside of JSON")
+		err = errors.New("the file ends in the middle of a JSON value")
 	}
 	return nil, fmt.Errorf("JSON object %d: %w", j.count+1, err)
 }
@@ -76,7 +76,7 @@ func (j *jsonReader) leaveArray() error {
 		return err
 	}
 	if _, err := j.decoder.Token(); err != io.EOF {
-		return errors.New("something follows the array")
+		return errors.New("unexpected data after the array")
 	}
 	return io.EOF
 }

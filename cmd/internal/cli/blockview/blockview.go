@@ -121,7 +121,7 @@ func (t stringTable) labelSets(refs []int32) (sets []Labels, fault string) {
 		pairs, rest := refs[0], refs[1:]
 		// Compare in 64 bits, so that a count near 2^31 cannot overflow.
 		if pairs < 0 || 2*int64(pairs) > int64(len(rest)) {
-			return sets, fmt.Sprintf("label set %d announces %d pairs, %d references follow", len(sets), pairs, len(rest))
+			return sets, fmt.Sprintf("label set %d declares %d pairs, but only %d references follow", len(sets), pairs, len(rest))
 		}
 		if pairs == 0 {
 			sets = append(sets, noLabels)

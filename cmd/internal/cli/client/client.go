@@ -51,7 +51,7 @@ type Client struct {
 func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	c := &Client{Format: flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...), incomplete: new(atomic.Bool)}
 	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
-	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` how long one call may take")
+	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
 	set.Var(c.Format, "o", "`FORMAT` output: "+strings.Join(append([]string{FormatTable, FormatJSON}, moreFormats...), ", "))
 	c.Security.Declare(set)
 	return c
@@ -135,27 +135,27 @@ func (e *Error) Hint() string {
 		if e.Unfounded() {
 			return "" // the server's message already has advice
 		}
-		return "this may pass: try again, and see: skerry doctor"
+		return "this may be temporary: try again, and see: skerry doctor"
 	case codes.DeadlineExceeded:
-		return fmt.Sprintf("no answer in %s: see: skerry doctor, or raise -timeout", e.Timeout)
+		return fmt.Sprintf("no response within %s: see: skerry doctor, or raise -timeout", e.Timeout)
 	case codes.Unauthenticated:
-		return "say who you are with -token-file, or with -tls-cert and -tls-key"
+		return "authenticate with -token-file, or with -tls-cert and -tls-key"
 	case codes.Unimplemented:
 		if strings.HasPrefix(e.Status.Message(), "unknown method") {
-			return fmt.Sprintf("%s is of an older release: upgrade it", e.Addr)
+			return fmt.Sprintf("%s runs an older release: upgrade it", e.Addr)
 		}
 		if _, referred := signpost.In(e.Status); referred {
 			return "run the command on a machine that reaches that address; with TLS its certificate must be valid for that host, or for -tls-server-name"
 		}
 		if servesNoOperators(e.Status) {
-			return fmt.Sprintf("%s does not serve operators: if it is a Skerry router, ask at its -admin.address, or else at a node's -node.address, with -addr", e.Addr)
+			return fmt.Sprintf("%s does not serve the admin API: if it is a Skerry router, set -addr to its -admin.address, or else to a node's -node.address", e.Addr)
 		}
 		if strings.HasPrefix(e.Status.Message(), "unknown service metastore.") {
 			return fmt.Sprintf("if %s is a node of an older release, give the -grpc.address of a router with -addr", e.Addr)
 		}
 		return fmt.Sprintf("%s serves another API: is it a Skerry router?", e.Addr)
 	case codes.ResourceExhausted:
-		return "ask for less, or try again later"
+		return "request less data, or try again later"
 	case codes.InvalidArgument:
 		if strings.Contains(e.Status.Message(), selector.ErrInvalid.Error()) {
 			return `write a selector in quotes, such as '{service_name="cart"}'`
@@ -185,15 +185,15 @@ func (e *Error) Unreachable() bool {
 func OtherProtocol(fault string) string {
 	switch plain := netfault.Plain(fault); {
 	case strings.Contains(plain, netfault.Closed):
-		return "if it speaks TLS, say with -tls-ca who signed its certificate"
+		return "if the server uses TLS, give its CA certificate with -tls-ca"
 	case strings.Contains(plain, netfault.NoTLS):
-		return "leave out the flags -tls-..., and unset SKERRY_TLS_..."
+		return "remove the -tls-... flags, and unset SKERRY_TLS_..."
 	case strings.Contains(plain, netfault.NotGRPC):
-		return "take the port of its gRPC API, not that of -http.address"
+		return "use the port of its gRPC API, not that of -http.address"
 	case strings.Contains(plain, "certificate is refused"):
-		return "-tls-ca must name who signed it, and -tls-server-name a name that is in it, if the host is not"
+		return "set -tls-ca to the CA that signed the certificate; if the host is not among its names, set -tls-server-name to one that is"
 	case strings.Contains(plain, "tls: certificate required"):
-		return "show your certificate with -tls-cert and -tls-key"
+		return "give a client certificate with -tls-cert and -tls-key"
 	}
 	return ""
 }

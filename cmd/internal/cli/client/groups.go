@@ -16,8 +16,8 @@ import (
 )
 
 // GroupsHelp is appended to the help of commands that query groups.
-const GroupsHelp = `The answering router asks all groups, or those of -group. One that does not answer
-is listed with the reason, and the exit code is 1: the rest is still shown.
+const GroupsHelp = `The router queries all groups, or those given with -group. If a group does not respond, it is
+listed with the error and the exit code is 1. The results of the other groups are still shown.
 `
 
 // GroupFlags holds the flags of commands that query groups.
@@ -29,14 +29,14 @@ type GroupFlags struct {
 // GroupIDFlag declares the flag -group.
 func GroupIDFlag(set *flag.FlagSet) *GroupFlags {
 	g := &GroupFlags{}
-	set.Var(&g.names, "group", "`GROUP` ask only this group; may be repeated or comma separated")
+	set.Var(&g.names, "group", "`GROUP` query only this group; may be repeated or comma separated")
 	return g
 }
 
 // GroupListFlags declares -group, and -limit for the number of items that each group may list.
 func GroupListFlags(set *flag.FlagSet) *GroupFlags {
 	g := GroupIDFlag(set)
-	set.UintVar(&g.Limit, "limit", 100, "`N` how much each group may list, 1 to 10000")
+	set.UintVar(&g.Limit, "limit", 100, "`N` maximum number of items for each group, 1 to 10000")
 	return g
 }
 
@@ -93,7 +93,7 @@ func (s *Silence) Err() error {
 	if len(s.Table.Rows) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d of %s did not answer: what is shown is not all; see: skerry status", len(s.Table.Rows), output.Plural(uint64(s.Asked), "group"))
+	return fmt.Errorf("%d of %s did not answer: the output is incomplete; see: skerry status", len(s.Table.Rows), output.Plural(uint64(s.Asked), "group"))
 }
 
 // Cut holds the groups whose lists were truncated.
@@ -115,7 +115,7 @@ func (c Cut) Write(w io.Writer, limit uint) error {
 	if limit < 10_000 {
 		remedy = fmt.Sprintf("see more with: -limit %d -group %s", min(10*limit, 10_000), strings.Join(c, ","))
 	}
-	_, err := fmt.Fprintf(w, "\nNot all is listed of %s; %s\n", output.Plural(uint64(len(c)), "group"), remedy)
+	_, err := fmt.Fprintf(w, "\nThe list is truncated for %s; %s\n", output.Plural(uint64(len(c)), "group"), remedy)
 	return err
 }
 

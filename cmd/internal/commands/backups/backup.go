@@ -21,36 +21,37 @@ import (
 )
 
 const placesHelp = `A PLACE is a folder, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://) with the
-endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or a PLACE for its newest.
+endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or just a PLACE, which
+selects the newest backup there.
 `
 
 // Commands returns the backup, restore and recover commands.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
-			Detail: `The data goes through this command: a folder is one of this machine. Only tables that the
-place lacks are written, and all are read back. It takes the role operate.
-For a schedule: skerry settings set backup-to=PLACE
+			Detail: `The data passes through this command, so a folder is a local one. The command writes only the
+tables that the place does not have yet, and verifies all tables by reading them back. It
+requires the role operate. To schedule backups: skerry settings set backup-to=PLACE
 
-With -data-dir it saves the store of a node that is stopped, also if the node cannot start. It
-changes nothing there, needs no Raft log, and notes what the backup lacks.
+With -data-dir the command saves the store of a stopped node, even one that cannot start. It
+does not modify the directory, needs no Raft log, and reports what the backup is missing.
 
 ` + placesHelp},
 		{Name: "backup list", Args: "PLACE", Summary: "list backups", Detail: placesHelp, Setup: looking("PLACE", list)},
 		{Name: "backup show", Args: "BACKUP", Summary: "show what a backup holds", Detail: placesHelp, Setup: looking("BACKUP", show)},
 		{Name: "backup verify", Args: "BACKUP", Summary: "read all of a backup, and compare it with its checksums", Detail: placesHelp, Setup: looking("BACKUP", verify)},
-		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and the tables that no other has", Detail: placesHelp, Setup: looking("PLACE/ID", remove)},
+		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and the tables that no other backup uses", Detail: placesHelp, Setup: looking("PLACE/ID", remove)},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
-		{Name: "restore finish", Summary: "go on after a restore without skerry rebuild", Detail: finishHelp, Setup: setUpFinish},
-		{Name: "recover", Args: "[GROUP...]", Summary: "bring back a cluster, or groups, after the loss of a majority", Detail: recoverHelp, Setup: setUpRecover},
+		{Name: "restore finish", Summary: "complete a restore without skerry rebuild", Detail: finishHelp, Setup: setUpFinish},
+		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a majority", Detail: recoverHelp, Setup: setUpRecover},
 	}
 }
 
 func setUpBackup(set *flag.FlagSet) cli.Action {
 	c, places := client.Flags(set), backup.Places(config.PlaceFlags(set))
-	to := set.String("to", "", "`PLACE` where the backup goes")
+	to := set.String("to", "", "`PLACE` where to write the backup")
 	dataDir := set.String("data-dir", "", "`DIR` data directory of a stopped node, to save instead of a running cluster")
-	force := set.Bool("force", false, "with -data-dir: leave out groups that cannot be read")
+	force := set.Bool("force", false, "with -data-dir: skip groups that cannot be read")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 || *to == "" {
 			return flags.Usagef("want -to PLACE, and no argument")
@@ -113,7 +114,7 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 	var notes []string
 	unreadable := options.Unreadable
 	options.Unreadable = func(group uint64, why error) {
-		notes = append(notes, fmt.Sprintf("a replica of group %d cannot be read, and was left out: %v", group, why))
+		notes = append(notes, fmt.Sprintf("a replica of group %d cannot be read, and was skipped: %v", group, why))
 		if unreadable != nil {
 			unreadable(group, why)
 		}
@@ -124,10 +125,10 @@ func take(ctx context.Context, std cli.Streams, store backup.Store, options back
 		return err
 	})
 	if errors.Is(err, backup.ErrFull) {
-		return b, fmt.Errorf("no backup was made: %w; make room there, or name another place", err)
+		return b, fmt.Errorf("no backup was made: %w; free some space there, or choose another place", err)
 	}
 	if err != nil {
-		return b, fmt.Errorf("no backup was made: %w; a repeat uses the tables that were written", interrupted(ctx, err))
+		return b, fmt.Errorf("no backup was made: %w; a retry reuses the tables that were written", interrupted(ctx, err))
 	}
 	for _, note := range notes {
 		fmt.Fprintln(std.Err, "note:", output.OneLine(note))

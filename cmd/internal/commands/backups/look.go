@@ -151,13 +151,13 @@ func verify(ctx context.Context, l look) error {
 		return interrupted(ctx, err)
 	}
 	v := viewOf(b)
-	return l.say(v, "%s is whole: %s with %s", v.Name, output.Plural(uint64(len(b.Tables())), "table"), output.Plural(v.Blocks, "block"))
+	return l.say(v, "%s is intact: %s with %s", v.Name, output.Plural(uint64(len(b.Tables())), "table"), output.Plural(v.Blocks, "block"))
 }
 
 func remove(ctx context.Context, l look) error {
 	place, id := backup.SplitName(l.name)
 	if id == "" {
-		return flags.Usagef("%q has no id at its end: want PLACE/ID", l.name)
+		return flags.Usagef("%q does not end with a backup id: want PLACE/ID", l.name)
 	}
 	store, err := l.places.Existing(place)
 	if err != nil {

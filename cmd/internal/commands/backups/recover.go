@@ -23,17 +23,18 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-const recoverHelp = `For nodes that are lost for good. If they can come back, start them instead: then nothing
-is missing. Make sure that they do not run.
+const recoverHelp = `Use this command only if nodes are permanently lost, and make sure that they do not run. If they
+can be started again, start them instead: then no data is lost.
 
-  skerry recover -from NODE   the directory has no majority. The nodes that are left set their
-                              data aside, and become a new cluster. It takes the role node.
+  skerry recover -from NODE   the directory has no majority. The surviving nodes set their
+                              data aside, and become a new cluster. Requires the role node.
   skerry recover GROUP...     the directory works, these groups have no majority. New groups
-                              take their place. It takes the role operate.
+                              replace them. Requires the role operate.
 
-Without -confirm it only tells what is left, how old that is, and what would happen. With it,
-it first saves the furthest replica of each group as a backup in -to, and then restores that.
-If it is interrupted, repeat it. Afterwards run skerry rebuild, unless you gave -take-over.
+Without -confirm the command only shows which data survives, how old it is, and what would
+happen. With -confirm it saves the most up-to-date replica of each group as a backup in -to, and
+then restores that backup. If it is interrupted, run it again. Afterwards run skerry rebuild,
+unless you gave -take-over.
 
 ` + bucket.TakeOverHelp
 
@@ -50,12 +51,12 @@ type recovery struct {
 func setUpRecover(set *flag.FlagSet) cli.Action {
 	r := &recovery{client: client.Flags(set)}
 	r.takeOver, r.places = bucket.TakeOverFlags(set)
-	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a node that is left, or of a router; others are found through it; a HOST alone has port 9097")
-	set.StringVar(&r.to, "to", "./recovered", "`PLACE` where what is left is saved first, as with skerry backup")
-	set.StringVar(&r.confirm, "confirm", "", "`ID` of the cluster, to show that it is meant")
-	set.StringVar(&r.reason, "reason", "", "`TEXT` why, for the audit log and for colleagues")
-	set.BoolVar(&r.dryRun, "dry-run", false, "only tell what would happen")
-	set.BoolVar(&r.force, "force", false, "do without replicas that cannot be read, and give up a restore of the groups that cannot be completed")
+	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a surviving node, or of a router; the other nodes are found through it; a HOST alone has port 9097")
+	set.StringVar(&r.to, "to", "./recovered", "`PLACE` where the surviving data is saved first, as with skerry backup")
+	set.StringVar(&r.confirm, "confirm", "", "`ID` id of the cluster, as a confirmation")
+	set.StringVar(&r.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
+	set.BoolVar(&r.dryRun, "dry-run", false, "only show what would happen")
+	set.BoolVar(&r.force, "force", false, "skip replicas that cannot be read, and abandon an earlier restore of these groups that cannot be completed")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		switch r.std = std; {
 		case (*from == "") == (len(args) == 0):
@@ -101,18 +102,18 @@ func unlessDryRun(err error) error {
 func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, runs func(node string) bool, steps []string) (b backup.Backup, err error) {
 	cut, err := backup.NewCut(ctx, options.Reach, m, options.Lost)
 	if err != nil {
-		return b, fmt.Errorf("%w; groups without a majority are recovered together; nothing was changed", err)
+		return b, fmt.Errorf("%w; groups without a majority must be recovered together; nothing was changed", err)
 	}
 	cut.Close()
 	for node, why := range cut.Unread {
 		if runs(node) && !r.force {
-			return b, fmt.Errorf("node %s may have the furthest replica, and does not show it: %s; nothing was changed: repeat the command, or do without with -force", node, why)
+			return b, fmt.Errorf("node %s may have the most up-to-date replica, but it cannot be read: %s; nothing was changed: repeat the command, or skip the replica with -force", node, why)
 		}
 	}
 	if err := r.describe(cut); err != nil {
 		return b, err
 	}
-	r.say("what is left is saved in %s", r.to)
+	r.say("the surviving data is saved in %s", r.to)
 	for _, step := range steps {
 		r.say("%s", step)
 	}
@@ -122,10 +123,10 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	r.say("")
 	switch id := m.GetCluster().GetClusterId(); {
 	case r.dryRun:
-		r.say("dry run: nothing was changed; it takes -confirm %s", id)
+		r.say("dry run: nothing was changed; to proceed, add -confirm %s", id)
 		return b, errDryRun
 	case r.confirm == "":
-		return b, flags.Usagef("nothing was changed: add -confirm %s if the other nodes are lost for good", id)
+		return b, flags.Usagef("nothing was changed: add -confirm %s if the other nodes are permanently lost", id)
 	case r.confirm != id:
 		return b, flags.Usagef("nothing was changed: -confirm is %.64q, and this cluster is %s: make sure that it is the one you mean", r.confirm, id)
 	}
@@ -195,7 +196,7 @@ func (r *recovery) describe(cut *backup.Cut) error {
 	}
 	err := rows.Write(r.std.Out)
 	r.say("")
-	r.say("May be missing: what each group took after that entry. skerry rebuild brings blocks back; deletions of tenants must be repeated.")
+	r.say("May be missing: the writes to each group after that entry. skerry rebuild restores the blocks; deletions of tenants must be repeated.")
 	if len(cut.Missing) > 0 {
 		r.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
 	}
@@ -223,13 +224,13 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 	if begun.Loading() && !givesUp && !r.dryRun {
 		b, err := r.places.Backup(ctx, r.to+"/"+begun.GetBackupId())
 		if err != nil {
-			return fmt.Errorf("%s: not restored completely from %s: %w; name that place with -to, or give up with these groups and -force",
+			return fmt.Errorf("%s: not restored completely from %s: %w; give that place as -to, or abandon the restore by naming these groups with -force",
 				nodev1.GroupNames(begun.GetGroupIds()), begun.GetPlace(), err)
 		}
 		if err := r.takeOver.CheckBackup(ctx, b); err != nil {
 			return err
 		}
-		r.say("going on with %s, from %s; other groups can be recovered afterwards", nodev1.GroupNames(begun.GetGroupIds()), b.Name())
+		r.say("resuming the recovery of %s, from %s; other groups can be recovered afterwards", nodev1.GroupNames(begun.GetGroupIds()), b.Name())
 		return r.fill(ctx, o, b)
 	}
 	ask := func(want *clusterv1.Restoration, dryRun bool) (*nodev1.OperateResponse, error) {

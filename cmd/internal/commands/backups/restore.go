@@ -26,17 +26,18 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-const restoreHelp = `The directory must be new or empty. It gets a cluster of one node, with a new id. No server
-starts on it before it is complete. For several nodes: skerry init -restore
+const restoreHelp = `The directory must be new or empty. It will hold a single-node cluster with a new id. A server
+refuses to start on it until the restore is complete. To restore to several nodes:
+skerry init -restore
 
 ` + bucket.TakeOverHelp + `
 `
 
 func setUpRestore(set *flag.FlagSet) cli.Action {
 	takeOver, places := bucket.TakeOverFlags(set)
-	from := set.String("from", "", "`BACKUP` what to restore")
-	dir := set.String("data-dir", "./data", "`DIR` the data directory to make")
-	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 is as many as the backup's cluster had")
+	from := set.String("from", "", "`BACKUP` the backup to restore")
+	dir := set.String("data-dir", "./data", "`DIR` the data directory to create")
+	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 keeps the number of the backup's cluster")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 || *from == "" || *dir == "" {
 			return flags.Usagef("want -from BACKUP and -data-dir DIR, and no argument")
@@ -57,7 +58,7 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		r := &soleRestore{std: std, backup: b, groups: *groups, takeOver: takeOver}
 		if err := staged(*dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
 			if r.tookOver {
-				return fmt.Errorf("nothing was restored: %w; the discarded cluster may own the bucket: if the old cluster is to go on, run there: skerry dlq take-over",
+				return fmt.Errorf("nothing was restored: %w; the discarded cluster may own the bucket: if the old cluster should keep running, run there: skerry dlq take-over",
 					interrupted(ctx, err))
 			}
 			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))
@@ -137,11 +138,13 @@ func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *cl
 	return nil
 }
 
-const finishHelp = `skerry rebuild ends a restore by itself. This is for when there is nothing to catch up with:
-the old cluster took no blocks and compacted none after the backup. Otherwise compaction
-meets sources whose objects are gone, and younger blocks stay missing.
+const finishHelp = `skerry rebuild completes a restore automatically. Use this command only if there is nothing to
+catch up with, because the old cluster neither added nor compacted blocks after the backup.
+Otherwise compaction will find source blocks whose objects are gone, and newer blocks will stay
+missing.
 
-It does not make the cluster the owner of the bucket: skerry dlq take-over does.
+This command does not make the cluster the owner of the bucket. For that, run:
+skerry dlq take-over
 `
 
 func setUpFinish(set *flag.FlagSet) cli.Action {

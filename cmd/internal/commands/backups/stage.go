@@ -29,7 +29,7 @@ func staged(dir string, fill func(stage string) error) error {
 	for _, e := range entries {
 		// "objects" is the default bucket, which may have survived the loss of the index.
 		if name := e.Name(); name != stageName && name != "lost+found" && name != "objects" && !slices.Contains(left, name) {
-			return fmt.Errorf("%s is not empty, it has %s: move what is there away, or choose another -data-dir", dir, name)
+			return fmt.Errorf("%s is not empty, it has %s: move its contents away, or choose another -data-dir", dir, name)
 		}
 	}
 	if err := os.MkdirAll(stage, 0o755); err != nil {
@@ -37,7 +37,7 @@ func staged(dir string, fill func(stage string) error) error {
 	}
 	lock, err := vfs.Default.Lock(filepath.Join(stage, "LOCK"))
 	if err != nil {
-		return fmt.Errorf("another restore works in %s (%w)", dir, err)
+		return fmt.Errorf("another restore is running in %s (%w)", dir, err)
 	}
 	defer lock.Close()
 	made := filepath.Join(stage, "data")

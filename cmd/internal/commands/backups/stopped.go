@@ -102,7 +102,7 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 	}
 	logs, err := shardgroup.CheckLog(dataDir)
 	if err != nil {
-		notes = append(notes, fmt.Sprintf("the backup lacks the entries that the node had not flushed, if any; the Raft log cannot say: %v", err))
+		notes = append(notes, fmt.Sprintf("the backup lacks the entries that the node had not flushed, if any; the Raft log cannot be checked: %v", err))
 	}
 	for _, log := range logs {
 		if g := saved[log.GroupID]; g != nil && log.Last > g.GetApplied() {
@@ -112,7 +112,7 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 		}
 	}
 	if len(b.GetMap().GetNodes()) > 1 {
-		notes = append(notes, "the backup lacks what the cluster has taken without this node")
+		notes = append(notes, "the backup lacks the writes that the cluster accepted without this node")
 	}
 	if len(notes) > 0 {
 		notes = append(notes, "after a restore, the catch-up with the bucket brings the missing blocks back")

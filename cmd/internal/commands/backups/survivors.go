@@ -77,7 +77,7 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*peer, error) 
 			return r.greet(ctx, p.hello.GetNode().GetApiAddress()) // connect again, because a -join name may resolve to several nodes
 		}
 	}
-	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start one that is left; to go on with a recovery, give its -to and -confirm",
+	return nil, fmt.Errorf("%s is a router, and none of its nodes answers (%s): start a surviving node; to resume a recovery, give its -to and -confirm",
 		address, strings.Join(referral.Addresses, ", "))
 }
 
@@ -169,7 +169,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 	}
 	r.say("")
 	return r.save(ctx, m, options, func(node string) bool { return left[node] != nil }, []string{
-		"the nodes that are left set their data aside, found a cluster with a new id, and restore that: they need room for a second copy",
+		"the surviving nodes set their data aside, create a cluster with a new id, and restore that backup: they need disk space for a second copy",
 		"the other nodes can only join with empty data directories, and routers must be restarted",
 	})
 }
@@ -182,13 +182,13 @@ func (r *recovery) survivors(ctx context.Context, from []string) (map[string]*pe
 		var failed *client.Error
 		switch {
 		case errors.As(err, &failed):
-			return nil, fmt.Errorf("no node answers at %s (%s): start one that is left, and give its -node.address", address, failed.Short())
+			return nil, fmt.Errorf("no node answers at %s (%s): start a surviving node, and give its -node.address", address, failed.Short())
 		case err != nil:
 			return nil, err
 		case p.cluster == "":
-			return nil, fmt.Errorf("the node at %s has no cluster: name one that has data; to go on with a recovery, give its -to and -confirm", address)
+			return nil, fmt.Errorf("the node at %s has no cluster: name one that has data; to resume a recovery, give its -to and -confirm", address)
 		case cluster != "" && p.cluster != cluster:
-			return nil, fmt.Errorf("the nodes of -from belong to clusters %s and %s: name those of one", cluster, p.cluster)
+			return nil, fmt.Errorf("the nodes of -from belong to clusters %s and %s: give the nodes of only one cluster", cluster, p.cluster)
 		}
 		left[p.hello.GetNode().GetNodeId()], cluster = p, p.cluster
 		for _, node := range p.hello.GetNodes() {
@@ -222,7 +222,7 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 		update, err = watch.Recv()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the node at %s does not tell its map: %s", best.address, status.Convert(err).Message())
+		return nil, fmt.Errorf("the node at %s did not return its map: %s", best.address, status.Convert(err).Message())
 	}
 	m, err := clusterv1.NewMap(update.GetSnapshot())
 	if err != nil {

@@ -32,14 +32,13 @@ func Commands() []cli.Command {
 func blockAddCommand() cli.Command {
 	return cli.Command{
 		Name: "block add", Args: "FILE...", Summary: "add the blocks of files to the index",
-		Detail: `A FILE holds BlockMeta messages: each after its length in 4 bytes, big-endian;
-or one alone; or as JSON, an array of objects or one after the other; or what
-block get wrote, which with -o json shows how a block is written. - is the standard
-input. Adding a block again changes nothing, so the command can be repeated after a
-failure.
+		Detail: `A FILE holds BlockMeta messages in one of these formats: protobuf messages, each after a 4-byte
+big-endian length; a single protobuf message; JSON objects, concatenated or in an array; or the
+output of block get. For an example, run block get with -o json. The FILE - is the standard
+input. Adding a block twice has no effect, so the command can be repeated after a failure.
 
-With -end blocks get other times, and IDs that go with them: as samples for trying
-things out. Objects that they belong to are not moved. Repeated, it adds new blocks.
+-end shifts the times of the blocks and gives them matching IDs, which is useful for sample
+data. Their objects are not moved. Each run with -end adds new blocks.
 `,
 		Setup: setUpBlockAdd,
 	}
@@ -48,7 +47,7 @@ things out. Objects that they belong to are not moved. Repeated, it adds new blo
 func setUpBlockAdd(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	concurrency := set.Int("concurrency", 16, "`N` number of blocks to send at a time, 1 to 1024")
-	end := set.String("end", "", "`TIME` move the blocks in time, all by as much, so that the newest is of TIME: now, -1h, RFC 3339, …")
+	end := set.String("end", "", "`TIME` shift all blocks by the same amount, so that the newest ends at TIME: now, -1h, RFC 3339, …")
 	return func(ctx context.Context, std cli.Streams, files []string) error {
 		if len(files) == 0 {
 			return flags.Usagef("give at least one file (- is the standard input)")
@@ -114,9 +113,9 @@ func addBlocks(ctx context.Context, std cli.Streams, sender *sender, files []str
 	case ctx.Err() != nil:
 		return client.ErrInterrupted
 	case report.Added == 0 && report.Failed == 0:
-		fmt.Fprintln(std.Err, "there was no block in what was read")
+		fmt.Fprintln(std.Err, "the input contains no blocks")
 	case report.Failed > 0:
-		return fmt.Errorf("%s; correct what was listed and repeat the command", output.Plural(report.Failed, "failure"))
+		return fmt.Errorf("%s; correct the errors above and repeat the command", output.Plural(report.Failed, "failure"))
 	}
 	return nil
 }

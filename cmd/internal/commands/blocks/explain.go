@@ -19,9 +19,9 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-const explainHelp = `With -explain follows what the query cost: shards, blocks and bytes touched,
-and the time of each group. It stands after a table; with other formats it goes
-to standard error, so that the results stay what they are.
+const explainHelp = `-explain also shows the cost of the query: the shards, blocks and bytes that it read, and the
+time of each group. The cost is printed after the table. With other output formats it goes to
+standard error, so that the results stay parseable.
 `
 
 // explainer implements -explain: it requests the cost of a query and prints it.
@@ -52,7 +52,7 @@ func (e *explainer) finish(std cli.Streams, format string, err error) error {
 	values := e.trailer.Get(router.ExplainTrailer)
 	if len(values) == 0 {
 		if err == nil {
-			err = errors.New("the server does not say what the query cost: is it an older release?")
+			err = errors.New("the server did not report the cost of the query: is it an older release?")
 		}
 		return err
 	}

@@ -30,7 +30,7 @@ func setUpBlockGet(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatProto)
 	var shard flags.Shard
 	tenant := set.String("tenant", "", "`TENANT` tenant of the blocks; empty for segments")
-	set.Var(&shard, "shard", "`N` data shard of the blocks; needed")
+	set.Var(&shard, "shard", "`N` data shard of the blocks; required")
 	return func(ctx context.Context, std cli.Streams, ids []string) error {
 		if len(ids) == 0 {
 			return flags.Usagef("give at least one block id")

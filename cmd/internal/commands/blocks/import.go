@@ -19,18 +19,19 @@ import (
 
 func importCommand() cli.Command {
 	return cli.Command{
-		Name: "import", Summary: "take over from a stock Pyroscope metastore",
-		Detail: `Reads the metastore's BoltDB file, or one of its Raft snapshots, and adds all blocks
-to the cluster, then reads them back and compares, then takes over what is to be
-deleted. Use the files of the metastore that leads, and stop it before. Compaction is
-paused meanwhile. An import that was interrupted is begun again: what is there is left
-out. Jobs and the queue are not taken over: they arise anew from the blocks.
+		Name: "import", Summary: "import the index of a stock Pyroscope metastore",
+		Detail: `Reads the metastore's BoltDB file, or one of its Raft snapshots, and adds all blocks to the
+cluster. It then verifies them by reading them back, and imports the tombstones. Use the files
+of the metastore's leader, and stop it first. Compaction is paused during the import. An
+interrupted import can be run again: it skips the blocks that are already there. Compaction jobs
+and the queue are not imported, because they are recreated from the blocks.
 
 Blocks that are already past their retention period are counted first. They are imported,
 and stay until their removal is approved; see: skerry retention plan
 
-A cluster with blocks that the source does not have is refused, since they may be what
-became of the source's: -merge accepts them. The role operate is needed.
+The import refuses a cluster with blocks that the source does not have, because they may have
+been compacted from the source's blocks. -merge overrides this check. The command requires the
+role operate.
 `,
 		Setup: setUpImport,
 	}
@@ -55,18 +56,18 @@ type importFlags struct {
 
 func setUpImport(set *flag.FlagSet) cli.Action {
 	f := &importFlags{client: client.Flags(set)}
-	set.StringVar(&f.adminAddr, "admin-addr", "", "`HOST:PORT` gRPC address of the operators' API; not needed where -addr leads to it")
+	set.StringVar(&f.adminAddr, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
 	set.StringVar(&f.file, "boltdb", "", "`FILE` the metastore's database, metastore.boltdb; it must not be in use")
 	set.StringVar(&f.snapshot, "snapshot", "", "`DIR` one of the metastore's Raft snapshots, with meta.json and state.bin")
-	set.StringVar(&f.unpackDir, "unpack-dir", "", "`DIR` where a compressed snapshot is unpacked; default the system's for temporary files")
-	set.UintVar(&f.unpackMax, "unpack-max-gib", 256, "`N` GiB that a snapshot may have when it is unpacked, 1 to 65536")
-	set.BoolVar(&f.dryRun, "dry-run", false, "read the source and tell what would be imported; the cluster is not asked")
+	set.StringVar(&f.unpackDir, "unpack-dir", "", "`DIR` where a compressed snapshot is unpacked; defaults to the system's temporary folder")
+	set.UintVar(&f.unpackMax, "unpack-max-gib", 256, "`N` maximum size of an unpacked snapshot in GiB, 1 to 65536")
+	set.BoolVar(&f.dryRun, "dry-run", false, "read the source and show what would be imported, without contacting the cluster")
 	set.BoolVar(&f.verifyOnly, "verify-only", false, "only compare the cluster with the source")
-	set.BoolVar(&f.strict, "strict", false, "refuse a source with damaged rows, instead of leaving them out")
+	set.BoolVar(&f.strict, "strict", false, "refuse a source with damaged rows, instead of skipping them")
 	set.BoolVar(&f.merge, "merge", false, "accept blocks in the cluster that the source does not have")
-	set.IntVar(&f.batches, "concurrency", 4, "`N` number of calls with blocks at a time, 1 to 4")
-	set.IntVar(&f.blocks, "batch", 500, "`N` blocks of a call, 1 to 1000")
-	set.DurationVar(&f.retry, "retry", time.Minute, "`DURATION` how long a call that fails is repeated before the import ends")
+	set.IntVar(&f.batches, "concurrency", 4, "`N` number of batches in flight, 1 to 4")
+	set.IntVar(&f.blocks, "batch", 500, "`N` blocks in each batch, 1 to 1000")
+	set.DurationVar(&f.retry, "retry", time.Minute, "`DURATION` how long to retry a failing call before the import fails")
 	return f.run
 }
 
@@ -77,7 +78,7 @@ func (f *importFlags) check(args []string) error {
 	case (f.file == "") == (f.snapshot == ""):
 		return flags.Usagef("give the source: either -boltdb FILE or -snapshot DIR")
 	case f.dryRun && f.verifyOnly:
-		return flags.Usagef("-dry-run asks no cluster, and -verify-only compares with one: give one of them")
+		return flags.Usagef("-dry-run contacts no cluster, and -verify-only compares with one: give only one of them")
 	case f.batches < 1 || f.batches > 4:
 		return flags.Usagef("-concurrency is %d: want 1 to 4", f.batches)
 	case f.blocks < 1 || f.blocks > 1000:

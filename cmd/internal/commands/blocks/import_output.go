@@ -90,7 +90,7 @@ func (f *importFlags) explained(ctx context.Context, err error) error {
 	}
 	answer := called.GRPCStatus()
 	if _, referred := signpost.In(answer); !referred && answer.Code() == codes.Unimplemented && strings.Contains(answer.Message(), "unknown service") {
-		return fmt.Errorf("%w; a server of an older release may need two addresses: -addr for Pyroscope's API, -admin-addr for the operators'", err)
+		return fmt.Errorf("%w; a server of an older release may need two addresses: -addr for Pyroscope's API, -admin-addr for the admin API", err)
 	}
 	failed := &client.Error{Addr: f.client.Addr, Timeout: f.client.Timeout, Status: answer}
 	if hint := failed.Hint(); hint != "" {
@@ -123,14 +123,14 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 		writeVerified(&text, v)
 	}
 	if e := report.Expiring; e.Blocks > 0 {
-		fmt.Fprintf(&text, "retention   %s of %s are past their period, and go with the next sweeps: see skerry retention plan\n", output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
+		fmt.Fprintf(&text, "retention   %s of %s are past their period, and will be removed by the next sweeps: see skerry retention plan\n", output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if e := report.AwaitingApproval; e.Blocks > 0 {
 		fmt.Fprintf(&text, "retention   %s of %s are past their period, and stay until you approve: see skerry retention plan\n",
 			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if n := len(report.PausedBefore); n > 0 {
-		fmt.Fprintf(&text, "compaction  was paused in %s before, and is: see skerry compaction resume\n", output.Plural(uint64(n), "group"))
+		fmt.Fprintf(&text, "compaction  was paused in %s before, and stays paused: see skerry compaction resume\n", output.Plural(uint64(n), "group"))
 	}
 	_, failed := io.WriteString(std.Out, text.String())
 	return failed

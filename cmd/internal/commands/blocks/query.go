@@ -162,15 +162,14 @@ type search struct {
 	from, to string
 }
 
-const timesHelp = `Times are now, an offset (-1h, now-2d; units ms, s, m, h, d, w), a date, which is
-its begin, a date and a time (2026-01-31T12:00; UTC without a zone), or Unix seconds
-or milliseconds.
+const timesHelp = `A time is now, an offset (-1h, now-2d; units ms, s, m, h, d, w), a date (the start of that day),
+a date and a time (2026-01-31T12:00; UTC unless it has a zone), or Unix seconds or milliseconds.
 `
 
 func searchFlags(set *flag.FlagSet) *search {
 	s := new(search)
 	set.Var(&s.tenants, "tenant", "`TENANT` tenant to search; repeat the flag or separate several with commas")
-	set.StringVar(&s.from, "from", "-1h", "`TIME` begin of the search, inclusive")
+	set.StringVar(&s.from, "from", "-1h", "`TIME` start of the search, inclusive")
 	set.StringVar(&s.to, "to", "now", "`TIME` end of the search, inclusive")
 	return s
 }
@@ -196,12 +195,12 @@ func (s *search) span(now time.Time) (from, to int64, err error) {
 
 // nothingFound reports an empty result. It shows the time range, because the user may have relied on the default.
 func nothingFound(w io.Writer, what string, from, to int64) {
-	fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; who has data: skerry tenants\n", what, blockview.Time(from), blockview.Time(to))
+	fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; to list tenants with data: skerry tenants\n", what, blockview.Time(from), blockview.Time(to))
 }
 
-const strictHelp = `With -strict the answer is one snapshot of all data asked for, across streams:
-what was stored is not missing if something stored later is there. All is read
-at least twice. Without it each stream is exact by itself.
+const strictHelp = `With -strict the result is one consistent snapshot across streams: if it includes a write, it
+also includes all earlier writes. This reads all data at least twice. Without -strict each
+stream is consistent on its own.
 `
 
 // strictness implements -strict, which requests one consistent snapshot across streams.
@@ -209,7 +208,7 @@ type strictness struct{ on bool }
 
 func strictFlag(set *flag.FlagSet) *strictness {
 	s := new(strictness)
-	set.BoolVar(&s.on, "strict", false, "answer with one snapshot across streams, slower")
+	set.BoolVar(&s.on, "strict", false, "read one consistent snapshot across streams (slower)")
 	return s
 }
 

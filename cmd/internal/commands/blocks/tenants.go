@@ -39,7 +39,7 @@ func tenantsCommand() cli.Command {
 
 func setUpTenants(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	withStats := set.Bool("stats", false, "ask for the times of each tenant's oldest and newest profile")
+	withStats := set.Bool("stats", false, "show the times of each tenant's oldest and newest profile")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
@@ -184,8 +184,8 @@ func writeTenants(w io.Writer, format string, tenants []tenant, withStats bool) 
 func tenantsDeleteCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants delete", Args: "TENANT", Summary: "delete what a tenant has stored so far",
-		Detail: "The tenant's blocks and its part of segments disappear from all answers; compaction-workers delete\n" +
-			"the objects later. What comes afterwards is served. There is no way back. Only a router\n" +
+		Detail: "The tenant's blocks and its part of segments disappear from all query results; compaction-workers delete\n" +
+			"the objects later. Data added afterwards is kept. This cannot be undone. Only a router\n" +
 			"that runs with -tenants.allow-delete does this.\n",
 		Setup: setUpTenantsDelete,
 	}
@@ -193,7 +193,7 @@ func tenantsDeleteCommand() cli.Command {
 
 func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	sure := set.String("confirm", "", "`TENANT` once more, to show that it is meant")
+	sure := set.String("confirm", "", "`TENANT` the tenant's name again, as a confirmation")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
@@ -220,7 +220,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		}
 		until := "" // the first release does not send this trailer
 		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {
-			until = ": what it stored until " + told[0]
+			until = ": all data stored until " + told[0]
 		}
 		_, err = fmt.Fprintf(std.Out, "deleted %s%s\n", args[0], until)
 		return err
