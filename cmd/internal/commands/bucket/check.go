@@ -45,11 +45,11 @@ func setUpCheckBucket(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		// An empty folder is fine here; a missing one is not made.
+		// Accept an empty folder as a bucket, but do not create a missing one.
 		if _, err := os.Stat(options.Folder); err == nil {
 			options.Existing = false
 		}
-		options.Retry.ThrottleLimit = -1 // a check reports throttling, and does not wait for its end
+		options.Retry.ThrottleLimit = -1 // report throttling as a failure instead of waiting for it to end
 		store, err := objects.Open(options, prometheus.NewRegistry())
 		if err != nil {
 			return err

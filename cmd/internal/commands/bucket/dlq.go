@@ -20,14 +20,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// dlqHelp follows in the help of commands about dead letters.
+// dlqHelp is part of the help of all dlq commands.
 const dlqHelp = `Dead letters are metadata that segment-writers could not add, and left below dlq/ in the
 object store. Nodes recover them by themselves. What can never be added they move aside,
 to dlq-rejected/: its data is not found by queries. Nodes read the object store for this
 command; it needs no access of its own.
 `
 
-// lettersLeft tells why a cluster does not recover them.
+// lettersLeft explains why a cluster does not recover dead letters.
 const lettersLeft = "they are left to another metastore until a client adds a block here, and while another cluster owns the bucket; " +
 	"to take over now: skerry dlq take-over"
 
@@ -67,7 +67,7 @@ then stops deleting objects, taking dead letters and writing placement rules.
 	}
 }
 
-// dlqPage is what one call lists.
+// dlqPage is the number of entries that one call lists.
 const dlqPage = 1000
 
 func setUpDLQList(set *flag.FlagSet) cli.Action {
@@ -111,11 +111,11 @@ func setUpDLQList(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// dlqView is the answer in the order of fields that JSON output promises.
+// dlqView is the output of skerry dlq list. The order of its fields is part of the JSON output format.
 type dlqView struct {
 	Objects  string `json:"objects"`
 	Rejected bool   `json:"rejected"`
-	// They are left to another metastore.
+	// LeftAlone is true if the cluster leaves the dead letters to another metastore.
 	LeftAlone bool           `json:"left_alone"`
 	Entries   []dlqEntryView `json:"entries"`
 	Truncated bool           `json:"truncated"`
@@ -127,7 +127,7 @@ type dlqEntryView struct {
 	Key      string `json:"key"`
 	Bytes    int64  `json:"bytes"`
 	Modified string `json:"modified,omitempty"`
-	// Of those that could not be recovered yet.
+	// The following fields are set only if an attempt to recover the entry has failed.
 	Failures uint32 `json:"failures,omitempty"`
 	RetryAt  string `json:"retry_at,omitempty"`
 	Error    string `json:"error,omitempty"`
@@ -155,10 +155,10 @@ type dlqSweepView struct {
 	Sweeping   bool   `json:"sweeping"`
 	Error      string `json:"error,omitempty"`
 	swept      string
-	age        string // of the oldest
+	age        string // age of the oldest pending dead letter
 }
 
-// nodes takes what nodes say, and returns the failures that they know of, by key.
+// nodes adds the status of each node to the view. It returns the recovery failures that the nodes report, by key.
 func (v *dlqView) nodes(status *adminv1.GetDLQStatusResponse) map[string]*nodev1.DLQFailure {
 	failures := map[string]*nodev1.DLQFailure{}
 	for _, node := range status.GetNodes() {
@@ -276,21 +276,21 @@ func setUpDLQShow(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// letterView is a dead letter in the order of fields that JSON output promises.
+// letterView describes a dead letter. The order of its fields is part of the JSON output format.
 type letterView struct {
 	Key         string `json:"key"`
 	Bytes       int64  `json:"bytes"`
 	Modified    string `json:"modified,omitempty"`
 	Fault       string `json:"fault,omitempty"`
 	Object      string `json:"object"`
-	ObjectBytes int64  `json:"object_bytes"` // -1: there is none
+	ObjectBytes int64  `json:"object_bytes"` // -1 if the object does not exist
 	Footer      bool   `json:"object_has_a_copy"`
-	// Null if it is unreadable and the object has no copy.
+	// Block is null if the dead letter is unreadable and the object's footer has no copy of the metadata.
 	Block   *blockview.Block `json:"block"`
 	Content []byte           `json:"content"`
 }
 
-// newLetterView returns the block that would be added, too; nil if there is none.
+// newLetterView describes a dead letter. It also returns the block that a recovery would add, or nil if there is none.
 func newLetterView(entry *nodev1.GetDLQEntryResponse) (letterView, *metastorev1.BlockMeta) {
 	view := letterView{
 		Key: entry.GetEntry().GetKey(), Bytes: entry.GetEntry().GetBytes(), Modified: output.Moment(entry.GetEntry().GetModifiedAt()), Fault: entry.GetFault(),

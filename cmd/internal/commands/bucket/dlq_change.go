@@ -19,10 +19,10 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Keys that one command line may name.
+// dlqKeysMax is the largest number of keys on one command line.
 const dlqKeysMax = 1000
 
-// chosen checks what a command line says about which entries are meant.
+// chosen validates the keys and the flag -all, which select the entries to change.
 func chosen(keys []string, all bool) error {
 	switch {
 	case len(keys) > 0 && all:
@@ -38,13 +38,13 @@ func chosen(keys []string, all bool) error {
 	return nil
 }
 
-// dlqChangeView is an outcome in the order of fields that JSON output promises.
+// dlqChangeView is the result of a retry or purge. The order of its fields is part of the JSON output format.
 type dlqChangeView struct {
 	DryRun  bool           `json:"dry_run"`
 	Entries uint64         `json:"entries"`
 	Bytes   uint64         `json:"bytes,omitempty"`
 	Faults  []dlqFaultView `json:"faults"`
-	// Of retry: groups that are swept now, and the nodes that are not.
+	// These fields are set only by retry: the number of groups that are being swept now, and the nodes that did not respond.
 	Groups uint32   `json:"groups_swept,omitempty"`
 	Silent []string `json:"silent_nodes,omitempty"`
 }
@@ -142,7 +142,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			if err != nil {
 				return nil, err
 			}
-			// Data format 1 refuses the change, which matters only if the owner record holds the cluster back.
+			// Data format 1 rejects this change. That matters only if the owner record currently blocks the cluster from using the bucket.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
 			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
 				return &cluster.Wish{Nothing: "the cluster has taken over its bucket already"}, nil

@@ -20,17 +20,17 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// clusterIndex is a cluster's index, asked as Pyroscope asks.
+// clusterIndex accesses a cluster's index through Pyroscope's metastore API.
 type clusterIndex struct {
 	client  *client.Client
 	index   metastorev1.IndexServiceClient
 	queries metastorev1.MetadataQueryServiceClient
 	tenants metastorev1.TenantServiceClient
-	tenant  string // the only one of interest; empty for all
-	// Who serves operators.
+	tenant  string // restricts Blocks to one tenant; empty for all
+	// operator and admin are the clients of the admin API, which may be at another address.
 	operator *client.Client
 	admin    adminv1.AdminServiceClient
-	// The index catches up after skerry recover GROUP.
+	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
 }
 
@@ -52,14 +52,13 @@ func (i *clusterIndex) operatedBy(c *client.Client, conn *grpc.ClientConn) {
 	i.operator, i.admin = c, adminv1.NewAdminServiceClient(conn)
 }
 
-// A call that fails for reasons that pass is made so often, some seconds in all.
+// Calls that fail with a transient error are retried with exponential backoff, for a few seconds in total.
 const (
 	indexAttempts  = 6
 	indexFirstWait = 100 * time.Millisecond
 )
 
-// ask makes a call again that failed for reasons that pass. All of them may be
-// repeated.
+// ask makes a call and retries it after transient errors. All calls of clusterIndex are safe to retry.
 func ask[Request, Response any](ctx context.Context, c *client.Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request) (*Response, error) {
 	for attempt := 1; ; attempt++ {
 		response, err := client.Call(ctx, c, method, request)
@@ -82,7 +81,7 @@ func ask[Request, Response any](ctx context.Context, c *client.Client, method fu
 	}
 }
 
-// Lookup is rebuild.Index's.
+// Lookup implements rebuild.Index.
 func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error) {
 	answer, err := ask(ctx, i.client, i.index.GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{
 		Blocks: &metastorev1.BlockList{Tenant: tenant, Shard: shard, Blocks: ids},
@@ -90,7 +89,7 @@ func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, 
 	return answer.GetBlocks(), err
 }
 
-// Add is rebuild.Index's.
+// Add implements rebuild.Index.
 func (i *clusterIndex) Add(ctx context.Context, block *metastorev1.BlockMeta) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, router.RestoreHeader, "1")
 	_, err := ask(ctx, i.client, i.index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
@@ -101,7 +100,7 @@ func (i *clusterIndex) Add(ctx context.Context, block *metastorev1.BlockMeta) er
 	return err
 }
 
-// Remove is rebuild.Remover's.
+// Remove implements rebuild.Remover.
 func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.Ref) (bool, error) {
 	answer, err := ask(ctx, i.operator, i.admin.RemoveBlocks, &adminv1.RemoveBlocksRequest{
 		Blocks: &raftlogv1.RemoveBlocks{Tenant: block.Tenant, Shard: shard, Blocks: []string{block.ID}},
@@ -109,8 +108,7 @@ func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.R
 	return len(answer.GetOutcome().GetRemoved()) > 0, err
 }
 
-// Blocks is rebuild.Catalog's. Each tenant is asked for, a stretch of time after
-// the other.
+// Blocks implements rebuild.Catalog. It queries each tenant in consecutive time windows.
 func (i *clusterIndex) Blocks(ctx context.Context) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
 		tenants := []string{i.tenant}
@@ -130,8 +128,7 @@ func (i *clusterIndex) Blocks(ctx context.Context) iter.Seq2[*metastorev1.BlockM
 	}
 }
 
-// Stretches of time that queries ask for: the first, and the shortest. They get
-// longer while answers are small, and shorter when one fails.
+// These constants size the time window of a query. The window grows while responses are small, and shrinks when a query fails.
 const (
 	stretchFirst = 6 * time.Hour
 	stretchMin   = time.Second
@@ -152,7 +149,7 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 	stretch, from, newest := stretchFirst.Milliseconds(), stats.GetOldestProfileTime(), stats.GetNewestProfileTime()
 	for from <= newest {
 		to := newest
-		// Times may lie as far apart as numbers do: their difference and sum may not fit.
+		// Use unsigned arithmetic: the times may span the whole range of int64, so a signed difference or sum could overflow.
 		if uint64(newest)-uint64(from) >= uint64(stretch) {
 			to = from + stretch - 1
 		}
@@ -182,12 +179,11 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 	return true
 }
 
-// tombstonesMax is what a group lists at most.
+// tombstonesMax is the largest number of tombstones that a group lists.
 const tombstonesMax = 10_000
 
-// tombstones asks what is to be deleted. What is not known is told, and is no
-// fault: a cluster that was founded to be rebuilt has none, and others do not take
-// blocks that are to be deleted one by one.
+// tombstones fetches the cluster's tombstones. An incomplete list causes only a warning. A cluster that was created for a rebuild
+// has no tombstones, and other clusters reject blocks that a block tombstone names.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	warnings := []string{}

@@ -12,14 +12,14 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// leftoversPerTombstone keeps the deletions that a worker gets with one job short.
+// leftoversPerTombstone limits the objects in one tombstone, so that a worker's job does not spend long on deletions.
 const leftoversPerTombstone = 100
 
 // LeftoverReport is the outcome of -delete-leftovers.
 type LeftoverReport struct {
 	Objects uint64 `json:"objects"`
 	Bytes   uint64 `json:"bytes"`
-	// Those of the objects that have a tombstone now; none in a dry run.
+	// Tombstoned is the number of objects that now have a tombstone. It is 0 in a dry run.
 	Tombstoned uint64 `json:"tombstoned"`
 
 	found []rebuild.Leftover
@@ -31,7 +31,8 @@ func (r *LeftoverReport) note(leftover rebuild.Leftover) {
 	r.found = append(r.found, leftover)
 }
 
-// checkWhole refuses an index that has not caught up: its blocks may yet be taken out, and so prove nothing.
+// checkWhole fails if the index has not caught up after a restore. Its blocks may still be removed, so they do not prove that an
+// object is redundant.
 func (i *clusterIndex) checkWhole(ctx context.Context) error {
 	m, err := i.restorer().Map(ctx)
 	if err == nil && m.GetCluster().GetRestoration().Open() {
@@ -40,7 +41,7 @@ func (i *clusterIndex) checkWhole(ctx context.Context) error {
 	return err
 }
 
-// bury gives the leftovers tombstones. The cluster refuses a tombstone that names a block of its index.
+// bury creates tombstones for the leftovers. The cluster rejects a tombstone that names a block of its index.
 func (r *LeftoverReport) bury(ctx context.Context, index *clusterIndex) error {
 	if err := index.checkWhole(ctx); err != nil { // a recovery may have begun during the scan
 		return err

@@ -1,5 +1,5 @@
-// Package bucket has the commands about the object store: the index is compared with it and rebuilt from it, and dead letters are
-// recovered.
+// Package bucket has the commands that work with the object store. They compare the index with it, rebuild the index from it, and
+// recover dead letters.
 package bucket
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// verdictsHelp follows in the help of commands that compare objects with the index.
+// verdictsHelp is part of the help of the commands that compare objects with the index.
 const verdictsHelp = `The command reads the bucket itself: it needs the storage settings of the nodes. It reads
 the index (and adds to it) as Pyroscope does, and asks as an operator what is to be deleted. It goes through the bucket shard by shard
 and gives each object of a block a verdict:
@@ -52,7 +52,7 @@ compaction left out between others that it took is taken for compacted. Blocks t
 in time are compared by the ids of their profiles. The report names the blocks that hold them.
 `
 
-// Commands are all of them.
+// Commands returns all commands of this package.
 func Commands() []cli.Command {
 	return slices.Concat(dlqCommands(), scanCommands(), []cli.Command{checkBucketCommand(), placementCommand()})
 }
@@ -108,8 +108,8 @@ after the usual delay. The report says why others stay. It takes the role operat
 
 const defaultConcurrency, defaultListed = 32, 20
 
-// notRebuilt returns the verdicts with which a rebuild fails. The recovery of a group is meant to leave out the block
-// that has stopped the group, so it only names blocks in quarantine.
+// notRebuilt returns the verdicts that make a rebuild fail. Quarantined blocks do not fail the recovery of a group, because that
+// recovery deliberately skips the block that stopped the group.
 func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
 	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
 	if i.recoversGroups {
@@ -118,7 +118,7 @@ func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
 	return append(verdicts, rebuild.Quarantined)
 }
 
-// Scan holds the flags of a command that goes through the objects of the bucket.
+// Scan holds the flags of a command that scans the objects in the bucket.
 type Scan struct {
 	client      *client.Client
 	store       func() (objects.Options, error)
@@ -153,7 +153,7 @@ func (s *Scan) CheckSettings() error {
 	return err
 }
 
-// OperatorClient returns the client of the operators' API.
+// OperatorClient returns the client of the admin API.
 func (s *Scan) OperatorClient() *client.Client {
 	operator := *s.client
 	if s.admin != "" {
@@ -162,7 +162,8 @@ func (s *Scan) OperatorClient() *client.Client {
 	return &operator
 }
 
-// Rebuild adds the blocks that the index lacks, and writes the report. It starts at the given time, whatever -since says.
+// Rebuild adds the blocks that are missing from the index, and writes the report. It scans from the given time, and ignores
+// -since.
 func (s *Scan) Rebuild(ctx context.Context, std cli.Streams, since time.Time) error {
 	return s.start(ctx, std, nil, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		options.Since = since
@@ -174,7 +175,7 @@ func (s *Scan) Rebuild(ctx context.Context, std cli.Streams, since time.Time) er
 	})
 }
 
-// start opens what the command works with.
+// start validates the flags, opens the bucket and the connections, calls do, and prints the report.
 func (s *Scan) start(ctx context.Context, std cli.Streams, args []string,
 	do func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error,
 ) error {

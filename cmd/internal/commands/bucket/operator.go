@@ -22,34 +22,34 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-// Operator makes the calls to a router that the commands for backups, restores and rebuilds share.
+// Operator wraps the admin calls that the backup, restore and rebuild commands share.
 type Operator struct {
 	Client *client.Client
 	Admin  adminv1.AdminServiceClient
 }
 
-// NewOperator calls over a connection of the client.
+// NewOperator returns an Operator that uses the client's settings and the given connection.
 func NewOperator(c *client.Client, conn grpc.ClientConnInterface) Operator {
 	return Operator{c, adminv1.NewAdminServiceClient(conn)}
 }
 
-// Map returns that of the directory's leader, or without one the router's.
+// Map returns the range map of the directory's leader. If there is no leader, it returns the router's copy.
 func (o Operator) Map(ctx context.Context) (*clusterv1.RangeMap, error) {
 	answer, err := client.Call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
 	return answer.GetState().GetMap(), err
 }
 
-// Operate asks for a change in the user's name.
+// Operate requests a change, with the current user as the actor.
 func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	request.Actor = client.Actor()
 	answer, err := client.Call(ctx, o.Client, o.Admin.Operate, &adminv1.OperateRequest{Operation: request})
 	return answer.GetOutcome(), err
 }
 
-// insist is Operate for a request that may be repeated. It outlasts an election.
+// insist is Operate with retries, for long enough to outlast an election. The request must be idempotent.
 func (o Operator) insist(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
-	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // last has the same error, worded for people
+	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // last holds the same error, with hints for the user
 		_, last = o.Operate(ctx, request)
 		if failed := (*client.Error)(nil); errors.As(last, &failed) {
 			return failed.Status.Err()
@@ -59,7 +59,7 @@ func (o Operator) insist(ctx context.Context, request *nodev1.OperateRequest) er
 	return last
 }
 
-// TakeOver makes the cluster the owner of the bucket that its nodes have.
+// TakeOver makes the cluster the owner of the bucket that its nodes are configured with.
 func (o Operator) TakeOver(ctx context.Context, reason string) error {
 	if err := o.insist(ctx, TakingOver(reason)); err != nil {
 		return fmt.Errorf("take over the bucket: %w", err)
@@ -67,7 +67,7 @@ func (o Operator) TakeOver(ctx context.Context, reason string) error {
 	return nil
 }
 
-// Compaction pauses or resumes that of all groups but some.
+// Compaction pauses or resumes compaction in all data groups except those in but.
 func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactionRequest_Action, but ...uint64) error {
 	m, err := o.Map(ctx)
 	var groups []uint64
@@ -82,7 +82,7 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 	err = retry.Transient(ctx, o.Client.Timeout, func() error {
 		answer, err := client.Call(ctx, o.Client, o.Admin.ControlCompaction, &adminv1.ControlCompactionRequest{Action: action, GroupIds: groups})
 		if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status.Code() == codes.FailedPrecondition {
-			return status.Error(codes.Unavailable, failed.Status.Message()) // the router's map may be late
+			return status.Error(codes.Unavailable, failed.Status.Message()) // retry, since the router's map may be stale
 		}
 		for _, g := range answer.GetGroups() {
 			if g.GetError() != "" {
@@ -97,10 +97,10 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 	return nil
 }
 
-// ErrLoading means that groups are still being filled.
+// ErrLoading means that a backup is still being loaded into the groups.
 var ErrLoading = errors.New("the backup is not loaded completely: wait for the command that restores, or repeat it")
 
-// Finish ends a restoration, lets compaction go on, and says so.
+// Finish marks a restore as complete and resumes compaction. It returns a message for the user.
 func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {
 	switch {
 	case r.Loading():
@@ -108,7 +108,8 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	case !r.Open():
 		return "nothing to do: no restore is under way", nil
 	}
-	// An interruption between the two steps would leave compaction paused, with no restore open that explains it.
+	// Ignore cancellation from here on. An interruption between the two steps would leave compaction paused, with no open restore to
+	// explain why.
 	ctx = context.WithoutCancel(ctx)
 	if err := o.insist(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
@@ -122,7 +123,8 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	return "the restore is complete; compaction goes on", nil
 }
 
-// Finished says what Finish has left. It does not resume compaction, because an operator may have paused it since.
+// Finished returns Finish's message for a restore that is already complete. It does not resume compaction, because an operator may
+// have paused it since.
 func (o Operator) Finished(ctx context.Context) (string, error) {
 	answer, err := client.Call(ctx, o.Client, o.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
@@ -134,19 +136,19 @@ func (o Operator) Finished(ctx context.Context) (string, error) {
 	return "the restore is complete; compaction goes on", nil
 }
 
-// TakingOver asks the cluster to make itself the owner of its bucket.
+// TakingOver returns the request that makes a cluster the owner of its bucket.
 func TakingOver(reason string) *nodev1.OperateRequest {
 	action := &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 	return &nodev1.OperateRequest{RequestId: []byte(rand.Text()[:16]), Reason: reason, Action: action}
 }
 
-// Loaded is the line that tells a command's user what a backup has restored.
+// Loaded returns the output line that reports how many blocks were restored from a backup.
 func Loaded(b backup.Backup) string {
 	blocks, _ := backup.Sum(b.Tables())
 	return fmt.Sprintf("restored %s from backup %s\n", output.Plural(blocks, "block"), b.GetId())
 }
 
-// Restored is Loaded, and what is left to do.
+// Restored returns the line of Loaded, followed by instructions for completing the restore.
 func Restored(b backup.Backup) string {
 	r := b.Restoration(nil, "")
 	since := ""

@@ -31,7 +31,7 @@ how unevenly the shards are loaded: the true one, and the published one if it is
 	}
 }
 
-// placementLimit bounds what is listed altogether.
+// placementLimit is the largest value of -limit.
 const placementLimit = 100_000
 
 func setUpPlacement(set *flag.FlagSet) cli.Action {
@@ -58,8 +58,7 @@ func setUpPlacement(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// askPlacement reads pages until there is no more to list. Rules that are made anew
-// meanwhile show in the later ones.
+// askPlacement fetches all pages, up to the limit. If the rules are recomputed meanwhile, later pages show the new rules.
 func askPlacement(ctx context.Context, c *client.Client, conn *grpc.ClientConn, tenant string, limit int) (*nodev1.DescribePlacementResponse, error) {
 	admin := adminv1.NewAdminServiceClient(conn)
 	page := &nodev1.DescribePlacementRequest{Tenant: tenant}
@@ -86,7 +85,7 @@ func askPlacement(ctx context.Context, c *client.Client, conn *grpc.ClientConn, 
 	}
 }
 
-// placementView is the answer in the order of fields that JSON output promises.
+// placementView is the output of skerry placement show. The order of its fields is part of the JSON output format.
 type placementView struct {
 	Node      string              `json:"node_id"`
 	Bucket    string              `json:"bucket"`

@@ -14,22 +14,22 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 )
 
-// ScanReport is what a command that compares objects with the index found.
+// ScanReport is the result of a command that compares objects with the index.
 type ScanReport struct {
 	Objects string  `json:"store"`
 	Seconds float64 `json:"seconds"`
-	// Shards that an earlier run had dealt with.
+	// Resumed is the number of shards that an earlier run had finished.
 	Resumed int `json:"shards_done_before,omitempty"`
 	rebuild.Counts
-	// Doubled blocks that -repair removes, or has removed.
+	// Removable is the number of doubled blocks that -repair would remove or has removed.
 	Removable int `json:"removable"`
-	// Set with -delete-leftovers.
+	// Leftovers is set only with -delete-leftovers.
 	Leftovers *LeftoverReport `json:"leftovers,omitempty"`
-	// What became of a restore that waited for the command.
+	// Restore is the outcome of the restore that this run completed, if any.
 	Restore string `json:"restore,omitempty"`
-	// What the command could not find out.
+	// Warnings describe what the command could not determine.
 	Warnings []string `json:"warnings"`
-	// The first of each verdict, without those that are in order.
+	// Findings holds the first objects of each verdict, except for indexed.
 	Findings []rebuild.Finding `json:"findings"`
 
 	std   cli.Streams
@@ -39,7 +39,7 @@ type ScanReport struct {
 	kept  map[rebuild.Verdict]int
 }
 
-// Without a terminal progress is a line of the log.
+// progressLineInterval is the interval between progress lines when the output is not a terminal.
 const progressLineInterval = 30 * time.Second
 
 func newScanReport(std cli.Streams, store string, limit int, now time.Time) *ScanReport {
@@ -76,7 +76,7 @@ func (r *ScanReport) progress(counts rebuild.Counts) {
 	}
 }
 
-// clear takes the progress away.
+// clear erases the progress line, and records the elapsed time.
 func (r *ScanReport) clear() {
 	if r.std.Terminal {
 		fmt.Fprint(r.std.Err, output.ClearLine)
@@ -88,7 +88,7 @@ func (r *ScanReport) rate(n uint64, now time.Time) string {
 	return output.Thousands(uint64(float64(n) / max(now.Sub(r.began).Seconds(), 0.001)))
 }
 
-// failure is an error if there is anything of some verdicts.
+// failure returns an error if any object has one of the given verdicts.
 func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
 	var all []string
 	for _, verdict := range verdicts {
@@ -161,8 +161,8 @@ func (r *ScanReport) writeLeftovers(w io.Writer) (err error) {
 	return err
 }
 
-// repair removes doubled blocks, and counts them as removed. One that stays is left to the
-// next check: its neighbours have changed.
+// repair removes doubled blocks from the index and updates the report. It skips a block if the blocks that duplicate it have
+// changed. The next check examines that block again.
 func (r *ScanReport) repair(ctx context.Context, index rebuild.Remover, repeats []rebuild.Repeat) error {
 	for _, repeat := range repeats {
 		removed, err := rebuild.Remove(ctx, index, repeat)

@@ -19,7 +19,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Forget is that of rebuild.Restored.
+// Forget implements the index interface of rebuild.Restored.
 func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, ids []string, replaced bool) ([]string, error) {
 	blocks := &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: shard, Blocks: ids, Replaced: replaced}
 	answer, err := ask(ctx, i.operator, i.admin.ForgetBlocks, &adminv1.RemoveBlocksRequest{Blocks: blocks})
@@ -30,7 +30,8 @@ func (i *clusterIndex) restorer() Operator {
 	return Operator{Client: i.operator, Admin: i.admin}
 }
 
-// afterRestore has a rebuild catch up, if the cluster waits for that. It returns the restoration then.
+// afterRestore checks whether the cluster has an open restore. If so, it configures the rebuild to catch up with the bucket, and
+// returns the restoration.
 func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
 	m, err := i.restorer().Map(ctx)
 	if noOperatorAccess(err) {
@@ -50,7 +51,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 		return nil, flags.Usagef("the cluster was just restored: the first rebuild is one without -tenant and -doubtful")
 	}
 	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
-	// Results have the ids of their oldest sources.
+	// Scan further back than the backup, because a compacted block's id has the time of its oldest source.
 	if since := time.Unix(0, r.GetSince()); options.Since.After(since) {
 		options.Since = since
 	}
@@ -61,17 +62,18 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	if err := i.restorer().TakeOver(ctx, "the index catches up after a restore"); err != nil {
 		return nil, err
 	}
-	return r, i.restorer().Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may not have reached all groups
+	return r, i.restorer().Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) // a recovery may have failed to pause some groups
 }
 
-// noOperatorAccess reports whether a call failed because the operators' API is not there, or not for this caller.
+// noOperatorAccess reports whether a call failed because the admin API is not served or the caller may not use it.
 func noOperatorAccess(err error) bool {
 	var failed *client.Error
 	return errors.As(err, &failed) && slices.Contains([]codes.Code{codes.Unimplemented, codes.PermissionDenied, codes.Unauthenticated}, failed.Status.Code())
 }
 
-// checkNoRestore is for a rebuild without the operators' API, which only adds blocks. That is enough for Pyroscope's own
-// metastore, and for a cluster that was not restored. Any response of the index shows whether a restore is open.
+// checkNoRestore fails if the cluster has an open restore, which a rebuild cannot complete without the admin API. Such a rebuild
+// only adds blocks, which is enough for Pyroscope's own metastore and for a cluster that was not restored. The trailer of any
+// index response shows whether a restore is open.
 func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error {
 	if _, err := i.Lookup(ctx, "", 0, []string{ulid.Zero.String()}); err != nil {
 		return err
@@ -82,7 +84,7 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 	return nil
 }
 
-// endRestore lets compaction go on, unless the index has entries that must go.
+// endRestore completes the restore and resumes compaction, unless the index still has absent or busy blocks.
 func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration, report *ScanReport) (err error) {
 	if err := report.failure(rebuild.Absent, rebuild.Busy); err != nil {
 		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see above", err)

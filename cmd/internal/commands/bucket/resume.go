@@ -12,8 +12,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 )
 
-// ResumeNotes are kept in a file while a rebuild runs: which shards are done.
-// They hold for the same work only.
+// ResumeNotes is the content of the -resume file. It lists the finished shards, and is valid only for a rebuild with the same
+// parameters.
 type ResumeNotes struct {
 	Store    string    `json:"store"`
 	Address  string    `json:"addr"`
@@ -25,8 +25,8 @@ type ResumeNotes struct {
 	path string
 }
 
-// openNotes reads the notes of an earlier run, if there are any. A time that was
-// given from now on back stays what it was then.
+// openNotes reads the -resume file, or creates it. A resumed run keeps the start time of the first run, so a relative -since does
+// not drift.
 func openNotes(path, store, address string, options rebuild.Options) (*ResumeNotes, error) {
 	mine := &ResumeNotes{Store: store, Address: address, Since: options.Since, Tenant: options.Tenant, Doubtful: options.Doubtful, path: path}
 	content, err := os.ReadFile(path)

@@ -16,16 +16,16 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// A catch-up with another cluster's bucket would add all of that cluster's blocks. So it begins only after the owner
-// record, the backup or the index has shown that the bucket is the right one, or if none of them has anything to show.
+// Catching up with the wrong bucket would add all blocks of another cluster. So the catch-up starts only after the owner record,
+// the backup or the index has confirmed the bucket, or if none of the three offers any evidence.
 
 const (
 	ownerRecordName, maxOwnerRecordBytes = "skerry-owner.json", 64 << 10
-	// Samples are chosen from this many blocks of the index.
+	// maxSampledBlocks is the number of index blocks from which samples are chosen.
 	maxSampledBlocks = 10_000
 )
 
-// ownerRecord is what commands read of the record that nodes keep in the bucket.
+// ownerRecord holds the fields that commands need from the bucket's owner record, which nodes maintain.
 type ownerRecord struct {
 	ClusterID    string   `json:"cluster_id"`
 	Predecessors []string `json:"predecessors"`
@@ -36,7 +36,7 @@ func (r ownerRecord) isOf(c *clusterv1.Cluster) bool {
 	return r.ClusterID == c.GetClusterId() || c.Supersedes(r.ClusterID) || r.ClusterID == c.GetRestoration().GetClusterId()
 }
 
-// owner returns a record without a cluster if there is none, or if it is damaged.
+// owner reads the bucket's owner record. It returns an empty record if the object is missing or corrupt.
 func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 	content, err := t.bucket.Get(ctx, ownerRecordName, maxOwnerRecordBytes)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrTooLarge) {
@@ -49,7 +49,7 @@ func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 	return record, nil
 }
 
-// CheckOwner refuses a bucket that belongs to another cluster than the given one, which is running.
+// CheckOwner fails if the bucket belongs to a cluster other than the given running cluster.
 func (t *TakeOver) CheckOwner(ctx context.Context, c *clusterv1.Cluster) error {
 	if !t.Wanted() {
 		return nil
@@ -66,7 +66,7 @@ func (t *TakeOver) CheckOwner(ctx context.Context, c *clusterv1.Cluster) error {
 	return nil
 }
 
-// CheckBackup refuses a bucket that is not the one of the backup's cluster.
+// CheckBackup fails if the bucket is not the one that the backup's cluster used.
 func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
 	if !t.Wanted() || t.recognised {
 		return nil
@@ -89,7 +89,8 @@ func (t *TakeOver) CheckBackup(ctx context.Context, b backup.Backup) error {
 	return nil
 }
 
-// checkIndex is the last resort, since the index can only be asked once the backup is loaded.
+// checkIndex verifies the bucket against blocks of the index. It is the last resort, because the index can be queried only after
+// the backup is loaded.
 func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 	if t.recognised || t.dropAbsent {
 		return nil
@@ -116,7 +117,8 @@ func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 	if len(all) == 0 {
 		return nil
 	}
-	// Blocks of high levels stay longest, and a result has the time of its oldest source.
+	// Prefer the oldest blocks of high levels. High levels are compacted last, and a compacted block keeps the time of its oldest
+	// source.
 	slices.SortFunc(all, func(a, b sample) int {
 		return cmp.Or(cmp.Compare(b.level, a.level), a.location.ID.Compare(b.location.ID))
 	})

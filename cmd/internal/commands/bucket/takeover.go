@@ -26,7 +26,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// TakeOverHelp follows in the help of commands that have -take-over.
+// TakeOverHelp is appended to the help of commands that have -take-over.
 const TakeOverHelp = `With -take-over the cluster takes the place of the lost one: it becomes the owner of the
 bucket, catches up with it as skerry rebuild does, and resumes compaction. That needs the
 nodes' -storage settings or -config.file, and the roles operate and write. The bucket and
@@ -34,22 +34,23 @@ the roles are checked before anything is changed.
 `
 
 const (
-	// Blocks that are in a transfer cannot be taken out. The catch-up is made this often while it meets some, with this pause.
+	// Blocks cannot be removed while they are in a transfer. If the catch-up finds such blocks, it runs up to busyAttempts times, with
+	// busyPause between the runs.
 	busyAttempts, busyPause = 5, 2 * time.Second
 	// loadedTimeout is how long the cluster may take to report that the backup is loaded.
 	loadedTimeout = time.Minute
 )
 
-// TakeOver is the flag -take-over: the steps that follow the loading of a backup.
+// TakeOver implements the flag -take-over, which completes a restore after the backup is loaded.
 type TakeOver struct {
 	wanted, dropAbsent bool
 	settings           func() (objects.Options, error)
 	bucket             objects.Bucket
-	// A check has shown that the bucket is the right one.
+	// recognised is set once a check has confirmed that the bucket is the right one.
 	recognised bool
 }
 
-// TakeOverFlags declares the flags, with those of the bucket. The places of backups share the latter.
+// TakeOverFlags declares -take-over, -drop-absent and the storage flags. The returned Places uses the same storage flags.
 func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	t := &TakeOver{settings: config.ObjectFlags(set)}
 	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; not for a copy beside a live cluster")
@@ -57,14 +58,14 @@ func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	return t, config.PlacesOf(set, t.settings)
 }
 
-// Wanted reports whether the flag is given. It is false for nil. All other methods do nothing unless it is true.
+// Wanted reports whether -take-over was given. It is false for a nil receiver. All other methods do nothing unless it is true.
 func (t *TakeOver) Wanted() bool { return t != nil && t.wanted }
 
-// Bucket is the one that Open has opened.
+// Bucket returns the bucket that Open has opened.
 func (t *TakeOver) Bucket() objects.Bucket { return t.bucket }
 
-// Open opens the bucket, and checks that it can be listed. It must come before a place of backups is opened, because
-// that overwrites the bucket's name in the flags.
+// Open opens the bucket, and checks that it can be listed. It must be called before a backup location is opened, because opening
+// one overwrites the bucket's name in the flags.
 func (t *TakeOver) Open(ctx context.Context) error {
 	if !t.Wanted() {
 		if t != nil && t.dropAbsent {
@@ -98,8 +99,8 @@ func (t *TakeOver) wrongBucket(why string) error {
 	return fmt.Errorf("%s %s; nothing was changed: check the -storage settings; if they are right and the blocks have expired, add -drop-absent", t.bucket, why)
 }
 
-// CheckAccess checks that the caller reaches the services that Run needs, and has their roles. It sends empty requests,
-// which change nothing, and which a node without a cluster answers too.
+// CheckAccess checks that the caller can reach the services that Run needs, and has the required roles. It sends empty requests,
+// which change nothing and work even on a node without a cluster.
 func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
 	if !t.Wanted() {
 		return nil
@@ -121,7 +122,7 @@ func (t *TakeOver) CheckAccess(ctx context.Context, c *client.Client) error {
 	return fmt.Errorf("-take-over could not catch up, so nothing was changed (it needs the roles operate and write, and nodes of this release): %w", err)
 }
 
-// Catch is Run at the address of the client. If the restore stays open, its error says how to go on.
+// Catch connects to the client's address and calls Run. If the restore stays incomplete, the error explains how to resume it.
 func (t *TakeOver) Catch(ctx context.Context, std cli.Streams, c *client.Client) error {
 	conn, err := c.Dial()
 	if err != nil {
@@ -135,8 +136,8 @@ func (t *TakeOver) Catch(ctx context.Context, std cli.Streams, c *client.Client)
 	return err
 }
 
-// Run takes over the bucket, catches up with it, and resumes compaction. It can be repeated. If the restore is complete,
-// an error is about single objects that could not be added.
+// Run takes over the bucket, catches up with it, and resumes compaction. It is safe to repeat. If complete is true, an error only
+// reports individual objects that could not be added.
 func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, conn *grpc.ClientConn) (complete bool, err error) {
 	index := newClusterIndex(c, conn, "")
 	restoration, err := index.awaitLoaded(ctx)
@@ -180,9 +181,10 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 	return true, errors.Join(report.write(std.Out), report.failure(index.notRebuilt()...))
 }
 
-// awaitLoaded returns the cluster's restoration. Without a leader of the directory, a router reports its own map, which may be late.
+// awaitLoaded waits until the cluster reports the backup as loaded, and returns the restoration. It retries because a router
+// returns its own, possibly stale map while the directory has no leader.
 func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
-	_ = retry.Transient(ctx, loadedTimeout, func() error { // err has the same error, worded for people
+	_ = retry.Transient(ctx, loadedTimeout, func() error { // err holds the same error, with hints for the user
 		var m *clusterv1.RangeMap
 		m, err = i.restorer().Map(ctx)
 		restoration = m.GetCluster().GetRestoration()

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// The largest objects that Skerry writes.
+	// trialLargeBytes is the size of the largest objects that Skerry writes.
 	trialLargeBytes = 16 << 20
-	// A request for a few bytes that takes longer is worth a word.
+	// A small request that takes longer than trialSlowAfter is reported as slow.
 	trialSlowAfter = time.Second
-	// Lists of Swift and COS may lag behind writes: so many looks, so far apart.
+	// Listings of Swift and COS may lag behind writes, so a listing is tried up to trialLooks times.
 	trialLooks, trialLookPause = 10, 500 * time.Millisecond
 	trialCleanUpTimeout        = time.Minute
 )
 
-// Results of a step.
+// These are the possible results of a step.
 const (
 	stepOK      = "ok"
 	stepSlow    = "slow"
@@ -30,16 +30,16 @@ const (
 	stepSkipped = "skipped"
 )
 
-// trial tries what Skerry does with a bucket, below a new prefix.
+// trial tests each bucket operation that Skerry uses, below a new prefix.
 type trial struct {
 	Bucket string      `json:"bucket"`
 	Prefix string      `json:"prefix"`
 	Steps  []trialStep `json:"steps"`
-	// Objects that were written, or may have been, and are not deleted.
+	// Left lists the objects that may have been written and have not been deleted.
 	Left []string `json:"left"`
 
 	store objects.Bucket
-	// A fault was met that all further steps would meet.
+	// hopeless is set after an error that all further steps would also get. Those steps are skipped.
 	hopeless bool
 }
 
@@ -83,7 +83,7 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	step("list from a name on", lists && both, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix, After: a}, b) })
 	step("list directories", lists && written, func() error { return t.lists(ctx, objects.ListOptions{Prefix: stem, Delimited: true}, t.Prefix) })
 	step("replace", written, func() error { return store.Put(ctx, a, content[:1]) })
-	// Also after an interruption. With nothing written it still shows a missing permission.
+	// The delete step runs even after an interruption. It also runs if nothing was written, to detect a missing permission.
 	t.step("delete", len(t.Left) > 0 || !t.hopeless && ctx.Err() == nil, 2*trialSlowAfter, func() error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), trialCleanUpTimeout)
 		defer cancel()
@@ -92,7 +92,7 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	return t
 }
 
-// step notes how an operation fares, and tells whether it worked.
+// step runs an operation, records its result, and reports whether it succeeded.
 func (t *trial) step(operation string, possible bool, slowAfter time.Duration, do func() error) bool {
 	if !possible {
 		t.Steps = append(t.Steps, trialStep{Operation: operation, Result: stepSkipped})
@@ -114,7 +114,7 @@ func (t *trial) step(operation string, possible bool, slowAfter time.Duration, d
 	return err == nil
 }
 
-// wrote notes an object that may exist after a write.
+// wrote records an object for cleanup, unless the write certainly failed. It returns err.
 func (t *trial) wrote(name string, err error) error {
 	if err == nil || !errors.Is(err, objects.ErrRefused) && objects.CauseOf(err) != objects.CauseDenied {
 		t.Left = append(t.Left, name)
@@ -155,7 +155,7 @@ func (t *trial) lists(ctx context.Context, options objects.ListOptions, want ...
 	}
 }
 
-// demand fails an operation that went through with a wrong result.
+// demand returns err if that is set. Otherwise it returns an error with the given text if right is false.
 func demand(err error, right bool, otherwise string) error {
 	if err == nil && !right {
 		return errors.New(otherwise)
@@ -163,7 +163,7 @@ func demand(err error, right bool, otherwise string) error {
 	return err
 }
 
-// expect fails an operation that does not end with a certain error.
+// expect returns an error unless err matches want.
 func expect(err, want error, otherwise string) error {
 	if errors.Is(err, want) {
 		return nil

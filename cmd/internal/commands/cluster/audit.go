@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/security/audit"
 )
 
-// Actions that are listed at most.
+// auditLimitMax is the largest value of -limit.
 const auditLimitMax = 1_000_000
 
 func auditCommand() cli.Command {
@@ -53,7 +53,7 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		// A torn line is the last one, and alone.
+		// A crash can truncate only the last line. If there are several lines and none is readable, the file is not an audit log.
 		if len(records) > 1 && !slices.ContainsFunc(records, func(r audit.Record) bool { return r.Phase != audit.Unreadable }) {
 			return fmt.Errorf("%s is no audit log: name the file that -audit.file names; without that setting a process records actions in its log only, in lines with the word audit", args[0])
 		}
@@ -77,14 +77,14 @@ func ofCaller(records []audit.Record, who string) []audit.Record {
 	return found
 }
 
-// deed is an action of the log.
+// deed is one action from the audit log, with its result and duration.
 type deed struct {
 	audit.Record
 	result string
 	took   string
 }
 
-// joinDeeds puts outcomes with their attempts.
+// joinDeeds pairs each attempt record with its outcome record.
 func joinDeeds(records []audit.Record) []*deed {
 	var deeds []*deed
 	open := map[string]*deed{}
@@ -98,7 +98,7 @@ func joinDeeds(records []audit.Record) []*deed {
 		case audit.Outcome:
 			d := open[record.RequestID]
 			if d == nil || record.RequestID == "" {
-				// The attempt is further back than the limit.
+				// The matching attempt is older than the lines that -limit allowed us to read.
 				d = &deed{Record: record}
 				deeds = append(deeds, d)
 			}
@@ -142,7 +142,7 @@ func writeAudit(w io.Writer, records []audit.Record) error {
 	return table.Write(w)
 }
 
-// whoActed prefers the authenticated caller, unless that is a node or a router that acts for somebody.
+// whoActed returns the authenticated caller. If a node or router forwarded the call, it returns both the user and the forwarder.
 func whoActed(record audit.Record) string {
 	role, _ := access.MethodRole(record.Method)
 	if role == access.Node && record.Who != "" && record.Actor != "" {
@@ -151,10 +151,10 @@ func whoActed(record audit.Record) string {
 	return cmp.Or(record.Who, record.Actor)
 }
 
-// Fields of operators' requests that are nanoseconds: periods, and moments in Unix time.
+// nanoseconds matches the JSON fields of admin requests that hold durations or Unix times in nanoseconds.
 var nanoseconds = regexp.MustCompile(`"(repair_after|period|since|until)":"(-?[0-9]+)"`)
 
-// readable writes the nanoseconds of a request's JSON as people do.
+// readable replaces the nanosecond values in a request's JSON with readable durations and times.
 func readable(request string) string {
 	return nanoseconds.ReplaceAllStringFunc(request, func(field string) string {
 		parts := nanoseconds.FindStringSubmatch(field)

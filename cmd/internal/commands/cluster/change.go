@@ -23,7 +23,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// ChangeHelp follows in the help of commands that change the cluster.
+// ChangeHelp is appended to the help of commands that change the cluster.
 const ChangeHelp = `What takes time goes on in the cluster whether this command waits for it or not.
 Exit codes: 0 done, accepted, or nothing to do; 1 failed or refused; 2 wrong usage;
 3 accepted, but not complete within -wait-timeout. With -dry-run 0 tells that it
@@ -39,13 +39,13 @@ type change struct {
 	force       bool
 	reason      string
 	actor       string
-	// How long a router may be silent while its answer is waited for.
+	// patience is how long -wait tolerates a router that does not respond.
 	patience time.Duration
-	// How often those who wait without a terminal read how far a long change is.
+	// lines is the interval between progress lines for a long change when there is no terminal.
 	lines time.Duration
 }
 
-// ChangeFlags declares them.
+// ChangeFlags declares the flags of commands that change the cluster.
 func ChangeFlags(set *flag.FlagSet) *change {
 	ch := &change{client: client.Flags(set), patience: routerPatience, lines: output.ImportLineInterval}
 	set.BoolVar(&ch.dryRun, "dry-run", false, "check and tell what would happen, but change nothing")
@@ -57,21 +57,21 @@ func ChangeFlags(set *flag.FlagSet) *change {
 	return ch
 }
 
-// Wish is a change as a command line asks for it.
+// Wish describes a change that a command requests, and how to wait for it.
 type Wish struct {
 	Action func(*nodev1.OperateRequest)
-	// left tells what is missing for the effect to be complete, in a few words, or
-	// that it will never be. Nil if the effect is complete with the answer.
+	// left briefly describes the remaining work, or returns "" when the change is complete. It returns an error if the change can no
+	// longer complete. left is nil for changes that take effect immediately.
 	left func(State, *nodev1.OperateResponse) (string, error)
-	// Where to look how far it is.
+	// watch is the command that shows the progress of the change.
 	watch string
-	// The command that waits on, if it is another one.
+	// again is the command that resumes waiting, if it differs from the current command.
 	again string
-	// It may take hours: who waits without a terminal reads a line now and then.
+	// long marks a change that may take hours. Its progress is printed at intervals even without a terminal.
 	long bool
-	// Set if there is nothing to do: why. Nothing is asked for then.
+	// Nothing, if set, explains why there is nothing to do. No request is sent in that case.
 	Nothing string
-	// Set if the cluster is at it already, as its answer would tell. Nothing is asked for then.
+	// begun is set if the change is already running. It stands in for the cluster's response, and no request is sent.
 	begun *nodev1.OperateResponse
 }
 
@@ -81,14 +81,15 @@ func setNodeState(id string, state clusterv1.NodeState) func(*nodev1.OperateRequ
 	}
 }
 
-// Asker asks one router.
+// Asker bundles the context, client settings and connection for calls to one router.
 type Asker struct {
 	Context context.Context
 	Client  *client.Client
 	Conn    grpc.ClientConnInterface
 }
 
-// Cluster returns the state that a change may be decided on.
+// Cluster returns the cluster's state. It fails if the directory has no leader, because changes must not be based on a stale
+// state.
 func (a *Asker) Cluster() (State, error) {
 	state, err := Ask(a.Context, a.Client, a.Conn)
 	if err == nil && !state.Whole() {
@@ -97,12 +98,12 @@ func (a *Asker) Cluster() (State, error) {
 	return state, err
 }
 
-// changeView is the outcome in the order of fields that JSON output promises.
+// changeView is the outcome of a change. The order of its fields is part of the JSON output format.
 type changeView struct {
 	DryRun  bool     `json:"dry_run"`
 	Changed bool     `json:"changed"`
 	Steps   []string `json:"steps"`
-	// Whether the effect is complete; false also if nobody waited for it.
+	// Complete is true if the change has taken full effect. It is false for a background change that the command did not wait for.
 	Complete    bool     `json:"complete"`
 	MapVersion  uint64   `json:"map_version"`
 	GroupIDs    []uint64 `json:"group_ids"`
@@ -110,7 +111,7 @@ type changeView struct {
 	RebalanceID uint32   `json:"rebalance_id,omitempty"`
 }
 
-// Run makes a wish and carries it out.
+// Run calls plan to build the change, requests it, waits for it if -wait is given, and prints the outcome.
 func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*Wish, error)) error {
 	if ch.waitTimeout <= 0 {
 		return flags.Usagef("-wait-timeout is %s: want more than 0", ch.waitTimeout)
@@ -160,7 +161,7 @@ func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	return ch.finish(std, view, "accepted: it goes on by itself; see: "+w.watch+made(answer), nil)
 }
 
-// made names the groups that a change made, for whoever moves ranges to them next.
+// made lists the groups that a change created, so that the user can move ranges to them.
 func made(answer *nodev1.OperateResponse) string {
 	text := ""
 	for _, id := range answer.GetGroupIds() {
@@ -192,7 +193,7 @@ func (ch *change) writeSteps(std cli.Streams, view changeView) error {
 	return nil
 }
 
-// finish writes the outcome; in words only if nothing went wrong.
+// finish writes the outcome. The text output includes the closing words only if there was no error.
 func (ch *change) finish(std cli.Streams, view changeView, words string, fault error) error {
 	return client.Show(std, ch.client, view, func(w io.Writer) error {
 		if err := ch.writeSteps(std, view); err != nil || fault != nil {
@@ -203,15 +204,15 @@ func (ch *change) finish(std cli.Streams, view changeView, words string, fault e
 	}, fault)
 }
 
-// Looks at the cluster follow each other in these times, the first ones quickly.
+// The interval between polls of the cluster grows from firstLook to slowestLook.
 const (
 	firstLook   = 50 * time.Millisecond
 	slowestLook = time.Second
-	// A router that cannot be reached for that long will not tell how far it is.
+	// routerPatience is how long a waiting command keeps polling an unreachable router.
 	routerPatience = 30 * time.Second
 )
 
-// await looks at the cluster until nothing is left to do.
+// await polls the cluster until the change is complete.
 func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.OperateResponse) error {
 	limited, cancel := context.WithTimeout(ask.Context, ch.waitTimeout)
 	defer cancel()
@@ -260,13 +261,13 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 	}
 }
 
-// silent tells whether nobody answered a call.
+// silent reports whether a call failed without a response: the server was unreachable, or the call timed out.
 func silent(err error) bool {
 	var failed *client.Error
 	return errors.As(err, &failed) && (failed.Unreachable() || failed.Status.Code() == codes.DeadlineExceeded)
 }
 
-// passes tells whether a call may work in a moment, as when leaders change.
+// passes reports whether an error is transient, such as one caused by a leader change.
 func passes(err error) bool {
 	var failed *client.Error
 	if !errors.As(err, &failed) {

@@ -22,7 +22,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Commands are those that show and change the cluster as a whole.
+// Commands returns the commands that show and change the cluster as a whole.
 func Commands() []cli.Command {
 	return slices.Concat([]cli.Command{
 		statusCommand(),
@@ -50,23 +50,23 @@ func Commands() []cli.Command {
 	})
 }
 
-// State is the state of the whole, as the directory's leader told it; or, if it
-// has none, what a router knows without it: see whole.
+// State is the cluster's state as the directory's leader reports it. If there is no leader, it is the router's partial view. See
+// Whole.
 type State struct {
 	*nodev1.ClusterStateResponse
 }
 
-// Whole tells whether the directory's leader told the state. If not, the map may
-// be old, operations are missing, and alive is whom the router reaches.
+// Whole reports whether the state comes from the directory's leader. If not, the map may be stale, operations are missing, and a
+// node counts as alive if the router can reach it.
 func (s State) Whole() bool { return s.GetLeaderNodeId() != "" }
 
-// Ask asks a router for the state.
+// Ask fetches the cluster's state from a router.
 func Ask(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) (State, error) {
 	answer, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).ClusterState, &adminv1.ClusterStateRequest{})
 	return State{answer.GetState()}, err
 }
 
-// setUpCluster is for commands without arguments that show the cluster's state.
+// setUpCluster sets up a command that takes no arguments and prints part of the cluster's state.
 func setUpCluster(set *flag.FlagSet, write func(std cli.Streams, c *client.Client, state State) error) cli.Action {
 	c := client.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
@@ -115,7 +115,7 @@ func (s State) rangeOf(id uint64) *clusterv1.Range {
 	return nil
 }
 
-// operation returns one that runs or ended lately; nil if there is none.
+// operation returns a running or recently ended operation, or nil if the id is unknown.
 func (s State) operation(id uint64) *clusterv1.Operation {
 	for _, o := range s.GetOperations() {
 		if o.GetOperationId() == id {
@@ -125,7 +125,7 @@ func (s State) operation(id uint64) *clusterv1.Operation {
 	return nil
 }
 
-// Live returns what is known of a node's life; nil without any.
+// Live returns the liveness record of a node, or nil if there is none.
 func (s State) Live(id string) *nodev1.NodeLiveness {
 	for _, live := range s.GetNodes() {
 		if live.GetNodeId() == id {
@@ -135,7 +135,7 @@ func (s State) Live(id string) *nodev1.NodeLiveness {
 	return nil
 }
 
-// replicas counts a node's, those that are about to leave included.
+// replicas counts the replicas on a node, including those that are leaving.
 func (s State) replicas(node string) (n int) {
 	for _, group := range s.GetMap().GetGroups() {
 		for _, replica := range group.GetReplicas() {
@@ -147,15 +147,15 @@ func (s State) replicas(node string) (n int) {
 	return n
 }
 
-// leader is who leads a group, as far as anybody knows.
+// leader identifies the last known leader of a group.
 type leader struct {
-	// Empty if unknown.
+	// Node is empty if the leader is unknown.
 	Node    string
 	replica uint64
 	term    uint64
 }
 
-// Leader believes the report of the highest term.
+// Leader returns a group's leader according to the replica that reports the highest term.
 func (s State) Leader(group uint64) leader {
 	var found leader
 	for _, live := range s.GetNodes() {
@@ -176,7 +176,7 @@ func (s State) Leader(group uint64) leader {
 	return found
 }
 
-// holder is the node of a group's replica; empty if there is none.
+// holder returns the id of the node that hosts a replica, or "" if there is none.
 func (s State) holder(group, replica uint64) string {
 	for _, r := range s.group(group).GetReplicas() {
 		if r.GetReplicaId() == replica {
@@ -197,15 +197,14 @@ func (s State) led(node string) []uint64 {
 	return groups
 }
 
-// nodeHelp follows in the help of commands that take a node.
+// nodeHelp is appended to the help of commands that take a NODE argument.
 const nodeHelp = `NODE is the beginning of a node's id, or one of its addresses with or without port;
 it must fit one node only.
 `
 
 var errNoNode = errors.New("no node is")
 
-// find returns the node that a person means. Nodes that were removed count only
-// if no other fits: their addresses may be in use again.
+// find resolves a NODE argument. Removed nodes match only if no other node does, because their addresses may have been reused.
 func (s State) find(name string) (*clusterv1.Node, error) {
 	var present, removed []*clusterv1.Node
 	for _, node := range s.GetMap().GetNodes() {
@@ -221,7 +220,7 @@ func (s State) find(name string) (*clusterv1.Node, error) {
 	}
 	if len(present) == 0 {
 		present = removed
-		// Several nodes may have had an address one after the other. It means the last of them.
+		// If several removed nodes had the address, choose the one that was removed last.
 		if len(removed) > 1 && !slices.ContainsFunc(removed, func(node *clusterv1.Node) bool { return !isAt(node, name) }) {
 			return slices.MaxFunc(removed, func(a, b *clusterv1.Node) int { return cmp.Compare(a.GetStateSince(), b.GetStateSince()) }), nil
 		}
@@ -249,8 +248,7 @@ func isAt(node *clusterv1.Node, name string) bool {
 	return false
 }
 
-// Shortener returns a function that cuts ids of nodes to as little as tells
-// them apart.
+// Shortener returns a function that abbreviates node ids to the shortest length, at least 8, that keeps them distinct.
 func (s State) Shortener() func(string) string {
 	const least = 8
 	length := least

@@ -25,7 +25,7 @@ has all its replicas. The exit code is 1 if replicas differ, 3 after -wait-timeo
 	}
 }
 
-// comparisonView is a group's last comparison, in the order of fields that JSON output promises.
+// comparisonView is a group's last comparison. The order of its fields is part of the JSON output format.
 type comparisonView struct {
 	Group       uint64                  `json:"group_id"`
 	At          time.Time               `json:"at,omitzero"`
@@ -62,7 +62,7 @@ func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// compare returns the state once all groups were compared anew.
+// compare requests a new comparison in every group, waits for all of them, and returns the resulting state.
 func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, error) {
 	cluster := state.GetMap().GetCluster()
 	if err := clusterv1.NeedsFormat("comparing replicas", clusterv1.FeatureComparisons.Format(), cluster.FormatOrFirst()); err != nil {

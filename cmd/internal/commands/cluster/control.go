@@ -57,7 +57,7 @@ func planCancel(o *clusterv1.Operation) (*Wish, error) {
 	return w, undecided(o)
 }
 
-// setUpControl is for commands that change an operation.
+// setUpControl sets up a command that pauses, resumes or cancels an operation.
 func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*Wish, error)) cli.Action {
 	ch := ChangeFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
@@ -79,8 +79,8 @@ func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*Wish, err
 	}
 }
 
-// control makes the wish. left may be nil; it is given the operation's number whether the
-// answer has it or not.
+// control builds the Wish for an action on an operation. left may be nil. It always receives the operation's id, even if the
+// cluster's response has none.
 func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) *Wish {
 	id := o.GetOperationId()
 	w := &Wish{
@@ -97,7 +97,7 @@ func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action
 	return w
 }
 
-// undecided demands that an operation can be paused, resumed and cancelled.
+// undecided returns an error unless the operation is a running move. Only such a move can be paused, resumed or cancelled.
 func undecided(o *clusterv1.Operation) error {
 	id := o.GetOperationId()
 	switch {
@@ -116,7 +116,7 @@ func undecided(o *clusterv1.Operation) error {
 		id, stage, whereIs(o), when, o.Placed()[0].GetRangeId(), o.GetGroupId())
 }
 
-// cancelLeft tells how far a move is on its way back.
+// cancelLeft describes the progress of rolling back a cancelled move.
 func cancelLeft(state State, answer *nodev1.OperateResponse) (string, error) {
 	id := answer.GetOperationId()
 	o := state.operation(id)

@@ -40,7 +40,7 @@ type groupsView struct {
 type raftGroupView struct {
 	ID    uint64 `json:"group_id"`
 	State string `json:"state"`
-	// Empty if unknown.
+	// Leader is empty if the leader is unknown.
 	Leader   string             `json:"leader_node_id"`
 	Term     uint64             `json:"term"`
 	Applied  uint64             `json:"applied_index"`
@@ -55,7 +55,7 @@ type groupReplicaView struct {
 	ReplicaID uint64 `json:"replica_id"`
 	NodeID    string `json:"node_id"`
 	Role      string `json:"role"`
-	// The node lives and reported the replica.
+	// Reported is true if the node is alive and has reported this replica.
 	Reported bool   `json:"reported"`
 	State    string `json:"state"`
 	Applied  uint64 `json:"applied_index"`
@@ -108,7 +108,7 @@ func newRaftGroupView(state State, group *clusterv1.Group) raftGroupView {
 	return view
 }
 
-// report is what a node that lives says about its replica of a group.
+// report returns a node's last report about its replica of a group. It returns nil if the node is not alive.
 func (s State) report(node string, group uint64) *nodev1.GroupReplica {
 	live := s.Live(node)
 	if !live.GetAlive() {

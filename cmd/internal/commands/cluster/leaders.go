@@ -35,7 +35,7 @@ type leadersView struct {
 
 type groupLeaderView struct {
 	GroupID uint64 `json:"group_id"`
-	// Empty if unknown.
+	// NodeID is empty if the leader is unknown.
 	NodeID    string `json:"node_id"`
 	ReplicaID uint64 `json:"replica_id"`
 	Term      uint64 `json:"term"`
@@ -147,7 +147,8 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// oneID reads the only argument, the number of something that a command lists.
+// oneID parses the single argument as a numeric id. For errors, what names the kind of id, and list is the command that lists
+// them.
 func oneID(args []string, what, list string) (uint64, error) {
 	if len(args) != 1 {
 		return 0, flags.Usagef("give the number of one %s; see: %s", what, list)

@@ -53,8 +53,7 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// planMove finds out whether the range is there still, on its way, or has moved: the command
-// may be repeated.
+// planMove checks whether the range is still in its old group, is moving, or has moved. This makes the command safe to repeat.
 func planMove(state State, id, to uint64) (*Wish, error) {
 	if state.group(to) == nil {
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", to)
@@ -90,7 +89,7 @@ func planMove(state State, id, to uint64) (*Wish, error) {
 	return w, nil
 }
 
-// rangesMove demands a data format in which ranges can move.
+// rangesMove returns an error unless the cluster's data format supports moving ranges.
 func rangesMove(state State) error {
 	if active := state.GetMap().GetCluster().FormatOrFirst(); !clusterv1.FeatureMoves.In(active) {
 		return fmt.Errorf("ranges can move from data format %d on, and the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
@@ -99,7 +98,7 @@ func rangesMove(state State) error {
 	return nil
 }
 
-// lastOf returns the youngest operation that began with a range; nil if none is known.
+// lastOf returns the most recent operation on the given range, or nil if none is known.
 func (s State) lastOf(id uint64) *clusterv1.Operation {
 	var last *clusterv1.Operation
 	for _, o := range s.GetOperations() {

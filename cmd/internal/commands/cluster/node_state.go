@@ -40,8 +40,8 @@ func nodeStateCommands() []cli.Command {
 	}
 }
 
-// stillNeeded names a group that would lose its quorum without the drained node, because a voter on a running node does not
-// answer the group's leader. The check before the drain cannot see a broken connection between two followers.
+// stillNeeded returns a warning if stopping the drained node would cost a group its quorum, because another voter is running but
+// does not respond to the group's leader. The check before the drain cannot detect a broken connection between two followers.
 func stillNeeded(state State, node string) string {
 	for _, group := range state.GetMap().GetGroups() {
 		silent := state.report(state.Leader(group.GetGroupId()).Node, group.GetGroupId()).GetSilentFollowers()
@@ -63,7 +63,7 @@ func stillNeeded(state State, node string) string {
 	return ""
 }
 
-// replicasLeft tells what keeps a node from being removed.
+// replicasLeft describes what remains to be done before a node is removed. It returns "" once the node is removed.
 func replicasLeft(state State, node string) string {
 	record := state.Node(node)
 	if record == nil || record.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
@@ -75,17 +75,17 @@ func replicasLeft(state State, node string) string {
 	return "no replicas left, not removed yet"
 }
 
-// nodeChange is a command that gives a node another state.
+// nodeChange defines a command that changes the state of a node.
 type nodeChange struct {
 	name, summary, detail string
 	state                 clusterv1.NodeState
-	// There is a way back.
+	// canEnd is true if -off can revert the change.
 	canEnd bool
-	// It ends with the node removed, so that there is nothing to do for one that is.
+	// removes is true if the change ends with the node's removal. There is then nothing to do for a node that is already removed.
 	removes bool
-	// What is left to do; empty once all is done.
+	// left describes the remaining work. It returns "" when the change is complete.
 	left func(state State, node string) string
-	// Why the node is still needed once nothing is left; may be nil. It is not asked with -force.
+	// unsafe explains why the node is still needed after left has returned "". It may be nil, and -force skips it.
 	unsafe func(state State, node string) string
 }
 

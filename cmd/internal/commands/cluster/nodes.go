@@ -49,11 +49,11 @@ type nodeDetailView struct {
 	StateReason string `json:"state_reason,omitempty"`
 	StateSince  string `json:"state_since,omitempty"`
 	Alive       bool   `json:"alive"`
-	// The directory's leader took over a moment ago: nobody knows yet whether it is alive.
+	// Unheard is true if the directory's leader has just taken over, and does not know yet whether the node is alive.
 	Unheard bool `json:"not_known_yet,omitempty"`
-	// Groups whose replica on the node does not answer its leader.
+	// CutOffGroups lists the groups whose replica on this node does not respond to the group's leader.
 	CutOffGroups []uint64 `json:"cut_off_groups,omitempty"`
-	// -1 if there was no report.
+	// SilentSeconds is the time since the node's last heartbeat, or -1 if there was none.
 	SilentSeconds float64 `json:"silent_seconds"`
 	Stopping      bool    `json:"stopping"`
 	APIAddress    string  `json:"api_address"`
@@ -105,7 +105,7 @@ func newNodesView(state State) nodesView {
 
 func nodeState(state clusterv1.NodeState) string { return EnumName(state.String(), "NODE_STATE_") }
 
-// cutOffText is the column ALIVE of a node that reports, but does not answer by Raft.
+// cutOffText appears in the column ALIVE for a node that sends heartbeats but does not respond to Raft messages.
 const cutOffText = "not by Raft"
 
 func (n nodeDetailView) aliveText() string {
@@ -137,7 +137,7 @@ func (n nodeDetailView) diskFreeText() string {
 	return fmt.Sprintf("%.0f%% (%s)", 100*float64(n.DiskFree)/float64(n.DiskTotal), output.Size(n.DiskFree))
 }
 
-// diskText has what is not as it should be.
+// diskText lists the problems of the node's disk, or returns "good".
 func (n nodeDetailView) diskText() string {
 	var parts []string
 	for _, part := range []struct{ is, good string }{
@@ -154,7 +154,7 @@ func (n nodeDetailView) diskText() string {
 	return strings.Join(parts, ", ")
 }
 
-// why leaves out that a node came by itself.
+// why returns the reason for the node's state. It omits the trivial reason that the node itself joined.
 func (n nodeDetailView) why() string {
 	if n.StateReason == "node "+n.ID {
 		return ""
@@ -178,7 +178,7 @@ func writeNodes(w io.Writer, view nodesView, state State, all bool) error {
 	return table.Write(w)
 }
 
-// writeClusterLine says what cluster it is, and who says so.
+// writeClusterLine writes the header line: the cluster's id, the map version, and the source of the state.
 func writeClusterLine(w io.Writer, state State, shorten func(string) string) error {
 	who := "by the router alone: the directory does not answer, see: skerry doctor"
 	if state.Whole() {

@@ -46,7 +46,7 @@ type operationView struct {
 	Error     string      `json:"error,omitempty"`
 	StartedAt string      `json:"started_at"`
 	EndedAt   string      `json:"ended_at,omitempty"`
-	// Moves only.
+	// The following fields are set only for moves.
 	ToGroupID uint64            `json:"to_group_id,omitempty"`
 	Kept      []rangeView       `json:"kept,omitempty"`
 	Paused    bool              `json:"paused,omitempty"`
@@ -109,7 +109,7 @@ func writeOperations(w io.Writer, view operationsView, state State) error {
 	return WritePlan(w, "\n", view.Plan, "")
 }
 
-// WritePlan tells what the cluster is about to do, if anything.
+// WritePlan writes the cluster's planned next steps, if there are any.
 func WritePlan(w io.Writer, before string, plan []string, after string) error {
 	if len(plan) == 0 {
 		return nil

@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// moveProgressView is how far a move is, in the order of fields that JSON output promises.
+// moveProgressView is the progress of a move. The order of its fields is part of the JSON output format.
 type moveProgressView struct {
 	Phase             string  `json:"phase"`
 	Rows              uint64  `json:"rows"`
@@ -32,7 +32,7 @@ func newMoveProgressView(p *clusterv1.MoveProgress) *moveProgressView {
 	}
 }
 
-// maxMoveBytes is far more than any group holds.
+// maxMoveBytes bounds a plausible estimate of a move's size. It is far more than any group holds.
 const maxMoveBytes = 16 << 40
 
 // knownTotal returns the size of a move, or 0 if the node's estimate cannot be right.
@@ -44,7 +44,7 @@ func knownTotal(p *clusterv1.MoveProgress) uint64 {
 	return 0
 }
 
-// targetOf is the group that a move's range goes to; 0 for other operations.
+// targetOf returns the target group of a move, or 0 for other operations.
 func targetOf(o *clusterv1.Operation) uint64 {
 	if o.GetKind() != clusterv1.Operation_KIND_MOVE || len(o.GetAfter()) == 0 {
 		return 0
@@ -52,7 +52,7 @@ func targetOf(o *clusterv1.Operation) uint64 {
 	return o.GetAfter()[0].GetGroupId()
 }
 
-// operationLeft tells how far the operation is that the answer began.
+// operationLeft describes the progress of the operation that the response names. It returns "" once the operation is done.
 func operationLeft(state State, answer *nodev1.OperateResponse) (string, error) {
 	id := answer.GetOperationId()
 	if id == 0 {
@@ -74,7 +74,7 @@ func operationLeft(state State, answer *nodev1.OperateResponse) (string, error) 
 	return fmt.Sprintf("operation %d is %s", id, EnumName(o.GetState().String(), "STATE_")), nil
 }
 
-// whereIs tells where a move that was decided left its range.
+// whereIs describes which group has the range after a move was committed or abandoned.
 func whereIs(o *clusterv1.Operation) string {
 	for _, r := range o.Placed() {
 		return fmt.Sprintf("the range is in group %d, as range %d", r.GetGroupId(), r.GetRangeId())
@@ -82,7 +82,7 @@ func whereIs(o *clusterv1.Operation) string {
 	return fmt.Sprintf("the range is in group %d", o.GetGroupId())
 }
 
-// moveText tells in a line how far a move is that has not ended.
+// moveText describes the progress of an unfinished move in one line.
 func moveText(o *clusterv1.Operation) string {
 	p := o.GetProgress()
 	text := ""
@@ -97,7 +97,7 @@ func moveText(o *clusterv1.Operation) string {
 		text = copied(p, o.GetPaused() || p.GetWaits() != "")
 	}
 	if o.GetPaused() && o.GetState() == clusterv1.Operation_STATE_RUNNING {
-		return "paused; " + text // nothing else keeps it waiting
+		return "paused; " + text // the pause is the only reason for waiting
 	}
 	if p.GetWaits() != "" {
 		text += "; it waits: " + p.GetWaits()
@@ -105,7 +105,7 @@ func moveText(o *clusterv1.Operation) string {
 	return text
 }
 
-// copied writes the figures of a copy: copying, 42% of 1.2 GiB, 8.0 MiB/s, 1m29s left.
+// copied formats the progress of a copy, such as "copying, 42% of 1.2 GiB, 8.0 MiB/s, 1m29s left".
 func copied(p *clusterv1.MoveProgress, stands bool) string {
 	text := p.GetPhase()
 	if text == "" {
@@ -122,7 +122,7 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 		return text
 	}
 	text += ", " + output.Size(speed) + "/s"
-	// What would take longer than that nobody can tell.
+	// Omit an estimate of more than a year, because it is meaningless.
 	const longest = 365 * 24 * time.Hour
 	if left := float64(total-min(done, total)) / float64(speed); left > 0 && left < longest.Seconds() {
 		text += ", " + output.Span(time.Duration(left*float64(time.Second))) + " left"
@@ -133,7 +133,7 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 	return text
 }
 
-// remedy tells what an operator can do about a move that does not go on; empty if it does.
+// remedy returns advice for a move that is paused or blocked, or "" if the move is making progress.
 func remedy(o *clusterv1.Operation) string {
 	id := o.GetOperationId()
 	switch {
@@ -149,7 +149,7 @@ func remedy(o *clusterv1.Operation) string {
 	return "nothing, if it passes; see: skerry doctor"
 }
 
-// writeMoves tells how far those moves are that have not ended.
+// writeMoves writes the progress of all unfinished moves.
 func writeMoves(w io.Writer, operations []*clusterv1.Operation) error {
 	text := ""
 	for _, o := range operations {

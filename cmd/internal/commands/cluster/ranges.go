@@ -38,7 +38,7 @@ type rangesView struct {
 type ownedRangeView struct {
 	rangeView
 	GroupID uint64 `json:"group_id"`
-	// 0 for none.
+	// OperationID is the unfinished operation on the range, or 0.
 	OperationID uint64 `json:"operation_id"`
 }
 
@@ -72,9 +72,9 @@ func endText(hi string) string {
 	return hi
 }
 
-// share is the part of its space that a range covers.
+// share returns the percentage of its keyspace that a range covers.
 func share(r *clusterv1.Range) string {
-	points := float64(r.GetHi() - 1 - r.GetLo()) // the end of the space wraps
+	points := float64(r.GetHi() - 1 - r.GetLo()) // Hi is 0 at the end of the keyspace, so Hi-1 wraps to the last point
 	return fmt.Sprintf("%.1f%%", 100*points/(1<<64))
 }
 
@@ -133,7 +133,7 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// parsePoint reads the first digits of a point; 0 for none.
+// parsePoint parses the leading hexadecimal digits of a point. It returns 0 for an empty string.
 func parsePoint(digits string) (uint64, error) {
 	if digits == "" {
 		return 0, nil
@@ -170,7 +170,7 @@ func parseTenantPoint(text string) (clusterv1.Keyspace, uint64, error) {
 	return keyspace, point, nil
 }
 
-// holdsPoint demands that a range can be split at a point.
+// holdsPoint returns an error unless the range can be split at the point.
 func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint64, what string) error {
 	r := state.rangeOf(id)
 	if r == nil {

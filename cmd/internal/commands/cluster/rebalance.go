@@ -38,7 +38,7 @@ for that one.
 	}
 }
 
-// rebalanceWish is a change after which a rebalance runs.
+// rebalanceWish returns a Wish that sends a rebalance action and waits for the rebalance.
 func rebalanceWish(action *nodev1.RebalanceAction) *Wish {
 	return &Wish{
 		Action: func(request *nodev1.OperateRequest) {
@@ -48,7 +48,7 @@ func rebalanceWish(action *nodev1.RebalanceAction) *Wish {
 	}
 }
 
-// rebalancing returns the last rebalance, of a cluster that can have one.
+// rebalancing returns the last rebalance. It fails if the cluster's data format does not support rebalancing.
 func rebalancing(ask *Asker) (*clusterv1.Rebalance, error) {
 	state, err := ask.Cluster()
 	if err != nil {
@@ -91,7 +91,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			case last.Open() && plain:
 				w.begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d runs already", last.GetId())}}
 				return w, nil
-			case last.Open() || action.GetPlanId() != "": // the cluster judges
+			case last.Open() || action.GetPlanId() != "": // leave the decision to the cluster
 				return w, nil
 			}
 			plan, err := askPlan(ask, std, goal)
@@ -101,7 +101,8 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			switch {
 			case err != nil:
 			case plan.GetResizes():
-				// Replicas and leaders move right after nodes have changed, so the cluster makes the plan again at a calm moment.
+				// Send the goal instead of the plan's id. Replicas and leaders are still moving right after nodes have changed, so the cluster
+				// plans again once they have settled.
 				action.Goal = goal
 				w.left = untilResized(w.left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
 			case !plan.Empty():
@@ -116,7 +117,8 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// onlySpread completes a wish for which no range has to move. Replicas and leaders may still be on their way.
+// onlySpread adjusts the Wish for a plan without range moves. With -wait, the command still waits for replicas and leaders to be
+// spread.
 func onlySpread(ask *Asker, w *Wish, wait bool) error {
 	state, err := ask.Cluster()
 	if status := state.GetRebalance(); wait && (status.GetSpreading() != "" || status.GetSpreadingBlocked() != "") {
@@ -149,8 +151,9 @@ func untilSpread(std cli.Streams) func(State, *nodev1.OperateResponse) (string, 
 	}
 }
 
-// untilResized adds a check to a wait. The cluster makes its own plan after the preview, and that plan does less if a
-// group cannot take part at that moment, or if an earlier release has come to lead the directory.
+// untilResized wraps wait with a final check that the groups were resized as previewed. The cluster makes its own plan after the
+// preview. That plan does less if a group is unavailable at that moment, or if a node of an earlier release has become the
+// directory's leader.
 func untilResized(
 	wait func(State, *nodev1.OperateResponse) (string, error), preview *nodev1.RebalancePlan, resizes func() (bool, error),
 ) func(State, *nodev1.OperateResponse) (string, error) {
@@ -225,7 +228,7 @@ func (s State) operationsOf(rebalance uint32) (open []*clusterv1.Operation) {
 	return open
 }
 
-// rebalanceLeft tells how far the rebalance is that the answer names.
+// rebalanceLeft describes the progress of the rebalance that the response names. It returns "" once the rebalance is done.
 func rebalanceLeft(state State, answer *nodev1.OperateResponse) (string, error) {
 	status, id := state.GetRebalance(), answer.GetRebalanceId()
 	r := status.GetRebalance()

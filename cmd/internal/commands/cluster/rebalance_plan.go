@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// How long nodes may take to measure.
+	// measurePatience is how long the command waits for the nodes to measure their load.
 	measurePatience = 5 * time.Minute
 	hindered        = "nothing can move now, as groups cannot take part: see the plan's notes, and skerry doctor"
 	noMoves         = "no move would make the groups much more even"
@@ -69,7 +69,7 @@ func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	return goal
 }
 
-// askPlan asks until the load is measured.
+// askPlan polls the cluster until the load has been measured and a plan is available.
 func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev1.RebalancePlan, error) {
 	progress := cli.ProgressLine{Std: std, Told: time.Now(), Lines: output.ImportLineInterval}
 	defer progress.Clear()
@@ -90,19 +90,19 @@ func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev
 	}
 }
 
-// planView is a plan in the order of fields that JSON output promises.
+// planView describes a rebalance plan. The order of its fields is part of the JSON output format.
 type planView struct {
-	// Empty if there is nothing to do.
+	// ID is empty if there is nothing to do.
 	ID     string            `json:"plan_id"`
 	Moves  []plannedMoveView `json:"moves"`
 	Groups []groupLoadView   `json:"groups"`
 	Before skewView          `json:"skew_before"`
 	After  skewView          `json:"skew_after"`
 	Notes  []string          `json:"notes"`
-	// The ids that new groups will get, and the groups that will be removed.
+	// Created has the ids that new groups will get. Removed has the groups that will be removed.
 	Created []uint64 `json:"created_group_ids"`
 	Removed []uint64 `json:"removed_group_ids"`
-	// The number of groups with streams.
+	// These fields count the groups that host streams, before and after the rebalance.
 	StreamGroupsBefore uint32 `json:"stream_groups_before"`
 	StreamGroupsAfter  uint32 `json:"stream_groups_after"`
 }
@@ -117,7 +117,7 @@ type plannedMoveView struct {
 	Bytes      uint64  `json:"index_bytes"`
 	Processors float64 `json:"processors"`
 	Why        string  `json:"why"`
-	// In a rebalance that has not ended.
+	// Stage is set only while the rebalance is unfinished.
 	Stage string `json:"stage,omitempty"`
 }
 
@@ -171,7 +171,7 @@ func newPlanView(plan *nodev1.RebalancePlan) planView {
 	return view
 }
 
-// movesTable lists moves, with something about each in the last column.
+// movesTable returns a table of moves. The caller supplies the title and the content of the last column.
 func movesTable(moves []plannedMoveView, column string, of func(plannedMoveView) string) *output.Grid {
 	table := output.NewGrid("SPACE", "POINTS", "FROM", "TO", "BLOCKS", "INDEX", "LOAD", column)
 	for _, m := range moves {

@@ -27,14 +27,14 @@ func rebalanceStatusCommand() cli.Command {
 	}
 }
 
-// balanceView is in the order of fields that JSON output promises.
+// balanceView is the output of skerry rebalance status. The order of its fields is part of the JSON output format.
 type balanceView struct {
 	Mode string `json:"mode"`
-	// Null if it was not measured.
+	// Skew is null if the load has not been measured.
 	Skew    *skewView `json:"skew"`
 	Advised uint32    `json:"advised_moves"`
 	Waits   string    `json:"waits"`
-	// The last one; null for none.
+	// Rebalance is the most recent rebalance, or null if there was none.
 	Rebalance *rebalanceView `json:"rebalance"`
 }
 

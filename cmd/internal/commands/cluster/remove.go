@@ -47,7 +47,7 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// planRemoval finds out whether the group is there still: the command may be repeated.
+// planRemoval checks whether the group still exists, which makes the command safe to repeat.
 func planRemoval(state State, id uint64, keep bool) (*Wish, error) {
 	if err := rangesMove(state); err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func planRemoval(state State, id uint64, keep bool) (*Wish, error) {
 	return w, nil
 }
 
-// groupLeft tells what a group that is to be removed still has, and how far its moves are.
+// groupLeft describes the remaining ranges and running moves of a group that is being removed.
 func groupLeft(state State, id uint64) (string, error) {
 	group := state.group(id)
 	if group == nil {

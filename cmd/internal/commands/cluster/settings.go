@@ -22,18 +22,18 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// setting is one that holds for the whole cluster.
+// setting describes one cluster-wide setting.
 type setting struct {
 	Name, Meaning, standard string
-	// read writes the value; empty if it is the default.
+	// read formats the current value. It returns "" if the default applies.
 	read func(*clusterv1.Settings) string
-	// set takes a value other than "default".
+	// set parses and stores a value other than "default".
 	set func(*clusterv1.Settings, string) error
-	// reset goes back to the default.
+	// reset restores the default.
 	reset func(*clusterv1.Settings)
 }
 
-// ClusterSettings are those that settings set changes.
+// ClusterSettings returns the settings that skerry settings set can change.
 func ClusterSettings() []setting {
 	var unset *clusterv1.Settings
 	return []setting{
@@ -216,7 +216,7 @@ func setPeriod(to *int64, value string) error {
 	return nil
 }
 
-// ifSet returns the text of a value, unless that stands for the default.
+// ifSet returns text, or "" if value is the zero value, which stands for the default.
 func ifSet[T comparable](value T, text string) string {
 	if value == *new(T) {
 		return ""
@@ -226,7 +226,7 @@ func ifSet[T comparable](value T, text string) string {
 
 func unlessZero(n uint32) string { return ifSet(n, strconv.FormatUint(uint64(n), 10)) }
 
-// setNumber and setRate read the value of a setting, or of a flag.
+// setNumber returns a parser for a setting or flag whose value is a number from 1 to most.
 func setNumber(to *uint32, most uint64) func(string) error {
 	return func(text string) error {
 		n, err := strconv.ParseUint(text, 10, 32)
@@ -332,7 +332,7 @@ func settingsSetCommand() cli.Command {
 func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		// What is wrong with the arguments is wrong whatever the cluster says.
+		// Validate the arguments before connecting, so that usage errors are reported even without a cluster.
 		if err := changeSettings(&clusterv1.Settings{}, args); err != nil {
 			return err
 		}
@@ -350,7 +350,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 			if err := changeSettings(settings, args); err != nil {
 				return nil, err
 			}
-			// A leader of an older release would store what it does not know.
+			// Check the data format here, because a leader of an older release would store unknown settings without an error.
 			if err := settings.Check(state.GetMap().GetCluster().FormatOrFirst()); err != nil {
 				return nil, err
 			}

@@ -60,11 +60,11 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// The directory is not waited for any longer than this: status is what people
-// ask for when things are broken.
+// sightTimeout limits the wait for the directory. It is short, because people run status when the cluster is broken.
 const sightTimeout = 3 * time.Second
 
-// sight is what the directory's leader sees, or the router without it and why.
+// sight is the cluster's state as the directory's leader sees it. Without a leader it is the router's view, and fault gives the
+// reason.
 type sight struct {
 	State
 	fault string
@@ -124,16 +124,15 @@ func writeStatus(w io.Writer, view statusView) error {
 	return replicas.Write(w)
 }
 
-// statusView is a cluster's status in the order of fields that JSON output
-// promises. It joins what the map says with what nodes report: a replica that
-// one of them knows is listed.
+// statusView is the output of skerry status. The order of its fields is part of the JSON output format. It lists every replica
+// that is either in the map or reported by a node.
 type statusView struct {
 	Version    string `json:"version"`
 	ClusterID  string `json:"cluster_id"`
 	MapVersion uint64 `json:"map_version"`
-	// Set from a restore until the index has caught up with the bucket.
+	// Incomplete is set after a restore, until the index has caught up with the bucket.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Set if the directory did not tell who lives.
+	// DirectoryError is set if the directory did not report which nodes are alive.
 	DirectoryError string        `json:"directory_error,omitempty"`
 	Nodes          []nodeView    `json:"nodes"`
 	Replicas       []replicaView `json:"replicas"`
@@ -143,12 +142,12 @@ type nodeView struct {
 	ID    string `json:"node_id"`
 	Zone  string `json:"zone"`
 	State string `json:"state"`
-	// Left out if nobody knows.
+	// Alive is omitted if the node's liveness is unknown.
 	Alive       *bool  `json:"alive,omitempty"`
 	APIAddress  string `json:"api_address"`
 	RaftAddress string `json:"raft_address"`
 	Error       string `json:"error,omitempty"`
-	// Groups whose replica on the node does not answer its leader.
+	// CutOffGroups lists the groups whose replica on this node does not respond to the group's leader.
 	CutOffGroups []uint64 `json:"cut_off_groups,omitempty"`
 }
 
@@ -172,7 +171,7 @@ type rangeView struct {
 	ID       uint64 `json:"range_id"`
 	Keyspace string `json:"keyspace"`
 	Lo       string `json:"lo"`
-	// "0000000000000000" is the end of the space.
+	// Hi is exclusive. "0000000000000000" means the end of the keyspace.
 	Hi    string `json:"hi"`
 	Epoch uint64 `json:"epoch"`
 }
@@ -211,7 +210,7 @@ func (v *statusView) addNodes(status *adminv1.StatusResponse, reports map[string
 			view.Error = report.GetError()
 		}
 		if node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
-			view.Error = "" // it may be switched off
+			view.Error = "" // a removed node is expected to be unreachable
 		}
 		v.Nodes = append(v.Nodes, view)
 	}
@@ -222,7 +221,7 @@ func (v *statusView) addNodes(status *adminv1.StatusResponse, reports map[string
 	}
 }
 
-// addLiveness says of each node whether it lives.
+// addLiveness marks each node as alive or not, if that is known.
 func (v *statusView) addLiveness(seen sight) {
 	v.DirectoryError = seen.fault
 	for i := range v.Nodes {
@@ -322,8 +321,7 @@ func (r replicaView) leadership() string {
 	}
 }
 
-// spans writes ranges for a narrow column: tenant 4000-8000, stream 0000-end.
-// owned says what a group is there for.
+// owned describes a group's content for a narrow column: "the directory", or ranges such as "tenant 4000-8000".
 func owned(group uint64, ranges []rangeView) string {
 	if group == clusterv1.DirectoryGroup {
 		return "the directory"
@@ -351,7 +349,7 @@ func shortPoint(digits string) string {
 	return digits[:shown] + "~"
 }
 
-// EnumName is the name of an enum's value without what all of them begin with.
+// EnumName returns the name of an enum value in lower case, without the enum's prefix.
 func EnumName(name, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(name, prefix))
 }

@@ -33,7 +33,7 @@ func upgradeStatusCommand() cli.Command {
 
 type upgradeView struct {
 	ActiveFormat uint32 `json:"active_format"`
-	// The highest that all nodes work with; 0 if there is none.
+	// CommonFormat is the highest data format that all nodes support, or 0 if there is none.
 	CommonFormat uint32            `json:"common_format"`
 	Nodes        []nodeUpgradeView `json:"nodes"`
 }
@@ -65,12 +65,12 @@ func Present(state State) []*clusterv1.Node {
 	return nodes
 }
 
-// admitted lists the nodes that may still run. One that is LOST is never let in again, so its release does not matter.
+// admitted returns the nodes that may still run. A LOST node can never rejoin, so its release does not matter.
 func admitted(state State) []*clusterv1.Node {
 	return slices.DeleteFunc(Present(state), (*clusterv1.Node).Gone)
 }
 
-// heldBack returns an error if some nodes keep the cluster from a data format that others work with.
+// heldBack returns an error if some nodes do not support the newest data format that other nodes support.
 func heldBack(state State) error {
 	newest := uint32(0)
 	for _, node := range admitted(state) {
@@ -94,7 +94,7 @@ func heldBack(state State) error {
 	return fmt.Errorf("not all nodes work with data format %d: %s", newest, strings.Join(steps, "; "))
 }
 
-// commonFormat is the highest data format that all nodes work with.
+// commonFormat returns the highest data format that all nodes support, or 0 if there is none.
 func commonFormat(state State) uint32 {
 	lowest, highest := uint32(0), uint32(math.MaxUint32)
 	nodes := admitted(state)
