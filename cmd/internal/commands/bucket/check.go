@@ -21,13 +21,13 @@ import (
 
 func checkBucketCommand() cli.Command {
 	return cli.Command{
-		Name: "check bucket", Summary: "try each operation that Skerry needs of the bucket",
-		Detail: `It needs no cluster. Run it where a node runs, with the node's settings: credentials, network
-and clock are those of this process. It writes two objects below a new prefix skerry-check-…/
-and deletes them, also if it is interrupted. Of a failure it names the cause, and the
-permission that is missing.
+		Name: "check bucket", Summary: "test each bucket operation that Skerry needs",
+		Detail: `The check needs no cluster. Run it on a node's machine with the node's settings, because it uses
+the credentials, network and clock of this process. It writes two objects below a new prefix
+skerry-check-…/ and deletes them, even if it is interrupted. For each failure it reports the
+cause and any missing permission.
 
-Exit codes: 0 all works, if slowly; 1 something fails; 2 wrong usage.
+Exit codes: 0 all operations work, possibly slowly; 1 an operation fails; 2 wrong usage.
 `,
 		Setup: setUpCheckBucket,
 	}
@@ -39,7 +39,7 @@ func setUpCheckBucket(set *flag.FlagSet) cli.Action {
 	set.Var(format, "o", "`FORMAT` output: table, json")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
-			return flags.Usagef("unexpected argument %q; a file of settings follows -config.file", args[0])
+			return flags.Usagef("unexpected argument %q; give a config file with -config.file", args[0])
 		}
 		options, err := settings()
 		if err != nil {
@@ -101,5 +101,5 @@ func (t *trial) verdict() error {
 }
 
 func (t *trial) litter() error {
-	return demand(nil, len(t.Left) == 0, "delete by hand what may be left: "+strings.Join(t.Left, ", "))
+	return demand(nil, len(t.Left) == 0, "these objects may remain, delete them manually: "+strings.Join(t.Left, ", "))
 }

@@ -21,10 +21,10 @@ import (
 )
 
 // dlqHelp is part of the help of all dlq commands.
-const dlqHelp = `Dead letters are metadata that segment-writers could not add, and left below dlq/ in the
-object store. Nodes recover them by themselves. What can never be added they move aside,
-to dlq-rejected/: its data is not found by queries. Nodes read the object store for this
-command; it needs no access of its own.
+const dlqHelp = `Dead letters are block metadata that segment-writers could not add, and stored below dlq/ in the
+object store. Nodes recover them automatically. A dead letter that can never be added is moved
+to dlq-rejected/, and queries do not find its data. This command needs no access to the object
+store, because the nodes read it.
 `
 
 // lettersLeft explains why a cluster does not recover dead letters.
@@ -39,30 +39,31 @@ func dlqCommands() []cli.Command {
 		},
 		{
 			Name: "dlq show", Args: "KEY", Summary: "show one dead letter, and whether it can be recovered",
-			Detail: dlqHelp + "The format proto is what block add reads.\n", Setup: setUpDLQShow,
+			Detail: dlqHelp + "The output of -o proto can be passed to block add.\n", Setup: setUpDLQShow,
 		},
 		{
-			Name: "dlq retry", Args: "[KEY...]", Summary: "have dead letters recovered now, and rejected ones tried again",
+			Name: "dlq retry", Args: "[KEY...]", Summary: "recover dead letters now, and retry rejected ones",
 			Detail: dlqHelp + `
-Without keys nodes look through the queue at once. Rejected ones that are named, or, with
--all, all of them, are moved back into the queue before.
+Without keys, the nodes scan the queue immediately. Rejected dead letters that are given by key,
+or all of them with -all, are first moved back into the queue.
 `, Setup: setUpDLQRetry,
 		},
 		{
 			Name: "dlq take-over", Summary: "make this cluster the owner of its bucket",
 			Detail: dlqHelp + `
-A new cluster may share the bucket of a metastore that it is to replace. It leaves dead letters and
-placement rules to that one until the first block is added by a client. This command has it take them
-now: stop the other metastore before.
+A new cluster may share its bucket with the metastore that it will replace. It leaves dead
+letters and placement rules to that metastore until a client adds the first block. This command
+makes the cluster handle them immediately. Stop the other metastore first.
 
-It also names this cluster in the bucket's owner record. Another Skerry cluster that owned the bucket
-then stops deleting objects, taking dead letters and writing placement rules.
+The command also writes this cluster's id to the bucket's owner record. Another Skerry cluster
+that owned the bucket then stops deleting objects, recovering dead letters and writing placement
+rules.
 
 ` + cluster.ChangeHelp, Setup: setUpDLQTakeOver,
 		},
 		{
 			Name: "dlq purge", Args: "[KEY...]", Summary: "delete rejected dead letters",
-			Detail: dlqHelp + "\nThere is no way back: what they tell is lost, unless the object's footer has it, too.\n", Setup: setUpDLQPurge,
+			Detail: dlqHelp + "\nThis cannot be undone: the metadata is lost, unless the object's footer has a copy.\n", Setup: setUpDLQPurge,
 		},
 	}
 }
@@ -72,8 +73,8 @@ const dlqPage = 1000
 
 func setUpDLQList(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	rejected := set.Bool("rejected", false, "list those that were moved aside")
-	limit := set.Uint("limit", 100, "`N` how many to list at most, 1 or more")
+	rejected := set.Bool("rejected", false, "list the rejected dead letters instead")
+	limit := set.Uint("limit", 100, "`N` maximum number to list, 1 or more")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
@@ -245,7 +246,7 @@ func (v *dlqView) write(w io.Writer) error {
 		parts = append(parts, output.Titled("last sweeps", sweeps))
 	}
 	if len(silent.Rows) > 0 {
-		parts = append(parts, output.Titled("nodes that do not recover", silent))
+		parts = append(parts, output.Titled("nodes that do not recover dead letters", silent))
 	}
 	return output.WriteAll(w, parts...)
 }
@@ -268,7 +269,7 @@ func setUpDLQShow(set *flag.FlagSet) cli.Action {
 		view, block := newLetterView(answer.GetEntry())
 		if c.Format.Value == client.FormatProto {
 			if block == nil {
-				return errors.New("it is no block's metadata, and its object has no copy: see -o json")
+				return errors.New("the dead letter is not valid block metadata, and its object has no copy: see -o json")
 			}
 			return blockfile.WriteFrame(std.Out, block)
 		}

@@ -63,9 +63,9 @@ func (v *dlqChangeView) faults(faults []*nodev1.DLQFault) {
 func (v *dlqChangeView) err() error {
 	switch {
 	case len(v.Faults) > 0:
-		return fmt.Errorf("nothing was done about %s", output.Plural(uint64(len(v.Faults)), "dead letter"))
+		return fmt.Errorf("failed to process %s", output.Plural(uint64(len(v.Faults)), "dead letter"))
 	case len(v.Silent) > 0:
-		return fmt.Errorf("%s did not answer: what their groups have is swept when the interval is over", output.Plural(uint64(len(v.Silent)), "node"))
+		return fmt.Errorf("%s did not answer: their groups' dead letters will be recovered at the next regular sweep", output.Plural(uint64(len(v.Silent)), "node"))
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func (v *dlqChangeView) write(w io.Writer, lines ...string) error {
 		for _, f := range v.Faults {
 			table.Row(f.Key, output.OneLine(f.Error))
 		}
-		if err := output.Titled("nothing was done about", table)(w); err != nil {
+		if err := output.Titled("failed to process", table)(w); err != nil {
 			return err
 		}
 	}
@@ -95,8 +95,8 @@ func (v *dlqChangeView) write(w io.Writer, lines ...string) error {
 
 func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	all := set.Bool("all", false, "move all rejected ones back into the queue")
-	dry := set.Bool("dry-run", false, "tell what would be moved, but change nothing")
+	all := set.Bool("all", false, "move all rejected dead letters back into the queue")
+	dry := set.Bool("dry-run", false, "show what would be moved, but change nothing")
 	return func(ctx context.Context, std cli.Streams, keys []string) error {
 		if err := chosen(keys, *all); err != nil {
 			return err
@@ -156,9 +156,9 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 
 func setUpDLQPurge(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
-	all := set.Bool("all", false, "delete all rejected ones")
-	dry := set.Bool("dry-run", false, "tell what would be deleted, but change nothing")
-	sure := set.String("confirm", "", "`WORD` the word purge, to show that it is meant")
+	all := set.Bool("all", false, "delete all rejected dead letters")
+	dry := set.Bool("dry-run", false, "show what would be deleted, but change nothing")
+	sure := set.String("confirm", "", "`WORD` the word purge, as a confirmation")
 	return func(ctx context.Context, std cli.Streams, keys []string) error {
 		if err := chosen(keys, *all); err != nil {
 			return err
@@ -167,7 +167,7 @@ func setUpDLQPurge(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("name keys of rejected dead letters, or use -all; see: skerry dlq list -rejected")
 		}
 		if *sure != "purge" && !*dry {
-			return flags.Usagef("this cannot be undone: look with -dry-run first, then add -confirm purge")
+			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm purge")
 		}
 		conn, err := c.Dial()
 		if err != nil {

@@ -188,7 +188,7 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	var all rebuild.Tombstones
 	warnings := []string{}
 	warn := func(format string, args ...any) {
-		warnings = append(warnings, "objects that are to be deleted may be taken for missing: "+fmt.Sprintf(format, args...))
+		warnings = append(warnings, "objects that await deletion may be reported as missing: "+fmt.Sprintf(format, args...))
 	}
 	answer, err := ask(ctx, i.operator, i.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
 	if noOperatorAccess(err) {

@@ -21,25 +21,25 @@ import (
 )
 
 // verdictsHelp is part of the help of the commands that compare objects with the index.
-const verdictsHelp = `The command reads the bucket itself: it needs the storage settings of the nodes. It reads
-the index (and adds to it) as Pyroscope does, and asks as an operator what is to be deleted. It goes through the bucket shard by shard
-and gives each object of a block a verdict:
+const verdictsHelp = `The command reads the bucket directly, so it needs the storage settings of the nodes. It
+accesses the index through Pyroscope's API, and lists tombstones through the admin API. It scans
+the bucket shard by shard, and gives each block object a verdict:
 
-  indexed     in order
+  indexed     the index has it, and nothing is wrong
   missing     the index lacks it
-  added       it was missing
-  compacted   the index lacks it, but blocks of higher levels hold times of all its
+  added       it was missing, and has been added
+  compacted   the index lacks it, but blocks of higher levels cover the times of all its
               datasets before and after: it was compacted, and is not needed
   unfinished  the index lacks it, but has the blocks that it was made of
   repeated    the index lacks it, but all of its profiles are in other blocks
   overlapping some of its profiles are in other blocks, and some in none; if the index
               lacks it, most are
   young       the index lacks it, but its writer may be about to add it (-min-age)
-  tombstoned  it is to be deleted
+  tombstoned  it awaits deletion
   gone        it was deleted meanwhile
   damaged     it has no footer, or another block's
-  resized     the index says another size
-  refused     the index will never take it
+  resized     the index records a different size
+  refused     the index rejects it permanently
   quarantined the index lacks it, since adding it has stopped a replica
   absent      the index has it, the bucket does not (check, and after a restore)
   doubled     the index has it, and all of its profiles in other blocks: they count twice
@@ -47,9 +47,10 @@ and gives each object of a block a verdict:
   leftover    the index lacks it, and each of its profiles is in an indexed block
               (check with -delete-leftovers only)
 
-No block names its sources, so compacted and unfinished are drawn from times: a block that
-compaction left out between others that it took is taken for compacted. Blocks that overlap
-in time are compared by the ids of their profiles. The report names the blocks that hold them.
+Blocks do not record their sources, so compacted and unfinished are inferred from time ranges. A
+block that compaction skipped is therefore reported as compacted if its neighbours were
+compacted. Blocks that overlap in time are compared by the ids of their profiles, and the report
+names the blocks that hold those profiles.
 `
 
 // Commands returns all commands of this package.
@@ -60,46 +61,47 @@ func Commands() []cli.Command {
 func scanCommands() []cli.Command {
 	return []cli.Command{
 		{
-			Name: "rebuild", Summary: "bring back what the index lacks from the footers of objects",
+			Name: "rebuild", Summary: "add missing blocks to the index from the footers of their objects",
 			Detail: verdictsHelp + `
-After a loss of metadata, create an empty cluster and run this. What is missing is added as
-by Pyroscope; what is compacted, unfinished, repeated or overlapping is left out, unless
--doubtful. Repeat it after an interruption: what is indexed is not read again.
+After a loss of metadata, create an empty cluster and run this command. It adds missing blocks
+as Pyroscope would. It skips compacted, unfinished, repeated and overlapping blocks, unless
+-doubtful is given. After an interruption, run it again: it does not read indexed objects again.
 
-Of an overlapping block some profiles are found nowhere. To have them all, add it with
--doubtful, -since and -tenant; then skerry check objects -repair removes the blocks that hold
-nothing else.
+Skipping an overlapping block loses the profiles that no other block has. To keep them, add the
+block with -doubtful, -since and -tenant. Then remove the blocks that became redundant with:
+skerry check objects -repair
 
-What a cluster deleted is missing, too, as long as its objects are there. Where there was
-no loss look with -dry-run first. Blocks that are past their retention period stay until
-their removal is approved; see: skerry retention plan
+Blocks that a cluster has deleted also count as missing while their objects still exist. If no
+metadata was lost, check with -dry-run first. Blocks that are past their retention period stay
+until their removal is approved; see: skerry retention plan
 
-After skerry restore, init -restore or recover the index also has blocks that were compacted
-in the meantime. They are replaced: what was made of them is added, and they are taken out.
-What cannot be taken out yet is busy.
--since then reaches back as far as that needs, and -min-age does not count. No object is
-deleted. The cluster becomes the owner of its bucket, and at the end compaction goes on.
-This takes the role operate, and fails without it.
+After skerry restore, init -restore or recover, the index also has blocks that were compacted
+after the backup. The command replaces them with the results of that compaction. A block that
+cannot be removed yet is reported as busy. In this mode -since is extended as far back as
+needed, and -min-age is ignored. No object is deleted. The cluster becomes the owner of its
+bucket, and compaction resumes at the end. This requires the role operate.
 `,
 			Setup: setUpRebuild,
 		},
 		{
 			Name: "check objects", Summary: "compare the index with the objects in the bucket",
 			Detail: verdictsHelp + `
-It exits with 1 if anything is missing, damaged, resized, absent, doubled, overlapping or
-quarantined. It keeps some 100 bytes for each object in memory. Blocks without data of any
-tenant are looked for among the objects only.
+The exit code is 1 if any object is missing, damaged, resized, absent, doubled, overlapping or
+quarantined. The command needs about 100 bytes of memory for each object. Blocks that have no
+data of any tenant are found only through their objects.
 
-It changes nothing by default. -repair removes doubled blocks from the index, one after the
-other, as long as those that hold their profiles are there. Queries that found one can go on
-reading its object, which is deleted after the usual delay. Sources of compaction jobs stay:
-repeat the command, or skerry compaction pause before it. It takes the role operate.
+By default nothing is changed. -repair removes doubled blocks from the index one at a time, each
+only if the other blocks with its profiles are still there. Running queries can still read a
+removed block, because its object is deleted only after the deletion delay. Source blocks of
+compaction jobs are not removed: repeat the command, or first run skerry compaction pause.
+-repair requires the role operate.
 
--delete-leftovers has objects deleted that nobody needs, such as those that a lost cluster had
-compacted and not yet deleted. It reads the ids of all profiles of what is compacted,
-unfinished or repeated. An object is a leftover only if each of them is in an indexed block,
-and no job can make it again. Leftovers get tombstones, and compaction-workers delete them
-after the usual delay. The report says why others stay. It takes the role operate.
+-delete-leftovers deletes objects that are no longer needed, such as those that a lost cluster
+had compacted but not yet deleted. It reads the profile ids of all compacted, unfinished and
+repeated objects. An object is a leftover only if each of its profiles is in an indexed block,
+and no job can create it again. Leftovers get tombstones, and compaction-workers delete them
+after the deletion delay. The report explains why other objects stay. -delete-leftovers requires
+the role operate.
 `,
 			Setup: setUpCheckObjects,
 		},
@@ -134,12 +136,12 @@ type Scan struct {
 // ScanFlags declares the flags of a scan.
 func ScanFlags(set *flag.FlagSet) *Scan {
 	s := &Scan{client: client.Flags(set), store: config.ObjectFlags(set)}
-	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the operators' API; not needed where -addr leads to it")
-	set.StringVar(&s.since, "since", "", "`TIME` leave out blocks made before, such as -24h or 2026-01-31T00:00:00Z")
-	set.StringVar(&s.tenant, "tenant", "", "`TENANT` only its blocks, and segments with data of it")
-	set.DurationVar(&s.minAge, "min-age", time.Minute, "`DURATION` leave objects alone that are younger")
-	set.IntVar(&s.concurrency, "concurrency", defaultConcurrency, "`N` footers to read, and blocks to add, at a time, 1 to 1024")
-	set.Float64Var(&s.rate, "rate", 0, "`N` footers, and datasets to compare, to read in a second at most; 0 is no bound")
+	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
+	set.StringVar(&s.since, "since", "", "`TIME` skip blocks created before this time, such as -24h or 2026-01-31T00:00:00Z")
+	set.StringVar(&s.tenant, "tenant", "", "`TENANT` scan only this tenant's blocks, and the segments that hold its data")
+	set.DurationVar(&s.minAge, "min-age", time.Minute, "`DURATION` skip objects that are newer than this")
+	set.IntVar(&s.concurrency, "concurrency", defaultConcurrency, "`N` number of concurrent footer reads and block adds, 1 to 1024")
+	set.Float64Var(&s.rate, "rate", 0, "`N` maximum reads of footers and datasets per second; 0 is no limit")
 	set.UintVar(&s.limit, "limit", defaultListed, "`N` objects of each verdict to list; all are counted")
 	return s
 }
@@ -235,13 +237,13 @@ func (s *Scan) start(ctx context.Context, std cli.Streams, args []string,
 
 func setUpRebuild(set *flag.FlagSet) cli.Action {
 	s := ScanFlags(set)
-	dryRun := set.Bool("dry-run", false, "only say what would be added")
-	doubtful := set.Bool("doubtful", false, "add also what is compacted, unfinished, repeated or overlapping: data may count twice")
-	dropAbsent := set.Bool("drop-absent", false, "after a restore: take out all blocks whose objects are gone, such as those that expired")
-	resume := set.String("resume", "", "`FILE` note there which shards are done, and go on behind them; removed at the end")
+	dryRun := set.Bool("dry-run", false, "only show what would be added")
+	doubtful := set.Bool("doubtful", false, "also add compacted, unfinished, repeated and overlapping blocks; data may then count twice")
+	dropAbsent := set.Bool("drop-absent", false, "after a restore: remove all blocks whose objects are gone, such as those that expired")
+	resume := set.String("resume", "", "`FILE` record finished shards in this file, and skip them in the next run; the file is removed at the end")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if *dryRun && *resume != "" {
-			return flags.Usagef("-dry-run and -resume exclude each other: a dry run leaves nothing done")
+			return flags.Usagef("-dry-run cannot be combined with -resume: a dry run finishes no shards")
 		}
 		return s.start(ctx, std, args, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 			options.DryRun, options.Doubtful = *dryRun, *doubtful
@@ -281,12 +283,12 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	s := ScanFlags(set)
 	repair := set.Bool("repair", false, "remove doubled blocks from the index")
-	leftovers := set.Bool("delete-leftovers", false, "have objects deleted that the index lacks, if all their profiles are in indexed blocks")
-	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only say what would be removed")
-	sure := set.String("confirm", "", "`WORD` with -repair or -delete-leftovers: the word remove, to show that it is meant")
+	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
+	dryRun := set.Bool("dry-run", false, "with -repair or -delete-leftovers: only show what would be removed")
+	sure := set.String("confirm", "", "`WORD` with -repair or -delete-leftovers: the word remove, as a confirmation")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if (*repair || *leftovers) && *sure != "remove" && !*dryRun {
-			return flags.Usagef("this cannot be undone: look with -dry-run first, then add -confirm remove")
+			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm remove")
 		}
 		return s.start(ctx, std, args, func(ctx context.Context, bucket objects.Bucket, index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 			var repeats []rebuild.Repeat

@@ -98,7 +98,7 @@ func (o Operator) Compaction(ctx context.Context, action nodev1.ControlCompactio
 }
 
 // ErrLoading means that a backup is still being loaded into the groups.
-var ErrLoading = errors.New("the backup is not loaded completely: wait for the command that restores, or repeat it")
+var ErrLoading = errors.New("the backup is not loaded completely: wait for the restore command, or repeat it")
 
 // Finish marks a restore as complete and resumes compaction. It returns a message for the user.
 func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string, error) {
@@ -118,9 +118,9 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
 	}
 	if err := o.Compaction(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {
-		return "", fmt.Errorf("%w; the restore is complete but for that: skerry compaction resume", err)
+		return "", fmt.Errorf("%w; the restore is otherwise complete; run: skerry compaction resume", err)
 	}
-	return "the restore is complete; compaction goes on", nil
+	return "the restore is complete; compaction is running", nil
 }
 
 // Finished returns Finish's message for a restore that is already complete. It does not resume compaction, because an operator may
@@ -133,7 +133,7 @@ func (o Operator) Finished(ctx context.Context) (string, error) {
 	if slices.ContainsFunc(answer.GetGroups(), func(g *adminv1.GroupCompaction) bool { return g.GetStatus().GetPaused() }) {
 		return "the restore is complete; compaction stays paused, as it was: skerry compaction resume", nil
 	}
-	return "the restore is complete; compaction goes on", nil
+	return "the restore is complete; compaction is running", nil
 }
 
 // TakingOver returns the request that makes a cluster the owner of its bucket.

@@ -22,10 +22,11 @@ import (
 func placementCommand() cli.Command {
 	return cli.Command{
 		Name: "placement show", Summary: "show over how many shards Pyroscope spreads each dataset, and why",
-		Detail: `The directory's leader makes rules of what is added, and writes them into the bucket, where
-Pyroscope's distributors read them. SHARDS is what a dataset may have, IN where it came to lately,
-USAGE what comes of it in a second; one without usage keeps its rule for a while. DEVIATION tells
-how unevenly the shards are loaded: the true one, and the published one if it is another.
+		Detail: `The directory's leader computes placement rules from the added segments, and writes them to the
+bucket, where Pyroscope's distributors read them. SHARDS is the dataset's shard limit, IN is the
+number of shards that recently received its data, and USAGE is its bytes per second. A dataset
+without usage keeps its rule for a while. DEVIATION shows how unevenly its shards are loaded.
+PUBLISHED is the published deviation, if that differs.
 `,
 		Setup: setUpPlacement,
 	}

@@ -99,7 +99,7 @@ func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
 	if len(all) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not in order: %s", strings.Join(all, ", "))
+	return fmt.Errorf("problems found: %s", strings.Join(all, ", "))
 }
 
 func (r *ScanReport) write(w io.Writer) error {
@@ -107,7 +107,7 @@ func (r *ScanReport) write(w io.Writer) error {
 	fmt.Fprintf(w, "%s: %s of blocks in %d of %d shards, %d others; %s read in %s (%s/s)\n", r.Objects, output.Plural(r.Counts.Objects, "object"), r.Shards, r.ShardsAll,
 		r.Strays, output.Plural(r.Footers, "footer"), output.Roughly(elapsed), r.rate(r.Footers, r.began.Add(elapsed)))
 	if r.Resumed > 0 {
-		fmt.Fprintf(w, "%s had been dealt with before\n", output.Plural(uint64(r.Resumed), "shard"))
+		fmt.Fprintf(w, "%s skipped, finished by an earlier run\n", output.Plural(uint64(r.Resumed), "shard"))
 	}
 	for _, warning := range r.Warnings {
 		fmt.Fprintln(w, "warning:", output.OneLine(warning))
@@ -151,7 +151,7 @@ func (r *ScanReport) writeLeftovers(w io.Writer) (err error) {
 		_, err = fmt.Fprintln(w, "objects that are no longer needed stay in the bucket; see: skerry check objects -delete-leftovers -dry-run")
 	case l == nil:
 	case l.Tombstoned > 0:
-		_, err = fmt.Fprintf(w, "\n%s of %s (%s) got tombstones: compaction-workers delete them after the usual delay; see: skerry tombstones list\n",
+		_, err = fmt.Fprintf(w, "\n%s of %s (%s) got tombstones: compaction-workers delete them after the deletion delay; see: skerry tombstones list\n",
 			output.Thousands(l.Tombstoned), output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
 	case l.Objects > 0:
 		_, err = fmt.Fprintf(w, "\n%s (%s) can be deleted: use -confirm remove in place of -dry-run\n", output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))

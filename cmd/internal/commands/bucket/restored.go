@@ -48,7 +48,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, options *rebuild.Option
 	case !r.Open():
 		return nil, nil
 	case options.Tenant != "" || options.Doubtful:
-		return nil, flags.Usagef("the cluster was just restored: the first rebuild is one without -tenant and -doubtful")
+		return nil, flags.Usagef("the cluster was just restored: run the first rebuild without -tenant and -doubtful")
 	}
 	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
 	// Scan further back than the backup, because a compacted block's id has the time of its oldest source.
@@ -79,7 +79,7 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 		return err
 	}
 	if i.client.Incomplete() {
-		return fmt.Errorf("the cluster was restored, and catching up needs the operators' API; nothing was changed: %w", noAccess)
+		return fmt.Errorf("the cluster was restored, and catching up needs the admin API; nothing was changed: %w", noAccess)
 	}
 	return nil
 }

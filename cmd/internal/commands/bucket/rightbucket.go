@@ -60,7 +60,7 @@ func (t *TakeOver) CheckOwner(ctx context.Context, c *clusterv1.Cluster) error {
 	}
 	if !record.isOf(c) {
 		return fmt.Errorf("%s belongs to cluster %.64q, and this is cluster %s; nothing was changed: check the -storage settings; "+
-			"if they are right and the other cluster is stopped for good, first run: skerry dlq take-over", t.bucket, record.ClusterID, c.GetClusterId())
+			"if they are right and the other cluster is stopped permanently, first run: skerry dlq take-over", t.bucket, record.ClusterID, c.GetClusterId())
 	}
 	t.recognised = true
 	return nil

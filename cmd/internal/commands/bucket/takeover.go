@@ -53,8 +53,8 @@ type TakeOver struct {
 // TakeOverFlags declares -take-over, -drop-absent and the storage flags. The returned Places uses the same storage flags.
 func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	t := &TakeOver{settings: config.ObjectFlags(set)}
-	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; not for a copy beside a live cluster")
-	set.BoolVar(&t.dropAbsent, "drop-absent", false, "with -take-over: take out all blocks whose objects are gone, such as those that expired, and accept a bucket that has none of them")
+	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; do not use while the original cluster is running")
+	set.BoolVar(&t.dropAbsent, "drop-absent", false, "with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket that has none of them")
 	return t, config.PlacesOf(set, t.settings)
 }
 
@@ -131,7 +131,7 @@ func (t *TakeOver) Catch(ctx context.Context, std cli.Streams, c *client.Client)
 	defer conn.Close()
 	complete, err := t.Run(ctx, std, c, conn)
 	if !complete {
-		return fmt.Errorf("%w; the backup is loaded, but the take-over is not complete: repeat this command, it goes on where it was", err)
+		return fmt.Errorf("%w; the backup is loaded, but the take-over is not complete: repeat this command, it resumes where it stopped", err)
 	}
 	return err
 }
@@ -161,7 +161,7 @@ func (t *TakeOver) Run(ctx context.Context, std cli.Streams, c *client.Client, c
 	fmt.Fprintf(std.Out, "taking over %s, and catching up with it\n", output.OneLine(t.bucket.String()))
 	report, err := t.catchUp(ctx, std, index)
 	for attempt := 1; err == nil && report.Verdicts[rebuild.Busy] > 0 && attempt < busyAttempts; attempt++ {
-		fmt.Fprintf(std.Out, "%s in a transfer: looking again\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
+		fmt.Fprintf(std.Out, "%s in a transfer: retrying\n", output.Plural(report.Verdicts[rebuild.Busy], "block"))
 		select {
 		case <-ctx.Done():
 			return false, client.ErrInterrupted

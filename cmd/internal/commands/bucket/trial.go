@@ -62,7 +62,7 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	lists := step("list", true, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix}) })
 	step("read a missing object", true, func() error {
 		_, err := store.Get(ctx, a, 1<<10)
-		return expect(err, objects.ErrNotFound, "it has an object that nobody wrote")
+		return expect(err, objects.ErrNotFound, "reading an object that does not exist succeeded")
 	})
 	written := step("write", true, func() error { return t.wrote(a, store.Put(ctx, a, content)) })
 	step("read", written, func() error {
@@ -71,11 +71,11 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	})
 	step("read a range", written, func() error {
 		got, size, err := store.GetRange(ctx, a, -6, 6)
-		return demand(err, string(got) == "bucket" && size == int64(len(content)), "the object does not end as it was written")
+		return demand(err, string(got) == "bucket" && size == int64(len(content)), "the range read returned the wrong bytes or size")
 	})
 	step("read attributes", written, func() error {
 		got, err := store.Attributes(ctx, a)
-		return demand(err, got.Size == int64(len(content)), "the object has another size than was written")
+		return demand(err, got.Size == int64(len(content)), "the object's size differs from what was written")
 	})
 	both := t.step("write 16 MiB", written && !t.hopeless && ctx.Err() == nil, time.Hour, func() error {
 		return t.wrote(b, store.Put(ctx, b, make([]byte, trialLargeBytes)))

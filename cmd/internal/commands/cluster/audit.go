@@ -28,10 +28,10 @@ const auditLimitMax = 1_000_000
 func auditCommand() cli.Command {
 	return cli.Command{
 		Name: "audit", Args: "FILE", Summary: "show what operators did, from the audit log of a process",
-		Detail: `FILE is what -audit.file names where a router or node runs, not its log; files that it
-was rotated into are read, too. Each process has a log of its own: of what was asked of it. An
-action is one row, oldest first. One that is unfinished may have taken effect, unless
-it is under way. The JSON output has the lines of the log, with the responses.
+		Detail: `FILE is the -audit.file of a router or node, not the process log. Rotated files are read too.
+Each process records only the requests that it received. Each row is one action, oldest first.
+An unfinished action is either still running or may have taken effect. The JSON output has the
+original records, including the responses.
 `,
 		Setup: setUpAudit,
 	}
@@ -40,8 +40,8 @@ it is under way. The JSON output has the lines of the log, with the responses.
 func setUpAudit(set *flag.FlagSet) cli.Action {
 	format := flags.NewChoice(client.FormatTable, client.FormatJSON)
 	set.Var(format, "o", "`FORMAT` output: table, json")
-	limit := set.Uint("limit", 1000, "`N` how many lines of the log, the youngest ones")
-	who := set.String("who", "", "`NAME` only what this caller did")
+	limit := set.Uint("limit", 1000, "`N` number of most recent lines to read")
+	who := set.String("who", "", "`NAME` show only the actions of this caller")
 	return func(_ context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one audit log, the file that -audit.file names")
@@ -55,7 +55,7 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 		}
 		// A crash can truncate only the last line. If there are several lines and none is readable, the file is not an audit log.
 		if len(records) > 1 && !slices.ContainsFunc(records, func(r audit.Record) bool { return r.Phase != audit.Unreadable }) {
-			return fmt.Errorf("%s is no audit log: name the file that -audit.file names; without that setting a process records actions in its log only, in lines with the word audit", args[0])
+			return fmt.Errorf("%s is not an audit log: give the file that -audit.file names; without that setting a process records actions in its log only, in lines with the word audit", args[0])
 		}
 		if *who != "" {
 			records = ofCaller(records, *who)

@@ -24,10 +24,9 @@ import (
 )
 
 // ChangeHelp is appended to the help of commands that change the cluster.
-const ChangeHelp = `What takes time goes on in the cluster whether this command waits for it or not.
-Exit codes: 0 done, accepted, or nothing to do; 1 failed or refused; 2 wrong usage;
-3 accepted, but not complete within -wait-timeout. With -dry-run 0 tells that it
-would be accepted.
+const ChangeHelp = `A long-running change continues in the cluster whether or not this command waits for it. Exit
+codes: 0 done, accepted, or nothing to do; 1 failed or refused; 2 wrong usage; 3 accepted, but
+not complete within -wait-timeout. With -dry-run, 0 means that the change would be accepted.
 `
 
 // change holds the flags of commands that change the cluster.
@@ -48,12 +47,12 @@ type change struct {
 // ChangeFlags declares the flags of commands that change the cluster.
 func ChangeFlags(set *flag.FlagSet) *change {
 	ch := &change{client: client.Flags(set), patience: routerPatience, lines: output.ImportLineInterval}
-	set.BoolVar(&ch.dryRun, "dry-run", false, "check and tell what would happen, but change nothing")
+	set.BoolVar(&ch.dryRun, "dry-run", false, "check and show what would happen, but change nothing")
 	set.BoolVar(&ch.wait, "wait", false, "return only when the effect is complete; shows progress on a terminal")
 	set.DurationVar(&ch.waitTimeout, "wait-timeout", 10*time.Minute, "`DURATION` how long to wait")
-	set.BoolVar(&ch.force, "force", false, "go on though checks say that it is unwise")
-	set.StringVar(&ch.reason, "reason", "", "`TEXT` why, for the audit log and for colleagues")
-	set.StringVar(&ch.actor, "actor", "", "`NAME` who wants it, unless the cluster knows better (default USER@HOST)")
+	set.BoolVar(&ch.force, "force", false, "proceed even if safety checks fail")
+	set.StringVar(&ch.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
+	set.StringVar(&ch.actor, "actor", "", "`NAME` name of the requester, used unless the cluster authenticates the caller (default USER@HOST)")
 	return ch
 }
 
@@ -154,11 +153,11 @@ func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 		}
 		return ch.finish(std, view, "done"+made(answer), err)
 	case !answer.GetChanged():
-		return ch.finish(std, view, "nothing to do: it was so before", nil)
+		return ch.finish(std, view, "nothing to do: the cluster is already in that state", nil)
 	case w.left == nil:
 		return ch.finish(std, view, "done", nil)
 	}
-	return ch.finish(std, view, "accepted: it goes on by itself; see: "+w.watch+made(answer), nil)
+	return ch.finish(std, view, "accepted: the change continues in the background; see: "+w.watch+made(answer), nil)
 }
 
 // made lists the groups that a change created, so that the user can move ranges to them.
@@ -221,7 +220,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 		progress.Lines = ch.lines
 	}
 	defer progress.Clear()
-	left, again := "not looked at yet", cmp.Or(w.again, "the same command")
+	left, again := "not checked yet", cmp.Or(w.again, "the same command")
 	answered, told := time.Now(), false
 	for pause := firstLook; ; pause = min(pause*3/2, slowestLook) {
 		state, err := Ask(limited, ch.client, ask.Conn)
@@ -230,16 +229,16 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 		} else if !told {
 			told = true
 			progress.Clear()
-			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; trying on for %s\n", ch.client.Addr, output.OneLine(err.Error()), ch.patience)
+			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; retrying for %s\n", ch.client.Addr, output.OneLine(err.Error()), ch.patience)
 		}
 		switch {
 		case silent(err) && time.Since(answered) > ch.patience:
-			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change goes on by itself: ask another router with -addr: %s, or wait on there with %s",
+			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change continues in the background: use another router with -addr: %s, or keep waiting there with %s",
 				ch.client.Addr, ch.patience, w.watch, again)}
 		case err == nil && !state.Whole():
 			left = "the directory does not answer"
 		case err == nil && state.GetMap().GetCluster().GetMapVersion() < answer.GetMapVersion():
-			left = "the directory's leader does not know of it yet"
+			left = "the directory's leader has not seen the change yet"
 		case err == nil:
 			if left, err = w.left(state, answer); err != nil || left == "" {
 				return err
@@ -247,15 +246,15 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 		case limited.Err() == nil && !passes(err):
 			return err
 		case limited.Err() == nil:
-			left = "cannot tell how far it is: " + err.Error()
+			left = "cannot get the progress: " + err.Error()
 		}
 		progress.Write(left)
 		select {
 		case <-limited.Done():
 			if ask.Context.Err() != nil {
-				return fmt.Errorf("%w, but it goes on: see: %s", client.ErrInterrupted, w.watch)
+				return fmt.Errorf("%w, but the change continues: see: %s", client.ErrInterrupted, w.watch)
 			}
-			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; nothing is given up: see: %s, or wait on with %s", ch.waitTimeout, output.OneLine(left), w.watch, again)}
+			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; the change continues: see: %s, or keep waiting with %s", ch.waitTimeout, output.OneLine(left), w.watch, again)}
 		case <-time.After(pause):
 		}
 	}

@@ -198,11 +198,11 @@ func (s State) led(node string) []uint64 {
 }
 
 // nodeHelp is appended to the help of commands that take a NODE argument.
-const nodeHelp = `NODE is the beginning of a node's id, or one of its addresses with or without port;
-it must fit one node only.
+const nodeHelp = `NODE is a prefix of a node's id, or one of its addresses with or without the port. It must match
+exactly one node.
 `
 
-var errNoNode = errors.New("no node is")
+var errNoNode = errors.New("no node matches")
 
 // find resolves a NODE argument. Removed nodes match only if no other node does, because their addresses may have been reused.
 func (s State) find(name string) (*clusterv1.Node, error) {
@@ -235,7 +235,7 @@ func (s State) find(name string) (*clusterv1.Node, error) {
 	for _, node := range present {
 		all = append(all, fmt.Sprintf("%s at %s", node.GetNodeId(), node.GetApiAddress()))
 	}
-	return nil, fmt.Errorf("%q may be any of %s: %s", name, output.Plural(uint64(len(all)), "node"), strings.Join(all, ", "))
+	return nil, fmt.Errorf("%q is ambiguous, it matches %s: %s", name, output.Plural(uint64(len(all)), "node"), strings.Join(all, ", "))
 }
 
 func isAt(node *clusterv1.Node, name string) bool {

@@ -18,9 +18,10 @@ import (
 func checkReplicasCommand() cli.Command {
 	return cli.Command{
 		Name: "check replicas", Summary: "compare the replicas of each group, row by row", Setup: setUpCheckReplicas,
-		Detail: `The cluster does this by itself (skerry settings: compare-every), and replaces a replica that
-differs from a majority. This command has it done at once, and waits. A group waits until it
-has all its replicas. The exit code is 1 if replicas differ, 3 after -wait-timeout.
+		Detail: `The cluster compares replicas periodically (skerry settings: compare-every), and replaces a
+replica that differs from the majority. This command starts a comparison now, and waits for it.
+A group is compared only when all its replicas are available. The exit code is 1 if replicas
+differ, and 3 after -wait-timeout.
 `,
 	}
 }
@@ -82,7 +83,7 @@ func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, erro
 				}
 			}
 			state = now
-			return ifSet(len(left), "to be compared, with all replicas: "+nodev1.GroupNames(left)), nil
+			return ifSet(len(left), "not compared yet (all replicas must be available): "+nodev1.GroupNames(left)), nil
 		},
 	}
 	answer, err := ch.operate(ask, w)

@@ -12,8 +12,8 @@ import (
 
 func operationsPauseCommand() cli.Command {
 	return cli.Command{
-		Name: "operations pause", Args: "OPERATION", Summary: "stop the move of a range for now",
-		Detail: "The range works on in its group. The copy goes on with: skerry operations resume\n\n" + ChangeHelp,
+		Name: "operations pause", Args: "OPERATION", Summary: "pause the move of a range",
+		Detail: "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, func(o *clusterv1.Operation) (*Wish, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_PAUSE, nil), undecided(o)
@@ -24,7 +24,7 @@ func operationsPauseCommand() cli.Command {
 
 func operationsResumeCommand() cli.Command {
 	return cli.Command{
-		Name: "operations resume", Args: "OPERATION", Summary: "let a paused move go on",
+		Name: "operations resume", Args: "OPERATION", Summary: "resume a paused move",
 		Detail: "With -wait the command returns when the range has moved.\n\n" + ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, func(o *clusterv1.Operation) (*Wish, error) {
@@ -36,8 +36,8 @@ func operationsResumeCommand() cli.Command {
 
 func operationsCancelCommand() cli.Command {
 	return cli.Command{
-		Name: "operations cancel", Args: "OPERATION", Summary: "give up a move: the range stays in its group",
-		Detail: "The range gets another number. What the other group has of it is removed. Once the\nother group serves the range, the move cannot be cancelled: move the range back instead.\n\n" + ChangeHelp,
+		Name: "operations cancel", Args: "OPERATION", Summary: "cancel a move: the range stays in its group",
+		Detail: "The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, the move cannot be cancelled: move the range back instead.\n\n" + ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, planCancel)
 		},

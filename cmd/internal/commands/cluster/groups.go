@@ -20,9 +20,9 @@ import (
 func groupsCommand() cli.Command {
 	return cli.Command{
 		Name: "groups", Summary: "list the Raft groups, their replicas and leaders",
-		Detail: `Group 1 is the directory. Voters, learners (which do not vote yet) and leaving
-replicas are named by their nodes. LAG is how many log entries the slowest voter
-that lives has to apply yet.
+		Detail: `Group 1 is the directory. Voters, learners (which do not vote yet) and leaving replicas are
+shown by node id. LAG is the number of log entries that the slowest live voter has not applied
+yet.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
@@ -158,7 +158,7 @@ func (g raftGroupView) faults(shorten func(string) string) string {
 
 func groupsCreateCommand() cli.Command {
 	return cli.Command{
-		Name: "groups create", Summary: "make groups, and with -fill move to them what evens out the load",
+		Name: "groups create", Summary: "create groups, and with -fill rebalance ranges onto them",
 		Detail: `The directory chooses the nodes. With -fill a rebalance follows: see skerry rebalance
 status. Without it the groups stay empty until skerry rebalance start or skerry ranges move.
 
@@ -169,8 +169,8 @@ status. Without it the groups stay empty until skerry rebalance start or skerry 
 
 func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
-	count := set.Uint("count", 1, "`N` how many")
-	fill := set.Bool("fill", false, "move to the new groups what evens out the load")
+	count := set.Uint("count", 1, "`N` number of groups to create")
+	fill := set.Bool("fill", false, "move ranges to the new groups to even out the load")
 	goal := goalFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
@@ -180,7 +180,7 @@ func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("-count is %d: want 1 to 1000", *count)
 		}
 		if !*fill && goal.GetStreamGroups() > 0 {
-			return flags.Usagef("-streams.groups is for -fill")
+			return flags.Usagef("-streams.groups requires -fill")
 		}
 		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
 			if *fill {

@@ -18,7 +18,7 @@ import (
 
 func leadersCommand() cli.Command {
 	return cli.Command{
-		Name: "leaders", Summary: "show which node leads which group, and how many each",
+		Name: "leaders", Summary: "show the leader of each group, and the number of leaders on each node",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
 				view := newLeadersView(state)
@@ -92,15 +92,15 @@ func writeLeaders(w io.Writer, view leadersView, state State) error {
 
 func leadersTransferCommand() cli.Command {
 	return cli.Command{
-		Name: "leaders transfer", Args: "GROUP", Summary: "let another node lead a group",
-		Detail: "The leader chooses when, and elections may undo it, as may the balancing of leaders; see: skerry settings\n\n" + ChangeHelp,
+		Name: "leaders transfer", Args: "GROUP", Summary: "transfer the leadership of a group to another node",
+		Detail: "The current leader decides when to hand over. Elections and leader balancing may undo the transfer; see: skerry settings\n\n" + ChangeHelp,
 		Setup:  setUpLeadersTransfer,
 	}
 }
 
 func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
-	to := set.String("to", "", "`NODE` that is to lead, a voter; without, any other voter")
+	to := set.String("to", "", "`NODE` the new leader, which must be a voter; by default any other voter")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		group, err := oneID(args, "group", "skerry groups")
 		if err != nil {
@@ -124,7 +124,7 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 				if !slices.ContainsFunc(state.group(group).GetReplicas(), func(r *clusterv1.Replica) bool {
 					return r.GetNodeId() == target && r.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
 				}) {
-					return nil, fmt.Errorf("node %s is no voter of group %d: see: skerry groups", target, group)
+					return nil, fmt.Errorf("node %s is not a voter of group %d: see: skerry groups", target, group)
 				}
 			}
 			return &Wish{
@@ -139,7 +139,7 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 					case now == target, target == "" && (now != before || !answer.GetChanged()):
 						return "", nil
 					}
-					return "led by " + now + " still", nil
+					return "still led by " + now, nil
 				},
 				watch: "skerry leaders",
 			}, nil
@@ -155,7 +155,7 @@ func oneID(args []string, what, list string) (uint64, error) {
 	}
 	id, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil || id == 0 {
-		return 0, flags.Usagef("%q is no number of a %s; see: %s", args[0], what, list)
+		return 0, flags.Usagef("%q is not a valid %s number; see: %s", args[0], what, list)
 	}
 	return id, nil
 }

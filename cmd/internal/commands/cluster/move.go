@@ -16,9 +16,9 @@ import (
 func rangesMoveCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges move", Args: "RANGE", Summary: "move a range to another group, with its data",
-		Detail: `Adds and queries go on meanwhile; at the end those of the range wait for a moment. The
-range gets another number. How far it is: skerry operations. Whoever repeats the
-command with -wait waits on.
+		Detail: `Adds and queries continue during the move. At the end, those for this range pause briefly, and
+the range gets a new id. To see the progress: skerry operations. To resume waiting, repeat the
+command with -wait.
 
 ` + ChangeHelp,
 		Setup: setUpRangesMove,
@@ -27,7 +27,7 @@ command with -wait waits on.
 
 func setUpRangesMove(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
-	to := set.String("to", "", "`GROUP` number of the group that takes the range; needed")
+	to := set.String("to", "", "`GROUP` number of the target group; required")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "range", "skerry ranges")
 		if err != nil {
@@ -73,10 +73,10 @@ func planMove(state State, id, to uint64) (*Wish, error) {
 		return &Wish{Nothing: fmt.Sprintf("range %d is in group %d already", id, to)}, nil
 	case targetOf(last) == to && last.GetState() != clusterv1.Operation_STATE_GIVEN_UP && !last.Ended():
 		w.begun = &nodev1.OperateResponse{
-			OperationId: last.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d moves it already", last.GetOperationId())},
+			OperationId: last.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d is already moving the range", last.GetOperationId())},
 		}
 		if last.GetPaused() && last.GetState() == clusterv1.Operation_STATE_RUNNING {
-			w.begun.Steps = append(w.begun.Steps, fmt.Sprintf("it is paused; to let it go on: skerry operations resume %d", last.GetOperationId()))
+			w.begun.Steps = append(w.begun.Steps, fmt.Sprintf("the move is paused; to resume it: skerry operations resume %d", last.GetOperationId()))
 		}
 	case r != nil:
 	case len(last.Placed()) == 1 && state.rangeOf(last.Placed()[0].GetRangeId()).GetGroupId() == to:

@@ -16,8 +16,8 @@ import (
 func nodeStateCommands() []cli.Command {
 	return []cli.Command{
 		nodeStateCommand(nodeChange{
-			name: "drain", summary: "make a node lead nothing, before it is restarted",
-			detail: "The node keeps its replicas, gets no new ones, and its groups are led by others. End it with -off.\n",
+			name: "drain", summary: "move all leadership off a node before a restart",
+			detail: "The node keeps its replicas, gets no new ones, and other nodes lead its groups. End the drain with -off.\n",
 			state:  clusterv1.NodeState_NODE_STATE_DRAINING, canEnd: true,
 			left: func(state State, node string) string {
 				if n := len(state.led(node)); n > 0 {
@@ -29,12 +29,12 @@ func nodeStateCommands() []cli.Command {
 		}),
 		nodeStateCommand(nodeChange{
 			name: "decommission", summary: "move a node's replicas elsewhere and remove it",
-			detail: "The node works on while its replicas are made anew on others. It can be stopped once it is removed, and\nnever comes back. Change your mind with -off, as long as it is not removed.\n",
+			detail: "The node keeps serving while its replicas are recreated on other nodes. Once it is removed, it can be\nstopped and can never rejoin. Until then, -off cancels the decommissioning.\n",
 			state:  clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, canEnd: true, removes: true, left: replicasLeft,
 		}),
 		nodeStateCommand(nodeChange{
-			name: "replace", summary: "give up a node that will never come back",
-			detail: "Its replicas are made anew from those that are left, at once; then the node is removed. Should it come back,\nit is turned away. A node that still works is moved away from with: skerry decommission\n",
+			name: "replace", summary: "remove a node that is permanently lost, and recreate its replicas",
+			detail: "The node's replicas are recreated immediately from the surviving ones, and the node is removed. If it\nstarts again, it is rejected. To remove a node that still works, use: skerry decommission\n",
 			state:  clusterv1.NodeState_NODE_STATE_LOST, removes: true, left: replicasLeft,
 		}),
 	}
@@ -100,10 +100,10 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
 	off, ifPresent := new(bool), new(bool)
 	if n.removes {
-		set.BoolVar(ifPresent, "if-present", false, "for scripts: there is nothing to do if no node is NODE")
+		set.BoolVar(ifPresent, "if-present", false, "for scripts: succeed if no node matches NODE")
 	}
 	if n.canEnd {
-		set.BoolVar(off, "off", false, "end it: the node is as others again")
+		set.BoolVar(off, "off", false, "cancel the change, and return the node to the state UP")
 	}
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {

@@ -18,10 +18,10 @@ import (
 
 func nodesCommand() cli.Command {
 	return cli.Command{
-		Name: "nodes", Summary: "list the nodes, whether they live and what they hold",
-		Detail: `The state is what operators want of a node; alive is what the directory's leader
-sees. LEADERS counts the groups that it leads, DISK FREE is of its data directory.
-Nodes that were removed are listed with -all, and in the JSON output.
+		Name: "nodes", Summary: "list the nodes, their liveness and their replicas",
+		Detail: `STATE is the state that operators have set. ALIVE is the liveness that the directory's leader
+observes. LEADERS is the number of groups that the node leads, and DISK FREE refers to its data
+directory. Removed nodes are listed only with -all, and in the JSON output.
 `,
 		Setup: setUpNodes,
 	}

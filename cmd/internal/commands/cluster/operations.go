@@ -16,9 +16,9 @@ import (
 func operationsCommand() cli.Command {
 	return cli.Command{
 		Name: "operations", Summary: "list splits, merges and moves, and what the cluster does next",
-		Detail: `Those that run and the last ones that ended, youngest first. Then how far moves are,
-and what they wait for. Then what the directory's leader plans, and what it would do
-but for a reason.
+		Detail: `Lists the running and recently ended operations, newest first. Then it shows the progress of
+moves and what they are waiting for. Finally it shows the steps that the directory's leader
+plans, and the steps that are blocked, with the reason.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {

@@ -61,7 +61,7 @@ func operationLeft(state State, answer *nodev1.OperateResponse) (string, error) 
 	o := state.operation(id)
 	switch {
 	case o == nil:
-		return "", fmt.Errorf("operation %d is not listed any more: whether it was done tells: skerry ranges", id)
+		return "", fmt.Errorf("operation %d is not listed any more: to see whether it completed: skerry ranges", id)
 	case o.GetState() == clusterv1.Operation_STATE_DONE:
 		return "", nil
 	case o.GetState() == clusterv1.Operation_STATE_FAILED && o.GetKind() == clusterv1.Operation_KIND_MOVE:
@@ -90,9 +90,9 @@ func moveText(o *clusterv1.Operation) string {
 	case o.GetState() == clusterv1.Operation_STATE_MOVED:
 		text = "the range is in its new group; the old one removes its data"
 	case o.GetState() == clusterv1.Operation_STATE_GIVEN_UP:
-		text = fmt.Sprintf("given up (%s); group %d removes what it has of the range", o.GetError(), targetOf(o))
+		text = fmt.Sprintf("given up (%s); group %d is removing its partial copy", o.GetError(), targetOf(o))
 	case p == nil:
-		text = "not heard of its progress yet"
+		text = "no progress reported yet"
 	default:
 		text = copied(p, o.GetPaused() || p.GetWaits() != "")
 	}
@@ -100,7 +100,7 @@ func moveText(o *clusterv1.Operation) string {
 		return "paused; " + text // the pause is the only reason for waiting
 	}
 	if p.GetWaits() != "" {
-		text += "; it waits: " + p.GetWaits()
+		text += "; waiting: " + p.GetWaits()
 	}
 	return text
 }
@@ -128,7 +128,7 @@ func copied(p *clusterv1.MoveProgress, stands bool) string {
 		text += ", " + output.Span(time.Duration(left*float64(time.Second))) + " left"
 	}
 	if rest := p.GetRest(); rest > 0 {
-		text += fmt.Sprintf("; it works %.0f%% of the time, as clients come first", 100/(1+rest))
+		text += fmt.Sprintf("; throttled to %.0f%% of the time in favour of client requests", 100/(1+rest))
 	}
 	return text
 }
@@ -144,9 +144,9 @@ func remedy(o *clusterv1.Operation) string {
 	case o.GetProgress().GetWaits() == "":
 		return ""
 	case o.GetState() == clusterv1.Operation_STATE_RUNNING:
-		return fmt.Sprintf("nothing, if it passes; see: skerry doctor; or, to leave the range where it is: skerry operations cancel %d", id)
+		return fmt.Sprintf("nothing, if this is temporary; see: skerry doctor; or, to leave the range where it is: skerry operations cancel %d", id)
 	}
-	return "nothing, if it passes; see: skerry doctor"
+	return "nothing, if this is temporary; see: skerry doctor"
 }
 
 // writeMoves writes the progress of all unfinished moves.

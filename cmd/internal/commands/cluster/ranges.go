@@ -19,8 +19,8 @@ import (
 func rangesCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges", Summary: "list the ranges of the hash spaces, and the groups that own them",
-		Detail: `Bounds are hexadecimal points: LO is the first of the range, HI the first after it,
-"end" the end of the space. OPERATION is the one that has not ended with the range yet.
+		Detail: `Bounds are hexadecimal points. LO is inclusive, HI is exclusive, and "end" is the end of the
+keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
@@ -80,12 +80,12 @@ func share(r *clusterv1.Range) string {
 
 func rangesSplitCommand() cli.Command {
 	return cli.Command{
-		Name: "ranges split", Args: "RANGE", Summary: "make two ranges of one",
-		Detail: `Both stay with the group. Without -at or -tenant the middle is where the second
-begins. -at takes the first digits of a point: 8 is 8000000000000000. With -tenant the
-second begins with the tenant's data, or with that of one data shard; :SHARD alone
-means the shard's segments, in a range of streams. What follows the tenant stays with
-it, until its end is split off, too.
+		Name: "ranges split", Args: "RANGE", Summary: "split a range in two",
+		Detail: `Both parts stay in the same group. By default the range is split in the middle. -at gives the
+leading digits of the split point: 8 means 8000000000000000. With -tenant the second part starts
+at that tenant's data, or at one of its data shards. In a range of streams, :SHARD alone means
+that shard's segments. Data after the tenant stays in the second part, unless that part is split
+again.
 
 ` + ChangeHelp,
 		Setup: setUpRangesSplit,
@@ -95,7 +95,7 @@ it, until its end is split off, too.
 func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
 	at := set.String("at", "", "`HEX` first point of the second range")
-	tenant := set.String("tenant", "", "`TENANT[:SHARD]` whose data the second range begins with")
+	tenant := set.String("tenant", "", "`TENANT[:SHARD]` tenant, or data shard of a tenant, at which the second range starts")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "range", "skerry ranges")
 		if err != nil {
@@ -192,7 +192,7 @@ func holdsPoint(state State, id uint64, keyspace clusterv1.Keyspace, point uint6
 
 func rangesMergeCommand() cli.Command {
 	return cli.Command{
-		Name: "ranges merge", Args: "RANGE", Summary: "make one range of two, the named one and the next",
+		Name: "ranges merge", Args: "RANGE", Summary: "merge a range with the next one",
 		Detail: "Both must be owned by one group.\n\n" + ChangeHelp,
 		Setup:  setUpRangesMerge,
 	}

@@ -21,20 +21,20 @@ func rebalanceCommands() []cli.Command {
 		rebalancePlanCommand(),
 		{
 			Name: "rebalance start", Summary: "fit the groups to the nodes, and move ranges until the groups are even",
-			Detail: `It makes a plan and has the cluster carry it out, while adds and queries go on. Run it after
-nodes have joined or left: it creates or removes groups, and spreads streams and tenants. With
--plan it takes the one that skerry rebalance plan has shown, unless that is out of date.
+			Detail: `Plans a rebalance and starts it. Adds and queries continue meanwhile. Run it after nodes have
+joined or left: it creates or removes groups, and spreads streams and tenants. With -plan it
+executes a plan that was shown by skerry rebalance plan, unless that plan is out of date.
 
--wait returns when replicas and leaders are spread, too. If a rebalance runs already, it waits
-for that one.
+-wait also waits until replicas and leaders are spread. If a rebalance is already running, the
+command waits for that one.
 
 ` + ChangeHelp,
 			Setup: setUpRebalanceStart,
 		},
 		rebalanceStatusCommand(),
-		steerCommand("pause", "hold a rebalance and its moves", nodev1.RebalanceAction_ACTION_PAUSE, nil),
-		steerCommand("resume", "let a paused rebalance go on, or change the limits of one", nodev1.RebalanceAction_ACTION_RESUME, rebalanceLeft),
-		steerCommand("stop", "end a rebalance, and give up its moves", nodev1.RebalanceAction_ACTION_STOP, stopLeft),
+		steerCommand("pause", "pause a rebalance and its moves", nodev1.RebalanceAction_ACTION_PAUSE, nil),
+		steerCommand("resume", "resume a paused rebalance, or change the limits of a running one", nodev1.RebalanceAction_ACTION_RESUME, rebalanceLeft),
+		steerCommand("stop", "end a rebalance, and cancel its moves", nodev1.RebalanceAction_ACTION_STOP, stopLeft),
 	}
 }
 
@@ -58,15 +58,15 @@ func rebalancing(ask *Asker) (*clusterv1.Rebalance, error) {
 }
 
 func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
-	set.Func("rate", "`BYTES` that are copied in a second at most, in place of the setting rebalance-rate", setRate(&action.BytesPerSecond))
-	set.Func("moves", "`N` ranges that move at a time, in place of the setting rebalance-moves", setNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
+	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate", setRate(&action.BytesPerSecond))
+	set.Func("moves", "`N` number of concurrent range moves; overrides the setting rebalance-moves", setNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
 }
 
 func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	ch, goal, action := ChangeFlags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
 	set.Func("plan", "`ID` of a plan that skerry rebalance plan has shown", func(id string) error {
 		if action.PlanId = id; id == "" {
-			return fmt.Errorf("want the id of a plan; one without moves has none")
+			return fmt.Errorf("want the id of a plan; a plan without moves has no id")
 		}
 		return nil
 	})
@@ -89,7 +89,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			case last.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 				return nil, fmt.Errorf("rebalance %d is paused: run skerry rebalance resume, or skerry rebalance stop", last.GetId())
 			case last.Open() && plain:
-				w.begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d runs already", last.GetId())}}
+				w.begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d is already running", last.GetId())}}
 				return w, nil
 			case last.Open() || action.GetPlanId() != "": // leave the decision to the cluster
 				return w, nil
@@ -209,7 +209,7 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 					w := rebalanceWish(wanted)
 					w.left, w.again = left, ""
 					if action == nodev1.RebalanceAction_ACTION_STOP && (last == nil || last.GetState() == clusterv1.Rebalance_STATE_DONE) {
-						w.Nothing = "no rebalance runs"
+						w.Nothing = "no rebalance is running"
 					}
 					return w, err
 				})

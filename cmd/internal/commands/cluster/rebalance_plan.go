@@ -26,9 +26,9 @@ const (
 func rebalancePlanCommand() cli.Command {
 	return cli.Command{
 		Name: "rebalance plan", Summary: "show what would even out the groups, and why",
-		Detail: `Nothing is changed. LOAD is about how many processors adds and queries kept busy in the
-last minute. INDEX is about what a move would copy. Skew is the most that a group has,
-divided by the mean: 1 is even.
+		Detail: `Nothing is changed. LOAD estimates the CPU cores that adds and queries used in the last minute.
+INDEX estimates the bytes that a move would copy. Skew is the value of the largest group divided
+by the mean, so 1 is perfectly even.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			c, goal := client.Flags(set), goalFlags(set)
@@ -65,7 +65,7 @@ divided by the mean: 1 is even.
 
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
-	set.Func("streams.groups", "`N` groups that are to share the streams (default: by nodes and adds)", setNumber(&goal.StreamGroups, 4096))
+	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the nodes and the add rate)", setNumber(&goal.StreamGroups, 4096))
 	return goal
 }
 

@@ -14,7 +14,7 @@ import (
 
 func rebalanceStatusCommand() cli.Command {
 	return cli.Command{
-		Name: "rebalance status", Summary: "show how even the groups are, and how far a rebalance is",
+		Name: "rebalance status", Summary: "show how even the groups are, and the progress of a rebalance",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
 				if !state.Whole() {
@@ -89,7 +89,7 @@ func (v balanceView) write(w io.Writer, state State) error {
 		text += fmt.Sprintf("\nrebalance %d is %s\nbegun %s: %s\nended %s: %s", r.ID, r.State, r.StartedAt, output.OneLine(r.Reason), r.EndedAt, output.OneLine(r.Outcome))
 	}
 	if v.Waits != "" {
-		text += "\nit waits: " + output.OneLine(v.Waits)
+		text += "\nwaiting: " + output.OneLine(v.Waits)
 	}
 	if _, err := fmt.Fprintln(w, text); err != nil || !open || len(r.Moves) == 0 {
 		return err

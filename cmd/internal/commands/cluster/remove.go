@@ -16,10 +16,10 @@ import (
 func groupsRemoveCommand() cli.Command {
 	return cli.Command{
 		Name: "groups remove", Args: "GROUP", Summary: "move all ranges of a group to other groups, and remove it",
-		Detail: `The ranges move one after the other, each to the group with the least data, while
-clients add and query. How far they are: skerry operations. Until the last one has
-moved, -keep lets the group stay with what it still has. A move that runs then goes on,
-unless you cancel it: skerry operations cancel
+		Detail: `The ranges move one at a time, each to the group with the least data. Adds and queries continue
+meanwhile. To see the progress: skerry operations. Until the last range has moved, -keep cancels
+the removal, and the group keeps its remaining ranges. A running move still completes, unless
+you cancel it: skerry operations cancel
 
 ` + ChangeHelp,
 		Setup: setUpGroupsRemove,
@@ -28,14 +28,14 @@ unless you cancel it: skerry operations cancel
 
 func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 	ch := ChangeFlags(set)
-	keep := set.Bool("keep", false, "the group stays after all")
+	keep := set.Bool("keep", false, "cancel the removal, and keep the group")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "group", "skerry groups")
 		if err != nil {
 			return err
 		}
 		if id == clusterv1.DirectoryGroup {
-			return flags.Usagef("group %d is the directory, which stays; see: skerry groups", id)
+			return flags.Usagef("group %d is the directory, which cannot be removed; see: skerry groups", id)
 		}
 		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
 			state, err := ask.Cluster()
@@ -80,7 +80,7 @@ func groupLeft(state State, id uint64) (string, error) {
 		return "", nil
 	}
 	if group.GetState() != clusterv1.GroupState_GROUP_STATE_LEAVING {
-		return "", fmt.Errorf("group %d stays after all: somebody ran skerry groups remove %d -keep", id, id)
+		return "", fmt.Errorf("the removal of group %d was cancelled: somebody ran skerry groups remove %d -keep", id, id)
 	}
 	ranges := uint64(0)
 	for _, r := range state.GetMap().GetRanges() {

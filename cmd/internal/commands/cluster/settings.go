@@ -38,7 +38,7 @@ func ClusterSettings() []setting {
 	var unset *clusterv1.Settings
 	return []setting{
 		{
-			"replication-factor", "voters of each data group, if there are as many nodes; odd", "3",
+			"replication-factor", "voters of each data group, if there are enough nodes; odd", "3",
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetReplicationFactor()) },
 			func(s *clusterv1.Settings, value string) (err error) {
 				s.ReplicationFactor, err = oddNumber(value)
@@ -47,7 +47,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.ReplicationFactor = 0 },
 		},
 		{
-			"directory-replicas", "voters of the directory, if there are as many nodes; odd", "5",
+			"directory-replicas", "voters of the directory, if there are enough nodes; odd", "5",
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetDirectoryReplicas()) },
 			func(s *clusterv1.Settings, value string) (err error) {
 				s.DirectoryReplicas, err = oddNumber(value)
@@ -56,7 +56,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.DirectoryReplicas = 0 },
 		},
 		{
-			"repair-after", "silence after which a node's replicas are made anew elsewhere; or never", "5m0s",
+			"repair-after", "time without heartbeats after which a node's replicas are recreated elsewhere; or never", "5m0s",
 			func(s *clusterv1.Settings) string { return periodText(s.GetRepairAfter()) },
 			setRepairAfter,
 			func(s *clusterv1.Settings) { s.RepairAfter = 0 },
@@ -79,7 +79,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
 		},
 		{
-			"rebalance", "about uneven groups: auto moves ranges, advise has doctor tell, off does not look", "advise",
+			"rebalance", "for uneven groups: auto moves ranges, advise reports them in doctor, off ignores them", "advise",
 			func(s *clusterv1.Settings) string { return ifSet(s.GetRebalance(), s.GetRebalance().Word()) },
 			func(s *clusterv1.Settings, value string) error {
 				mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
@@ -91,7 +91,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.Rebalance = 0 },
 		},
 		{
-			"rebalance-after", "how long groups must be uneven for that; load is averaged over a fifth of it", unset.RebalanceAfterOrDefault().String(),
+			"rebalance-after", "how long groups must be uneven before that; load is averaged over a fifth of this time", unset.RebalanceAfterOrDefault().String(),
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
 			},
@@ -105,7 +105,7 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.RebalanceAfter = 0 },
 		},
 		{
-			"rebalance-rate", "bytes that a rebalance copies in a second, at most", flags.FormatBytes(int64(unset.RebalanceRateOrDefault())),
+			"rebalance-rate", "maximum bytes per second that a rebalance copies", flags.FormatBytes(int64(unset.RebalanceRateOrDefault())),
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.GetRebalanceRate(), flags.FormatBytes(int64(s.GetRebalanceRate())))
 			},
@@ -121,13 +121,13 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
 		},
 		{
-			"group-adds", "segments that one group can take in a second; near it streams get more groups", unlessZero(unset.GroupAddsOrDefault()),
+			"group-adds", "segments per second that one group can accept; near this rate streams get more groups", unlessZero(unset.GroupAddsOrDefault()),
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
 			func(s *clusterv1.Settings, value string) error { return setNumber(&s.GroupAdds, 1_000_000)(value) },
 			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
 		},
 		{
-			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder of all nodes, or off", "off",
+			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder shared by all nodes, or off", "off",
 			(*clusterv1.Settings).GetBackupTo,
 			func(s *clusterv1.Settings, value string) error {
 				if s.BackupTo = ifSet(value != "off", value); value == "off" {
@@ -138,13 +138,13 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) { s.BackupTo = "" },
 		},
 		{
-			"backup-every", "time between these backups", unset.BackupEveryOrDefault().String(),
+			"backup-every", "time between scheduled backups", unset.BackupEveryOrDefault().String(),
 			func(s *clusterv1.Settings) string { return periodText(s.GetBackupEvery()) },
 			func(s *clusterv1.Settings, value string) error { return setPeriod(&s.BackupEvery, value) },
 			func(s *clusterv1.Settings) { s.BackupEvery = 0 },
 		},
 		{
-			"backup-keep", "how many of them stay", unlessZero(unset.BackupKeepOrDefault()),
+			"backup-keep", "number of scheduled backups to keep", unlessZero(unset.BackupKeepOrDefault()),
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetBackupKeep()) },
 			func(s *clusterv1.Settings, value string) error {
 				return setNumber(&s.BackupKeep, clusterv1.MaxBackupsKept)(value)
@@ -270,7 +270,7 @@ func setRepairAfter(s *clusterv1.Settings, value string) error {
 
 func settingsCommand() cli.Command {
 	return cli.Command{
-		Name: "settings", Summary: "show the settings that hold for the whole cluster",
+		Name: "settings", Summary: "show the cluster-wide settings",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
 				view := newSettingsView(state)
@@ -323,7 +323,7 @@ func (v settingsView) write(w io.Writer) error {
 
 func settingsSetCommand() cli.Command {
 	return cli.Command{
-		Name: "settings set", Args: "NAME=VALUE...", Summary: "change settings that hold for the whole cluster",
+		Name: "settings set", Args: "NAME=VALUE...", Summary: "change cluster-wide settings",
 		Detail: "The value \"default\" goes back to the default. Names and values: see skerry settings\n\n" + ChangeHelp,
 		Setup:  setUpSettingsSet,
 	}
@@ -355,7 +355,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 				return nil, err
 			}
 			if proto.Equal(settings, before) {
-				return &Wish{Nothing: "the settings are so already"}, nil
+				return &Wish{Nothing: "the settings already have these values"}, nil
 			}
 			return &Wish{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings, Before: before}}
@@ -373,10 +373,10 @@ func changeSettings(settings *clusterv1.Settings, args []string) error {
 		name, value, ok := strings.Cut(arg, "=")
 		i := slices.IndexFunc(known, func(s setting) bool { return s.Name == name })
 		if near := nearestSetting(known, name); ok && i < 0 && near != "" {
-			return flags.Usagef("%q is no setting: did you mean %s?", name, near)
+			return flags.Usagef("%q is not a setting: did you mean %s?", name, near)
 		}
 		if !ok || i < 0 {
-			return flags.Usagef("%q is no setting with a value: want NAME=VALUE; see: skerry settings", arg)
+			return flags.Usagef("%q is not a setting with a value: want NAME=VALUE; see: skerry settings", arg)
 		}
 		if value == "default" {
 			known[i].reset(settings)

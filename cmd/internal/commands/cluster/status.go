@@ -25,10 +25,10 @@ import (
 func statusCommand() cli.Command {
 	return cli.Command{
 		Name: "status", Summary: "show the cluster's nodes, groups and ranges",
-		Detail: `The answering router asks every node, and the directory's leader who lives: this is
-shown without the latter, too. Ranges are shown as the first four digits
-of their bounds in the keyspaces of tenants and streams; ~ stands for digits left
-out. The JSON output has everything in full.
+		Detail: `The router queries every node, and asks the directory's leader which nodes are alive. The
+command also works when the directory has no leader. Range bounds in the tenant and stream
+keyspaces are shortened to four digits, and ~ marks omitted digits. The JSON output has the full
+values.
 `,
 		Setup: setUpStatus,
 	}
@@ -77,7 +77,7 @@ func seeCluster(ctx context.Context, c *client.Client, conn grpc.ClientConnInter
 	var failed *client.Error
 	switch {
 	case err == nil && !state.Whole():
-		return sight{State: state, fault: "its leader is not reached; alive is whom the router reaches"}
+		return sight{State: state, fault: "its leader is unreachable; nodes count as alive if the router can reach them"}
 	case err == nil:
 		return sight{State: state}
 	case errors.As(err, &failed):

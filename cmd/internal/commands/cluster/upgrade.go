@@ -20,8 +20,8 @@ import (
 
 func upgradeStatusCommand() cli.Command {
 	return cli.Command{
-		Name: "upgrade status", Summary: "show the nodes' releases, and the data formats they work with",
-		Detail: "Once all nodes run the new release: skerry upgrade finalize. Until then each can go back to the old one.\n",
+		Name: "upgrade status", Summary: "show the nodes' releases, and the data formats they support",
+		Detail: "Once all nodes run the new release: skerry upgrade finalize. Until then each node can be rolled back.\n",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state State) error {
 				view := newUpgradeView(state)
@@ -91,7 +91,7 @@ func heldBack(state State) error {
 	if len(steps) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not all nodes work with data format %d: %s", newest, strings.Join(steps, "; "))
+	return fmt.Errorf("not all nodes support data format %d: %s", newest, strings.Join(steps, "; "))
 }
 
 // commonFormat returns the highest data format that all nodes support, or 0 if there is none.
@@ -116,11 +116,11 @@ func (v upgradeView) write(w io.Writer, state State) error {
 	if err := table.Write(w); err != nil {
 		return err
 	}
-	verdict := "it is the highest that all nodes work with"
+	verdict := "it is the highest that all nodes support"
 	if err := heldBack(state); err != nil {
 		verdict = output.OneLine(err.Error())
 	} else if v.CommonFormat > v.ActiveFormat {
-		verdict = fmt.Sprintf("all nodes work with %d: once nobody wants to go back, run: skerry upgrade finalize", v.CommonFormat)
+		verdict = fmt.Sprintf("all nodes support %d: once you no longer need a rollback, run: skerry upgrade finalize", v.CommonFormat)
 	}
 	_, err := fmt.Fprintf(w, "\nformat %d is active; %s\n", v.ActiveFormat, verdict)
 	return err
@@ -128,10 +128,10 @@ func (v upgradeView) write(w io.Writer, state State) error {
 
 func upgradeFinalizeCommand() cli.Command {
 	return cli.Command{
-		Name: "upgrade finalize", Summary: "use the newest data format that all nodes work with",
-		Detail: "There is no way back: nodes of releases that do not know the format are turned away from then on.\n" +
-			"It fails while some nodes, also silent ones, lack a format that others have. With -force it then uses the newest\n" +
-			"that all have, if that is newer than the active one.\n\n" + ChangeHelp,
+		Name: "upgrade finalize", Summary: "use the newest data format that all nodes support",
+		Detail: "This cannot be undone: nodes whose release does not support the format are rejected from then on.\n" +
+			"The command fails while any node, even an unreachable one, lacks a format that others support.\nWith -force it then activates the newest format " +
+			"that all support, if that is newer than the active one.\n\n" + ChangeHelp,
 		Setup: setUpUpgradeFinalize,
 	}
 }
@@ -153,7 +153,7 @@ func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
 				return nil, fmt.Errorf("nothing was changed: %w", err)
 			}
 			if !advances {
-				return &Wish{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes work with", view.ActiveFormat)}, nil
+				return &Wish{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes support", view.ActiveFormat)}, nil
 			}
 			return &Wish{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: view.CommonFormat}}
