@@ -1,4 +1,4 @@
-// Package compaction has the commands about what goes on by itself: compaction, transfers and tombstones.
+// Package compaction has the commands for background work: compaction, transfers and tombstones.
 package compaction
 
 import (
@@ -17,7 +17,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Commands are all of them.
+// Commands returns all commands of this package.
 func Commands() []cli.Command {
 	return slices.Concat(queueCommands(), []cli.Command{transfersCommand(), tombstonesCommand()})
 }
@@ -44,7 +44,7 @@ jobs that failed. The age is that of the block that waits longest.
 	}
 }
 
-// setUpCompaction is for both views of the one answer.
+// setUpCompaction sets up compaction status and compaction jobs, which print different views of the same response.
 func setUpCompaction(set *flag.FlagSet, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error) cli.Action {
 	c := client.Flags(set)
 	g := client.GroupListFlags(set)
@@ -60,7 +60,7 @@ func setUpCompaction(set *flag.FlagSet, write func(io.Writer, compactionView, *a
 	}
 }
 
-// compactionView is the answer in the order of fields that JSON output promises.
+// compactionView is the state of compaction. The order of its fields is part of the JSON output format.
 type compactionView struct {
 	Levels []levelView           `json:"levels"`
 	Groups []groupCompactionView `json:"groups"`
@@ -204,7 +204,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }
 
-// listed is a row of a group, with the time there.
+// listed is a table row together with its group and that group's current time.
 type listed[T any] struct {
 	group uint64
 	now   int64
@@ -251,7 +251,7 @@ func leaseText(now, ends int64) string {
 	}
 }
 
-// outcome tells what an action did, or what it means that nothing changed.
+// outcome describes the result of an action in one group, depending on whether it changed anything.
 func outcome(act nodev1.ControlCompactionRequest_Action, changed bool) string {
 	texts := [2]string{"was so already", "changed"}
 	switch act {
@@ -284,7 +284,7 @@ func setUpControl(set *flag.FlagSet, act nodev1.ControlCompactionRequest_Action,
 	g := &client.GroupFlags{Limit: 1}
 	if !ofJob {
 		g = client.GroupIDFlag(set)
-		g.Limit = 1 // there is no list
+		g.Limit = 1 // these commands have no -limit, but the value must be valid
 	}
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		request := &adminv1.ControlCompactionRequest{Action: act}

@@ -52,15 +52,15 @@ type tombstoneView struct {
 	Name    string `json:"name"`
 	Tenant  string `json:"tenant"`
 	Shard   uint32 `json:"shard"`
-	// Of blocks only.
+	// Level and Blocks are set only for block tombstones.
 	Level  uint32   `json:"level"`
 	Blocks []string `json:"blocks,omitempty"`
-	// Of a shard only.
+	// Partition and Duration are set only for shard tombstones.
 	Partition string `json:"partition,omitempty"`
 	Duration  string `json:"duration,omitempty"`
 	Since     string `json:"since,omitempty"`
 	Job       string `json:"job,omitempty"`
-	// Reports of workers that the bucket has not confirmed.
+	// Reports counts how often workers reported the deletion as done without the bucket confirming it.
 	Reports uint32 `json:"unconfirmed_reports,omitempty"`
 
 	since int64
@@ -89,7 +89,7 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 		for _, info := range group.GetList().GetTombstones() {
 			view := newTombstoneView(group.GetGroupId(), info)
 			if view.since != 0 {
-				view.since += group.GetList().GetLag() // the age is running time
+				view.since += group.GetList().GetLag() // ages exclude the time in which the cluster was stopped
 			}
 			views = append(views, view)
 		}
@@ -129,7 +129,7 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 	}, silent.Err())
 }
 
-// waits writes for how long a tombstone waits, or when it begins to.
+// waits formats the age of a tombstone, or the time until its waiting period starts.
 func waits(now time.Time, since int64) string {
 	if to := time.Unix(0, since).Sub(now); to > 0 {
 		return "in " + output.Span(to)

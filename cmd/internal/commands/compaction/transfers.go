@@ -42,7 +42,7 @@ func setUpTransfers(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// transfersView is the answer in the order of fields that JSON output promises.
+// transfersView is the output of skerry transfers. The order of its fields is part of the JSON output format.
 type transfersView struct {
 	Now       string               `json:"now,omitempty"`
 	Transfers uint64               `json:"transfers"`
@@ -67,7 +67,7 @@ type outboxView struct {
 	Transfers uint64 `json:"transfers"`
 	Blocks    uint64 `json:"blocks"`
 	Oldest    string `json:"oldest,omitempty"`
-	// 0 if it is not known.
+	// ToGroupID is 0 if the destination is unknown.
 	ToGroupID uint64 `json:"to_group_id"`
 	Error     string `json:"error,omitempty"`
 }
@@ -93,7 +93,7 @@ func newTransfersView(answer *adminv1.TransferStatusResponse) transfersView {
 	return view
 }
 
-// destination is the group that an outbox is for; 0 if it is not known.
+// destination returns the group that an outbox sends to, or 0 if that is unknown.
 func destination(group *adminv1.GroupTransfers, outbox int) uint64 {
 	if to := group.GetDestinations(); outbox < len(to) {
 		return to[outbox]

@@ -7,16 +7,16 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// bashWord is a word as far as it is written on a line.
+// bashWord is one word of a bash command line. It may be unfinished.
 type bashWord struct {
-	// What the line has, and what bash makes of it.
+	// raw is the word as typed, and text is the word with quotes and escapes removed.
 	raw, text string
-	// The quotes that are still open, or 0.
+	// quote is the quote character that is still open at the end of the word, or 0.
 	quote byte
 }
 
-// bashWords parts a line, which may end anywhere, at its blanks. The last word is
-// the one that is being written; it may be empty. Nothing is expanded but ~/.
+// bashWords splits an unfinished command line into words. The last word is the one being typed, and may be empty. Only ~/ is
+// expanded.
 func bashWords(line, home string) []bashWord {
 	var words []bashWord
 	var text []byte
@@ -51,9 +51,8 @@ func bashWords(line, home string) []bashWord {
 	return append(words, bashWord{line[start:], string(text), quote})
 }
 
-// forBash returns what bash is to put in the place of replaced, which is the end
-// of the word being written. Nothing in it is special to bash any more. Candidates
-// that cannot be written within the quotes that are open are left out.
+// forBash returns the escaped completions that bash substitutes for replaced, which is the end of the word being typed. It omits
+// candidates that cannot be written inside the currently open quotes.
 func forBash(all []candidate, word bashWord, replaced string) []string {
 	stays, ok := strings.CutSuffix(word.raw, replaced)
 	if !ok {

@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// Somebody waits at a prompt.
+	// completionPatience is short, because a user is waiting at the prompt.
 	completionPatience = time.Second
-	// Of more names nobody chooses: none is shown until more letters are written.
+	// If more than completionNamesMax names match, none is offered until the user types more letters.
 	completionNamesMax = 10_000
 )
 
-// inCluster completes the names of what a cluster has. It is silent if none
-// answers in time.
+// inCluster completes the names of tenants, nodes, groups, ranges and operations. It returns nothing if the cluster does not
+// respond in time.
 func (c *completer) inCluster(placeholder, word string) []candidate {
 	var names func(*client.Client, *grpc.ClientConn, context.Context, string) []candidate
 	switch placeholder {
@@ -65,7 +65,7 @@ func clientLike(set *flag.FlagSet) *client.Client {
 	c := client.Flags(own)
 	own.VisitAll(func(f *flag.Flag) {
 		if given := set.Lookup(f.Name); given != nil && f.Name != "o" {
-			_ = f.Value.Set(given.Value.String()) // it was taken before
+			_ = f.Value.Set(given.Value.String()) // the same flag has already accepted this value
 		}
 	})
 	return c
@@ -79,7 +79,7 @@ func tenantNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, w
 	return shown(beginning(plain(answer.GetTenantIds()), word))
 }
 
-// nodeNames are ids, or addresses if that is what somebody writes.
+// nodeNames completes node ids, or node addresses if no id matches the word.
 func nodeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
 	state, err := cluster.Ask(ctx, c, conn)
 	if err != nil {
@@ -132,7 +132,7 @@ func rangeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wo
 	return shown(beginning(all, word))
 }
 
-// moveNames are those of operations that can be paused, resumed and cancelled.
+// moveNames completes the ids of running moves, which are the operations that can be paused, resumed and cancelled.
 func moveNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
 	state, err := cluster.Ask(ctx, c, conn)
 	if err != nil {
@@ -147,8 +147,7 @@ func moveNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wor
 	return shown(beginning(all, word))
 }
 
-// shown leaves out names that a line of a terminal cannot show: they would have
-// to be written in a way that differs between shells.
+// shown drops names with unprintable characters, because each shell would need them escaped differently.
 func shown(all []candidate) []candidate {
 	var kept []candidate
 	for _, one := range all {

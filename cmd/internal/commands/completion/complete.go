@@ -11,36 +11,36 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/cluster"
 )
 
-// completion is what may stand where a person writes.
+// completion is the list of candidates for the word at the cursor.
 type completion struct {
 	kind  completionKind
 	words []candidate
 }
 
-// completionKind tells a shell what to do; it is the first line of an answer.
+// completionKind tells the shell script how to complete. It is the first line of the output.
 type completionKind string
 
 const (
 	completeWords completionKind = "words"
-	// More follows each word without a space.
+	// completeBegins means that the candidates are prefixes, so the shell must not append a space.
 	completeBegins  completionKind = "begins"
 	completeFiles   completionKind = "files"
 	completeFolders completionKind = "folders"
 )
 
-// candidate is one word, and what it means.
+// candidate is one possible word and its description.
 type candidate struct{ text, about string }
 
-// completer answers for one command line.
+// completer computes the completions for one command line.
 type completer struct {
 	ctx   context.Context
 	table []cli.Command
 	env   func(string) (string, bool)
-	// The command's flags, set as far as the line does.
+	// set holds the command's flags, with the values that the line has given so far.
 	set *flag.FlagSet
 }
 
-// complete returns what word may become, given those before it.
+// complete returns the completions of word, given the words before it.
 func (c *completer) complete(before []string, word string) completion {
 	help := len(before) > 0 && cli.IsHelp(before[0])
 	if help {
@@ -52,7 +52,7 @@ func (c *completer) complete(before []string, word string) completion {
 		return completion{completeWords, next}
 	}
 	c.set = command.FlagSet()
-	_ = cli.FromEnvironment(c.set, c.env) // what is wrong is told when the line is run
+	_ = cli.FromEnvironment(c.set, c.env) // errors are reported when the command is run
 	place := flags.Locate(c.set, rest)
 	if place.Flag != nil {
 		return c.value(place.Flag, "", word)
@@ -67,13 +67,13 @@ func (c *completer) complete(before []string, word string) completion {
 	answer := c.named(placeholder, word)
 	answer.words = append(next, answer.words...)
 	if !place.Ended {
-		// The name of a tenant must not become a flag.
+		// Drop names that start with a dash, such as some tenant names, because they would be parsed as flags.
 		answer.words = slices.DeleteFunc(answer.words, func(w candidate) bool { return strings.HasPrefix(w.text, "-") })
 	}
 	return answer
 }
 
-// commands lists the words that follow the first ones of a command.
+// commands completes the next word of a command name.
 func (c *completer) commands(first []string, word string) []candidate {
 	var next []candidate
 	for _, text := range cli.NextWords(c.table, first) {
@@ -90,7 +90,7 @@ func (c *completer) commands(first []string, word string) []candidate {
 	return beginning(next, word)
 }
 
-// flag completes the name of a flag, or the value that is written to it with =.
+// flag completes a flag's name, or its value in the form -name=value.
 func (c *completer) flag(word string) completion {
 	name, value, given := strings.Cut(word, "=")
 	if given {
@@ -111,10 +111,10 @@ func (c *completer) flag(word string) completion {
 	return completion{completeWords, beginning(all, word)}
 }
 
-// value completes the value of a flag. before is what stands before it in the same word.
+// value completes the value of a flag. before is the part of the word that precedes the value.
 func (c *completer) value(f *flag.Flag, before, word string) completion {
 	if f.Name == "confirm" {
-		return completion{kind: completeWords} // it is there to be written by a person
+		return completion{kind: completeWords} // a confirmation must be typed by hand
 	}
 	_, several := f.Value.(*flags.List)
 	if several {
@@ -139,7 +139,7 @@ func (c *completer) value(f *flag.Flag, before, word string) completion {
 	return answer
 }
 
-// named completes what help calls by a placeholder.
+// named completes a value according to its placeholder in the help, such as FILE or NODE.
 func (c *completer) named(placeholder, word string) completion {
 	switch placeholder {
 	case "FILE":

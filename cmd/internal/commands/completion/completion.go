@@ -1,4 +1,4 @@
-// Package completion has the scripts that complete command lines, and answers what they ask.
+// Package completion has the shell completion scripts, and the hidden command that computes the completions for them.
 package completion
 
 import (
@@ -15,12 +15,12 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// Scripts for shells. All they know is how to ask this program, and how to show its answer.
+// completionScripts holds one script for each shell. A script only calls this program and displays the result.
 //
 //go:embed scripts
 var completionScripts embed.FS
 
-// Command is skerry completion.
+// Command returns skerry completion.
 func Command() cli.Command {
 	return cli.Command{
 		Name: "completion", Args: "bash|zsh|fish", Summary: "print a script that completes commands, flags and values in a shell",
@@ -52,12 +52,12 @@ SKERRY_ADDR, names. If none answers within a second, none are offered.
 //	skerry __complete bash REPLACED LINE
 //	skerry __complete zsh|fish [WORD...] UNFINISHED
 //
-// LINE ends at the cursor, REPLACED is the end of it that bash will replace. Other
-// shells write quotes themselves. The answer is a completionKind, and a line for each
-// candidate: for fish with a tab and what it means, for zsh with a tab and how to list it.
+// LINE is the command line up to the cursor, and REPLACED is the suffix that bash will replace. The other shells do their own
+// quoting. The output is a completionKind, followed by one line for each candidate. For fish a tab and the description follow the
+// candidate, and for zsh a tab and the text to display.
 const CompleteCommand = "__complete"
 
-// AnswerShell answers CompleteCommand.
+// AnswerShell implements CompleteCommand.
 func AnswerShell(ctx context.Context, std cli.Streams, table []cli.Command, args []string) error {
 	c := &completer{ctx: ctx, table: table, env: std.Env}
 	home, _ := std.Env("HOME")
@@ -84,7 +84,7 @@ func AnswerShell(ctx context.Context, std cli.Streams, table []cli.Command, args
 		}
 	}
 	if args[0] == "fish" {
-		// Fish has no way to take quotes from a word that is not complete.
+		// Fish cannot remove the quotes from an unfinished word, so remove them here.
 		words := bashWords(word, "")
 		word = words[len(words)-1].text
 	}
@@ -109,7 +109,7 @@ func writeLines(w io.Writer, first string, others []string) error {
 	return err
 }
 
-// brief cuts an explanation to what fits beside a word.
+// brief truncates a description so that it fits beside a candidate.
 func brief(text string) string {
 	const most = 60
 	text = output.OneLine(text)

@@ -1,4 +1,4 @@
-// Package configcheck has the command that tells what a file of settings would do.
+// Package configcheck has the command that validates a config file and shows the settings that result from it.
 package configcheck
 
 import (
@@ -16,7 +16,7 @@ import (
 	process "github.com/skerrydb/skerry/cmd/internal/server"
 )
 
-// Command is skerry config check.
+// Command returns skerry config check.
 func Command() cli.Command {
 	return cli.Command{
 		Name: "config check", Args: "FILE [-- FLAGS]", Summary: "show what a file of settings puts in force, and where each value comes from",
@@ -37,9 +37,9 @@ type view struct {
 	Settings []config.InForce `json:"settings"`
 	Unused   []config.Unused  `json:"unused"`
 	Notes    []string         `json:"notes"`
-	// Nil for a router, and if the overrides cannot be read.
+	// Retention is nil for a router, and if the overrides cannot be read.
 	Retention *retentionView `json:"retention,omitempty"`
-	// A file, a folder or an address cannot be used.
+	// unusable is true if a configured file, folder or address cannot be used on this machine.
 	unusable bool
 }
 
@@ -76,7 +76,7 @@ func setUp(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// examine notes what a node would start with, but may not be meant.
+// examine adds notes about settings that a node would accept, but that are probably unintended.
 func (v *view) examine(node config.Node) error {
 	if !node.ObjectsChosen() {
 		v.Notes = append(v.Notes, "no bucket is set, so dead letters are not found: set storage.backend, or storage.filesystem.dir")
@@ -84,7 +84,7 @@ func (v *view) examine(node config.Node) error {
 	return v.examineRetention(node.Retention)
 }
 
-// write ends with what was set: that stays on the screen.
+// write prints the explicit settings after the long list of defaults, so that they stay on the screen.
 func (v view) write(w io.Writer) error {
 	defaults, given, unused := output.NewGrid("SETTING", "VALUE"), output.NewGrid("SETTING", "VALUE", "FROM"), output.NewGrid("KEY", "WHY")
 	for _, s := range v.Settings {

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// retentionView shows which tenant gets which period. A period of 0 is for ever.
+// retentionView shows the retention period of each tenant. A period of 0 means that data is kept forever.
 type retentionView struct {
 	Default string         `json:"default_period"`
 	Tenants []tenantPeriod `json:"tenants"`
@@ -23,12 +23,12 @@ type retentionView struct {
 type tenantPeriod struct {
 	Tenant string `json:"tenant"`
 	Period string `json:"period"`
-	// The mistake because of which nothing of the tenant expires.
+	// HeldBack is the error in the overrides that suspends retention for this tenant.
 	HeldBack string `json:"held_back,omitempty"`
 	Note     string `json:"note,omitempty"`
 }
 
-// examineRetention lists the periods that a node would follow. It fails if the overrides have mistakes.
+// examineRetention lists the periods that a node would apply. It fails if the overrides have errors.
 func (v *view) examineRetention(settings config.Retention) error {
 	if doubt := settings.Doubt(); doubt != "" {
 		v.Notes = append(v.Notes, doubt)
@@ -85,7 +85,7 @@ func (r *retentionView) table() *output.Grid {
 	}
 	table := output.NewGrid("TENANT", "KEPT", "NOTE")
 	for _, row := range r.Tenants {
-		// Quoting shows the characters that make a name differ from the one that it looks like.
+		// Quote unusual names, to reveal invisible and look-alike characters.
 		name := strconv.QuoteToASCII(row.Tenant)
 		if name == `"`+row.Tenant+`"` && row.Tenant != "" && !strings.Contains(row.Tenant, " ") {
 			name = row.Tenant

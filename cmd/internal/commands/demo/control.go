@@ -19,7 +19,7 @@ const (
 	requestTimeout = 2 * time.Second
 )
 
-// request is what a command asks of the running demo. A connection carries one request and one response, as JSON.
+// request is a command for the running demo. A connection carries one request and one response, as JSON.
 type request string
 
 const (
@@ -31,7 +31,7 @@ type response struct {
 	// Message describes what the demo did, unless Error is set.
 	Message string
 	Error   string
-	// Address is the public gRPC address of a node that runs.
+	// Address is the public gRPC address of a running node.
 	Address string
 }
 
@@ -114,7 +114,7 @@ func (d *demo) serve(ctx context.Context, conn net.Conn) {
 	} else {
 		fmt.Fprintln(d.std.Out, r.Message)
 	}
-	// A caller that has gone needs no response.
+	// Ignore the error: it only means that the caller has disconnected.
 	_ = json.NewEncoder(conn).Encode(r)
 }
 

@@ -19,7 +19,7 @@ var (
 	services = strings.Fields(`checkout gateway catalog auth cart orders ranking indexer scheduler mailer inventory pricing sessions
 		thumbnails ledger router exporter importer webhooks reports cache feed geocoder uploader reviews coupons invoices shipping
 		tracking audit quota renderer translator archiver crawler notifier sync metrics admin cron`)
-	// These small tenants have grown in the last hours, and these large ones have shrunk by as much.
+	// In the last growthPeriod, the small grownTenants swap their data volumes with the large shrunkTenants.
 	grownTenants  = []string{"ml-inference", "voice-assistant", "iot-gateway"}
 	shrunkTenants = []string{"search", "logistics", "analytics"}
 )
@@ -27,7 +27,7 @@ var (
 const (
 	historyBlocks = 5_000
 	growthPeriod  = 3 * time.Hour
-	// finalLevel is the level that compaction leaves alone, so the history does not start a backlog.
+	// finalLevel is the level that is not compacted further. The history uses it, so that it creates no compaction backlog.
 	finalLevel = 3
 	// historyScale enlarges the objects of the history, so that its few blocks hold about a day of the live load.
 	historyScale = 200
@@ -37,7 +37,7 @@ const (
 type data struct {
 	generator *generate.Generator
 	next      uint64
-	// These map the generator's names to ours, before the growthPeriod and since its start.
+	// oldNames and recentNames map the generator's names to the demo's names, for blocks before and within the growthPeriod.
 	oldNames, recentNames map[string]string
 }
 

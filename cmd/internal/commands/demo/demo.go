@@ -27,7 +27,7 @@ import (
 const (
 	// The demo starts with one node in each zone, and add-nodes adds a second one.
 	zones = 3
-	// victim is the index of the node that kill ends. The page and the load use the nodes before it.
+	// victim is the index of the node that skerry demo kill stops. The status page and the load use only the nodes with lower indexes.
 	victim   = 2
 	downtime = 30 * time.Second
 )

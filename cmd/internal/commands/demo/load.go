@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// The mean rates, in calls per second. Polls are counted for each worker.
+	// These are the mean rates in calls per second. The poll rate applies to each worker.
 	addRate, queryRate, pollRate = 15, 5, 0.5
 	// The rates of adds and queries swing around their means with these periods.
 	addPeriod, queryPeriod = 4 * time.Minute, 150 * time.Second

@@ -19,13 +19,13 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// LateOutboxes is how many outboxes of each group are looked at, the oldest ones.
+// LateOutboxes is the number of oldest outboxes that are examined in each group.
 const LateOutboxes = 10
 
-// doctor asks a router about its cluster. Package planner/doctor makes findings of the responses.
+// doctor collects the state of a cluster from a router. Package planner/doctor turns the responses into findings.
 type doctor struct {
 	cluster.Asker
-	// What a cluster at work shows for moments is looked at again after this time.
+	// again is the delay before a condition that may be transient is checked again.
 	again time.Duration
 
 	survey diagnosis.Survey
@@ -40,7 +40,7 @@ func (d *doctor) examine() error {
 	if err != nil {
 		failure := failureOf(err)
 		if failure == nil || failure.Unimplemented {
-			return err // this says nothing about what the router does for clients
+			return err // a missing admin API or permission does not show that the router fails its clients
 		}
 		d.survey.StatusFailure = failure
 		return nil
@@ -78,13 +78,13 @@ func failureOf(err error) *diagnosis.Failure {
 	return failure
 }
 
-// looks are how often something is seen before it is told that passes by itself.
+// looks is how many times a transient condition must be seen before it is reported.
 const looks = 3
 
-// fleeting findings come with every change of a leader or of members.
+// fleeting lists the findings that appear briefly with every leader or membership change.
 var fleeting = []string{"members-unknown", "no-leader"}
 
-// askSettled asks the directory again while it finds what may pass.
+// askSettled fetches the cluster's state, and retries a few times while the state has transient findings.
 func (d *doctor) askSettled() (cluster.State, error) {
 	for look := 1; ; look++ {
 		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
@@ -109,13 +109,13 @@ func (d *doctor) pause() error {
 
 func (d *doctor) askOpenPorts() {
 	var header metadata.MD
-	// A router that cannot be reached has a finding of its own.
+	// Ignore the error, because an unreachable router is reported by another finding.
 	_, _ = client.Call(d.Context, d.Client, healthv1.NewHealthClient(d.Conn).Check, &healthv1.HealthCheckRequest{}, grpc.Header(&header))
 	d.survey.OpenPorts = header.Get(access.OpenPortsHeader)
 }
 
-// askBacklogs asks about dead letters, transfers and compaction. It fails only if it is interrupted, because older routers
-// do not have these calls, and nodes that do not answer are found elsewhere.
+// askBacklogs fetches the status of dead letters, transfers and compaction. It ignores all errors except an interruption: older
+// routers lack these calls, and other checks report unreachable nodes.
 func (d *doctor) askBacklogs() (err error) {
 	s := &d.survey
 	s.DeadLetters, err = client.Call(d.Context, d.Client, d.admin().GetDLQStatus, &adminv1.GetDLQStatusRequest{})
@@ -145,7 +145,8 @@ func BucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
 	return faults
 }
 
-// askMapsAgain gives copies of the map that are behind some time to follow. It fails only if it is interrupted.
+// askMapsAgain checks again after a pause if some copies of the map are stale, to give them time to catch up. It fails only if it
+// is interrupted.
 func (d *doctor) askMapsAgain() error {
 	for look := 1; look < looks && d.survey.MapsBehind(); look++ {
 		if err := d.pause(); err != nil {
@@ -155,7 +156,7 @@ func (d *doctor) askMapsAgain() error {
 		d.survey.Later = later
 		status, err := client.Call(d.Context, d.Client, d.admin().Status, &adminv1.StatusRequest{})
 		if err != nil {
-			return nil // the router was well a moment ago
+			return nil // keep the earlier results, since the router responded a moment ago
 		}
 		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
 		if err != nil {

@@ -1,4 +1,4 @@
-// Package doctor has the command that looks for what is wrong with a cluster.
+// Package doctor has the command that diagnoses problems of a cluster.
 package doctor
 
 import (
@@ -19,7 +19,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Command is skerry doctor.
+// Command returns skerry doctor.
 func Command() cli.Command {
 	return cli.Command{
 		Name: "doctor", Summary: "tell what is wrong with the cluster, what follows, and what to do",
@@ -55,19 +55,19 @@ func setUpDoctor(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// doctorView is a diagnosis in the order of fields that JSON output promises.
+// doctorView is the output of skerry doctor. The order of its fields is part of the JSON output format.
 type doctorView struct {
 	ClusterID  string `json:"cluster_id"`
 	NodesAlive int    `json:"nodes_alive"`
 	Nodes      int    `json:"nodes"`
-	// Of those that are not alive: the directory's leader took over a moment ago.
+	// Unheard counts the nodes whose liveness is still unknown, because the directory's leader has just taken over.
 	Unheard  int           `json:"nodes_not_known_yet,omitempty"`
 	Critical int           `json:"critical"`
 	Warnings int           `json:"warnings"`
 	Infos    int           `json:"infos"`
 	Findings []findingView `json:"findings"`
 	Plan     []string      `json:"plan"`
-	// The directory told what it knows: the numbers of nodes are true.
+	// Whole is true if the directory's leader responded. The node counts are valid only then.
 	Whole bool `json:"directory_answered"`
 }
 
@@ -116,7 +116,7 @@ func (d *doctor) view() doctorView {
 	return view
 }
 
-// verdict is the error that becomes the exit code.
+// verdict returns an error if the findings call for a non-zero exit code.
 func (v doctorView) verdict(strict bool) error {
 	switch {
 	case v.Critical > 0:

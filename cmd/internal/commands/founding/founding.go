@@ -1,4 +1,4 @@
-// Package founding has the command that makes nodes a cluster: skerry init.
+// Package founding has skerry init, the command that creates a cluster from waiting nodes.
 package founding
 
 import (
@@ -48,7 +48,7 @@ flags are for a backup in a bucket; see: skerry backup -help
 
 ` + bucket.TakeOverHelp
 
-// Command is skerry init.
+// Command returns skerry init.
 func Command() cli.Command {
 	return cli.Command{
 		Name: "init", Summary: "create a cluster with the nodes that wait for one", Detail: initDetail,
@@ -73,7 +73,7 @@ func Command() cli.Command {
 	}
 }
 
-// initialization is one run of the command.
+// initialization holds the flags and state of one run of skerry init.
 type initialization struct {
 	client                                  client.Client
 	nodes                                   string
@@ -81,13 +81,13 @@ type initialization struct {
 	wait, unattended                        bool
 	waitTimeout                             time.Duration
 
-	// What to restore, as it was given, and once it is found; nil for nothing.
+	// restore is the value of -restore, and backup is the backup that it names, or nil. reason is recorded with the restore.
 	restore, reason string
 	flags           *flag.FlagSet
 	places          backup.Places
 	backup          *backup.Backup
 	takeOver        *bucket.TakeOver
-	// Whether the new cluster takes the place of the backup's, rather than being a copy beside it.
+	// supersedes is true if the new cluster replaces the backup's cluster, and false if it is a copy that runs beside it.
 	supersedes bool
 
 	now   func() time.Time
@@ -170,7 +170,7 @@ func (i *initialization) given() map[string]bool {
 	return given
 }
 
-// check returns the addresses.
+// check validates the flags and returns the addresses of the nodes.
 func (i *initialization) check(args []string) ([]string, error) {
 	if len(args) > 0 {
 		return nil, flags.Usagef("unexpected argument %q: give all addresses to -nodes, with commas between them", args[0])
@@ -206,7 +206,7 @@ func (i *initialization) check(args []string) ([]string, error) {
 	return addresses, nil
 }
 
-// greetAll learns who the nodes are.
+// greetAll calls Hello on each node to learn its identity.
 func (i *initialization) greetAll(ctx context.Context, out io.Writer, peers *peers) ([]greeted, error) {
 	nodes := make([]greeted, len(peers.all))
 	for at, peer := range peers.all {
@@ -230,7 +230,7 @@ func (i *initialization) greetAll(ctx context.Context, out io.Writer, peers *pee
 	return nodes, nil
 }
 
-// layout is that of a new cluster.
+// layout returns the first range map of a new cluster.
 func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, error) {
 	created := i.now().UnixNano()
 	for _, node := range nodes {
@@ -252,7 +252,7 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 	return m, err
 }
 
-// found tells each node, one after the other, what it is part of.
+// found sends the new cluster's map to each node in turn, which makes the node a member.
 func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers, plan founding) error {
 	m := plan.layout
 	first := "founding"
@@ -265,8 +265,7 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 	}
 	for at, node := range plan.rest {
 		peer := peers.at(node.address)
-		// It answers when its replicas have been made, which many groups or a busy disk
-		// make long.
+		// Found returns only after the node has created its replicas. That can take long with many groups or a busy disk.
 		err := i.persist(ctx, peer, "Found", i.waitTimeout, func(ctx context.Context) error {
 			_, err := peer.node.Found(ctx, &nodev1.FoundRequest{Map: m, NodeId: node.id(), NeedsFreeBucket: i.unattended && at == 0 && !plan.again})
 			if status.Code(err) != codes.FailedPrecondition {
@@ -294,14 +293,14 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 	return nil
 }
 
-// replicasOf is the number of replicas of a data group.
+// replicasOf returns the number of replicas that each data group has.
 func replicasOf(m *clusterv1.RangeMap) int {
 	groups := m.GetGroups()
 	return len(groups[len(groups)-1].GetReplicas())
 }
 
-// persist repeats a harmless call while the node is not there, for a while. Once
-// it is, it has the patience for its answer.
+// persist retries an idempotent call while the node is unavailable, for up to the client's timeout. patience is the overall
+// deadline, which also covers a slow response.
 func (i *initialization) persist(ctx context.Context, peer *peer, what string, patience time.Duration, call func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

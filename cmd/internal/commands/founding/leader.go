@@ -18,7 +18,7 @@ type directory struct {
 	founders  map[string]nodev1.NodeServiceClient
 }
 
-// operate repeats a request while leaders change.
+// operate sends a request to the directory's leader, and retries it during leader changes.
 func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) error {
 	request.Actor = client.Actor()
 	return retry.Transient(ctx, d.waitTimeout, func() (err error) {
@@ -42,7 +42,8 @@ func (d directory) operateAt(ctx context.Context, node nodev1.NodeServiceClient,
 	return err
 }
 
-// operateAtLeader also finds a leader that is no founder: nodes join while a backup is loaded.
+// operateAtLeader sends a request to the given leader. The leader need not be one of the initial nodes, because other nodes can
+// join while a backup is loaded.
 func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServiceClient, leader string, request *nodev1.OperateRequest) error {
 	if known := d.founders[leader]; known != nil {
 		return d.operateAt(ctx, known, request)
@@ -67,7 +68,7 @@ func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServi
 	return d.operateAt(ctx, founder, request)
 }
 
-// leaderIn returns the leader that a refusal names, if any.
+// leaderIn returns the id of the leader that a routing error names, or "".
 func leaderIn(err error) string {
 	for _, detail := range status.Convert(err).Details() {
 		if route, ok := detail.(*clusterv1.RouteError); ok {

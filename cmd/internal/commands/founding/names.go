@@ -13,8 +13,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// checkNames refuses names that stand for several nodes, as that of a headless service:
-// who is there so far does not tell how many are to found the cluster.
+// checkNames rejects host names that resolve to several nodes, such as the name of a headless service. The nodes that have started
+// so far do not show how many should create the cluster.
 func (i *initialization) checkNames(ctx context.Context, addresses []string) error {
 	for _, address := range addresses {
 		host, port, err := net.SplitHostPort(address)
@@ -25,7 +25,7 @@ func (i *initialization) checkNames(ctx context.Context, addresses []string) err
 		ips, err := i.look(limited, "ip", host)
 		cancel()
 		if err != nil || !several(ips) {
-			continue // the connection tells what is wrong
+			continue // connecting will report a lookup error later
 		}
 		nodes, silent := i.askPlaces(ctx, host, port, ips)
 		if ctx.Err() != nil {
@@ -38,7 +38,7 @@ func (i *initialization) checkNames(ctx context.Context, addresses []string) err
 	return nil
 }
 
-// several tells whether addresses are more than those of both families of one machine.
+// several reports whether there is more than one address of the same IP family, which suggests several machines.
 func several(ips []netip.Addr) bool {
 	families := map[bool]int{}
 	for _, ip := range ips {
@@ -47,8 +47,7 @@ func several(ips []netip.Addr) bool {
 	return max(families[true], families[false]) > 1
 }
 
-// askPlaces returns the nodes at the addresses of a name, each once, and the addresses
-// at which none answers.
+// askPlaces contacts each IP address of a name. It returns the distinct nodes that responded, and the addresses that did not.
 func (i *initialization) askPlaces(ctx context.Context, name, port string, ips []netip.Addr) (nodes []*nodev1.HelloResponse, silent []string) {
 	template := i.client
 	if template.Security.Certs.Enabled() && template.Security.Certs.ServerName == "" {
@@ -90,8 +89,7 @@ func (i *initialization) askPlace(ctx context.Context, template client.Client, p
 	return hello, err
 }
 
-// judgeName says what to do instead of founding with a name that stands for several
-// nodes.
+// judgeName returns an error with advice if a name resolves to several nodes.
 func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) error {
 	if len(nodes) == 1 && len(silent) == 0 {
 		return nil

@@ -20,7 +20,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// peer is a node at an address of the command line.
+// peer is a connection to one of the nodes given on the command line.
 type peer struct {
 	address string
 	node    nodev1.NodeServiceClient
@@ -64,7 +64,7 @@ func (p *peers) at(address string) *peer {
 	return nil
 }
 
-// pollPause is the time between two attempts.
+// pollPause waits between two attempts, or until ctx ends.
 func pollPause(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -98,11 +98,11 @@ func (i *initialization) awaitReady(ctx context.Context, out io.Writer, peers *p
 	return nil
 }
 
-// peerError is a failed call to a node, worded for people.
+// peerError is a failed call to a node, with a message for the user.
 type peerError struct {
 	address, what string
 	status        *status.Status
-	patience      time.Duration // how long it was tried
+	patience      time.Duration // the timeout of the call, including retries
 }
 
 func (e *peerError) Error() string {
@@ -126,7 +126,7 @@ func (e *peerError) Error() string {
 	return fmt.Sprintf("%s refuses %s: %s", e.address, e.what, failed.Error())
 }
 
-// Refused reports whether an error of skerry init is a node's refusal, which another attempt would get too.
+// Refused reports whether an error of skerry init is a permanent refusal by a node, so that a retry cannot help.
 func Refused(err error) bool {
 	var failed *peerError
 	return errors.As(err, &failed) && (failed.status.Code() == codes.FailedPrecondition || failed.status.Code() == codes.PermissionDenied)

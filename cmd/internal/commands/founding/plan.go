@@ -13,28 +13,28 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// greeted is a node that answered.
+// greeted is a node that has responded to Hello.
 type greeted struct {
-	// As it was given on the command line.
+	// address is the node's address as given on the command line.
 	address string
 	hello   *nodev1.HelloResponse
 }
 
 func (g greeted) id() string { return g.hello.GetNode().GetNodeId() }
 
-// founding is what to do about the nodes that were given.
+// founding is the plan for creating a cluster from the given nodes.
 type founding struct {
 	clusterID string
-	// Nil if the cluster is complete.
+	// layout is the cluster's first map. It is nil if the cluster is already complete.
 	layout *clusterv1.RangeMap
-	// Nodes that are not founded yet.
+	// rest lists the nodes that are not members yet.
 	rest []greeted
-	// An earlier founding goes on.
+	// again is true if the plan resumes an earlier attempt.
 	again bool
 }
 
-// planFounding decides: a new cluster, the rest of a founding that was begun, or
-// nothing. It refuses what would harm a cluster that exists.
+// planFounding decides whether to create a new cluster, resume an interrupted creation, or do nothing. It returns an error if the
+// request would harm an existing cluster.
 func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.RangeMap, error)) (founding, error) {
 	if err := checkNodes(nodes); err != nil {
 		return founding{}, err
@@ -68,13 +68,13 @@ func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.Ran
 	return founding{clusterID: cluster, layout: layout, rest: rest, again: true}, nil
 }
 
-// existsError says that the nodes are not those that created their cluster.
+// existsError means that a cluster exists, and the given nodes are not the set that created it.
 type existsError struct {
 	clusterID string
 	error
 }
 
-// begun is the map that a founding began with, or nil.
+// begun returns the first map of the members' cluster, or nil if no member reports it.
 func begun(members []greeted) *clusterv1.RangeMap {
 	for _, node := range members {
 		if layout := node.hello.GetFounding(); layout.GetCluster().GetClusterId() == node.hello.GetClusterId() {
@@ -84,8 +84,7 @@ func begun(members []greeted) *clusterv1.RangeMap {
 	return nil
 }
 
-// checkBegun demands that the nodes are exactly those of a cluster, or of its
-// founding.
+// checkBegun checks that the given nodes are exactly the cluster's initial nodes, or its current nodes if layout is nil.
 func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greeted) error {
 	known, what := layout.GetNodes(), "was founded with"
 	if layout == nil {
@@ -124,7 +123,7 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 	return nil
 }
 
-// knownNodes joins what the nodes know of each other, without what is gone.
+// knownNodes merges the node records that the cluster's members report. It skips records of lost and removed nodes.
 func knownNodes(nodes []greeted) []*clusterv1.Node {
 	youngest := map[string]*clusterv1.Node{}
 	for _, node := range nodes {
@@ -145,7 +144,7 @@ func knownNodes(nodes []greeted) []*clusterv1.Node {
 	return all
 }
 
-// checkNodes demands nodes that can work together.
+// checkNodes checks that the nodes are distinct, compatible, and advertise addresses that the others can dial.
 func checkNodes(nodes []greeted) error {
 	ids, apis, rafts := map[string]string{}, map[string]string{}, map[string]string{}
 	for _, node := range nodes {
@@ -173,7 +172,7 @@ func checkNodes(nodes []greeted) error {
 	return nil
 }
 
-// errFounders says how many nodes can found a cluster.
+// errFounders reports an invalid number of initial nodes.
 var errFounders = errors.New("a cluster is founded with 1, 3 or 5 nodes; others join it later: skerry node -join")
 
 func checkAddresses(addresses []string) error {
@@ -191,13 +190,12 @@ func checkAddresses(addresses []string) error {
 	return nil
 }
 
-// foundersMax bounds the nodes that found a cluster: each has a replica of the
-// directory, and more replicas than that make it slower, not safer.
+// foundersMax is the largest number of initial nodes. Each gets a replica of the directory, and more replicas would make the
+// directory slower but not safer.
 const foundersMax = 5
 
-// layoutCluster lays out a new cluster: the directory on all nodes, each data
-// group on as many as the replication factor says, if there are as many. Groups
-// are spread equally, and their replicas over zones.
+// layoutCluster builds the map of a new cluster. The directory has a replica on every node. Each data group has replicationFactor
+// replicas, if there are enough nodes. Groups are spread evenly over nodes, and a group's replicas over zones.
 func layoutCluster(layout clusterv1.InitialLayout, replicationFactor int) (*clusterv1.RangeMap, error) {
 	m, err := clusterv1.NewRangeMap(layout)
 	if err != nil {
@@ -219,8 +217,8 @@ func layoutCluster(layout clusterv1.InitialLayout, replicationFactor int) (*clus
 	return m, clusterv1.CheckDirectory(m)
 }
 
-// spread chooses the nodes of a group: each from a zone that the group has the
-// fewest of, then those with the fewest groups so far, then in turn.
+// spread chooses the nodes for one group. It prefers zones with the fewest replicas of this group, then nodes with the fewest
+// groups so far. Ties are broken round-robin.
 func spread(nodes []*clusterv1.Node, count, turn int, load map[string]int) []string {
 	var chosen []string
 	zones := map[string]int{}

@@ -16,15 +16,16 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-// Restore creates the successor of the backup's cluster from waiting nodes, and fills it; or goes on with that.
-// The successor has the same layout, and becomes the owner of the bucket.
+// Restore creates a new cluster from waiting nodes and loads the backup into it, or resumes an interrupted attempt. The new
+// cluster has the layout of the backup's cluster, supersedes it, and becomes the owner of the bucket.
 func Restore(ctx context.Context, std cli.Streams, c client.Client, addresses []string, b backup.Backup, reason string, takeOver *bucket.TakeOver) error {
 	i := &initialization{client: c, wait: true, waitTimeout: 2 * time.Minute, now: time.Now, pause: pollPause, takeOver: takeOver, supersedes: true}
 	i.restores(b, reason, nil)
 	return i.establish(ctx, std, addresses)
 }
 
-// open finds the backup of -restore, and reads all of it: a cluster that was founded for it can take no other.
+// open finds the backup that -restore names, and verifies all of it. This happens first, because a cluster that was created for
+// one backup cannot load another.
 func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	b, err := i.places.Backup(ctx, i.restore)
 	if err = cmp.Or(err, b.Whole()); err == nil {
@@ -38,7 +39,7 @@ func (i *initialization) open(ctx context.Context, std cli.Streams) error {
 	return i.takeOver.CheckBackup(ctx, b)
 }
 
-// restores takes from the backup what flags do not say.
+// restores selects the backup, and takes the layout from it for all flags that were not given.
 func (i *initialization) restores(b backup.Backup, reason string, given map[string]bool) {
 	i.backup, i.reason = &b, reason
 	groups, streams := b.Groups()
@@ -53,7 +54,7 @@ func (i *initialization) restores(b backup.Backup, reason string, given map[stri
 	}
 }
 
-// checkRestore refuses a cluster that was not founded for the backup.
+// checkRestore fails if the nodes belong to a cluster that was not created for this backup.
 func (i *initialization) checkRestore(plan founding) error {
 	switch r := plan.layout.GetCluster().GetRestoration(); {
 	case i.backup == nil && (r == nil || len(plan.rest) == 0), i.backup != nil && r.GetBackupId() == i.backup.GetId():
@@ -65,7 +66,8 @@ func (i *initialization) checkRestore(plan founding) error {
 	}
 }
 
-// warnUnlessSuperseding warns if the old cluster will not be stopped although that was asked for. Only a cluster's first map can record it.
+// warnUnlessSuperseding warns if the new cluster should supersede the old one but does not. That cannot be fixed later, because
+// only a cluster's first map can record it.
 func (i *initialization) warnUnlessSuperseding(std cli.Streams, plan founding) {
 	cluster := plan.layout.GetCluster()
 	if !i.supersedes || cluster.Supersedes(i.backup.Cluster()) {
@@ -85,7 +87,7 @@ func (i *initialization) clientOf(node greeted) *client.Client {
 	return &c
 }
 
-// fill loads the backup, unless that is done, and then takes over as far as was asked for.
+// fill loads the backup unless it is already loaded. It then takes over the bucket, if that was requested.
 func (i *initialization) fill(ctx context.Context, std cli.Streams, peers *peers, nodes []greeted, plan founding) error {
 	d := directory{i, plan.clusterID, map[string]nodev1.NodeServiceClient{}}
 	for _, node := range nodes {

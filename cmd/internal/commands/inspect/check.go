@@ -40,15 +40,16 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// checker prints faults, and goes on after each: one damaged group must not hide the state of the others.
+// checker prints the errors that it finds. It continues after each one, so that one damaged group does not hide the state of the
+// others.
 type checker struct {
 	out    io.Writer
 	faults uint64
-	// By group: the last entry that the store holds.
+	// applied holds, for each group, the index of the last log entry that the store has applied.
 	applied map[uint64]uint64
 }
 
-// reporter returns a function that counts and prints the faults of a part.
+// reporter returns a function that counts errors and prints them under the given name.
 func (c *checker) reporter(name string) func(error) {
 	return func(fault error) {
 		c.faults++
@@ -56,7 +57,7 @@ func (c *checker) reporter(name string) func(error) {
 	}
 }
 
-// part runs one check, and prints its faults or that it found none.
+// part runs one check, and prints its errors or "ok".
 func (c *checker) part(name string, check func(report func(error)) error) {
 	before, report := c.faults, c.reporter(name)
 	if err := check(report); err != nil {
@@ -119,7 +120,8 @@ func (c *checker) log(dataDir string) {
 		if err != nil {
 			return err
 		}
-		// Some damage makes Pebble drop files without an error.
+		// A log that ends before the applied index has lost entries. Check for this, because some corruption makes Pebble drop files
+		// without an error.
 		for _, group := range slices.Sorted(maps.Keys(c.applied)) {
 			if c.applied[group] > last[group] {
 				report(fmt.Errorf("group %d: it ends at entry %d, but the store holds data up to entry %d", group, last[group], c.applied[group]))

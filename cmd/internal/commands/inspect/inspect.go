@@ -1,4 +1,4 @@
-// Package inspect has the commands that look into the store of a stopped node.
+// Package inspect has the commands that examine the store of a stopped node.
 package inspect
 
 import (
@@ -21,7 +21,7 @@ const inspectDetail = `Reads a stopped node's store and changes nothing. Group 1
 as 0x and hexadecimal digits; the parts of a path are separated by slashes.
 `
 
-// Commands are all of them.
+// Commands returns the inspect commands.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "inspect tree", Summary: "show the buckets of a stopped node's store with their sizes", Detail: inspectDetail, Setup: setUpInspectTree},
@@ -48,8 +48,8 @@ func (s *store) groupFlag(set *flag.FlagSet) {
 	set.Uint64Var(&s.group, "group", 1, "`N` the group to look into")
 }
 
-// open calls fn with the engine, which is closed afterwards. The data may lie where nothing can be
-// written, on a snapshot of a disk for one.
+// open opens the store read-only, calls fn, and closes the store. It also works on a read-only file system, such as a disk
+// snapshot.
 func (s *store) open(std cli.Streams, fn func(*kv.Engine) error) error {
 	engine, err := kv.OpenEngine(filepath.Join(s.dataDir, "store"), kv.EngineOptions{ReadOnly: true})
 	if errors.Is(err, kv.ErrInUse) {
@@ -79,7 +79,7 @@ func (s *store) view(std cli.Streams, fn func(*kv.Tx) error) error {
 	})
 }
 
-// bucket follows a path from the root.
+// bucketAt returns the bucket at a path from the root.
 func bucketAt(tx *kv.Tx, path [][]byte) (*kv.Bucket, error) {
 	if len(path) == 0 {
 		return nil, flags.Usagef("-bucket is needed; see: skerry inspect tree")
@@ -126,7 +126,7 @@ func eachGroup(engine *kv.Engine, fn func(uint64, *kv.Tx) error) error {
 	return nil
 }
 
-// sizes of a bucket with all below it.
+// sizes holds the totals of a bucket, including its nested buckets.
 type sizes struct{ buckets, keys, bytes uint64 }
 
 func (s *sizes) add(other sizes) {

@@ -17,8 +17,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// bytesText writes a name that it can be read back from (see parseBytes):
-// plain where it is plain, in hexadecimal otherwise.
+// bytesText formats a name so that parseBytes can read it back: as text if that is unambiguous, and in hexadecimal otherwise.
 func bytesText(name []byte) string {
 	for _, b := range name {
 		if b <= ' ' || b >= 0x7f || b == '/' {
@@ -66,7 +65,7 @@ func parsePath(text string) ([][]byte, error) {
 	return path, nil
 }
 
-// writeRow shows a row as what it means, or as it is.
+// writeRow prints a row in decoded form, or as raw bytes if its format is unknown.
 func writeRow(w io.Writer, path [][]byte, key, value []byte) error {
 	keyText, valueText, known := statemachine.DescribeRow(path, key, value)
 	if !known {
@@ -154,7 +153,7 @@ func setUpInspectGet(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// digestView is a group's digest in the order of fields that JSON output promises.
+// digestView is a group's digest. The order of its fields is part of the JSON output format.
 type digestView struct {
 	Group   uint64 `json:"group"`
 	Applied uint64 `json:"applied"`
@@ -174,7 +173,7 @@ func setUpInspectHash(set *flag.FlagSet) cli.Action {
 		if err := s.open(std, func(engine *kv.Engine) error {
 			return eachGroup(engine, func(group uint64, tx *kv.Tx) error {
 				if group == 0 {
-					return nil // the node's own
+					return nil // group 0 is the node's local state, and is not replicated
 				}
 				d, err := statemachine.DigestOf(tx)
 				digests = append(digests, digestView{group, d.Applied, fmt.Sprintf("%x", d.State), fmt.Sprintf("%x", d.Data)})

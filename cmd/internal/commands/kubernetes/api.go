@@ -22,11 +22,11 @@ const (
 	// accountFolder is where Kubernetes puts the credentials of a pod's service account.
 	accountFolder = "/var/run/secrets/kubernetes.io/serviceaccount"
 	apiTimeout    = 10 * time.Second
-	// maxResponseBytes holds the pods of the largest cluster.
+	// maxResponseBytes is large enough for the pod list of the largest cluster.
 	maxResponseBytes = 32 << 20
 )
 
-// api makes the three calls to Kubernetes that the setup needs. Its client library would double the size of the binary.
+// api makes the three calls to Kubernetes that the setup needs. The official client library would double the size of the binary.
 type api struct {
 	server, namespace, folder string
 	http                      *http.Client
@@ -100,7 +100,8 @@ func (p pod) ready() bool { return slices.Contains(p.Status.Conditions, conditio
 
 func (p pod) revision() string { return p.Metadata.Labels["controller-revision-hash"] }
 
-// removed reports whether the node keeps ending without an error, as one does that the cluster has removed.
+// removed reports whether the container is down after exiting with code 0. A node that the cluster has removed keeps exiting that
+// way.
 func (p pod) removed() bool {
 	node := p.node()
 	return node.State.Running == nil && node.LastState.Terminated != nil && node.LastState.Terminated.ExitCode == 0
@@ -140,7 +141,7 @@ func (a *api) delete(ctx context.Context, p pod) error {
 }
 
 func (a *api) call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	// Kubernetes replaces the token every hour.
+	// Read the token for each call, because Kubernetes rotates it every hour.
 	token, err := os.ReadFile(filepath.Join(a.folder, "token"))
 	if err != nil {
 		return nil, err
@@ -161,6 +162,6 @@ func (a *api) call(ctx context.Context, method, path string, body []byte) ([]byt
 		return content, err
 	}
 	var status struct{ Message string }
-	_ = json.Unmarshal(content, &status) // a proxy may send something else
+	_ = json.Unmarshal(content, &status) // a proxy's error may not be JSON
 	return nil, fmt.Errorf("%s %s: %s: %s", method, path, response.Status, status.Message)
 }

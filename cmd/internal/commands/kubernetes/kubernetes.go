@@ -25,10 +25,10 @@ func Commands() []cli.Command { return []cli.Command{setupCommand(), shrinkComma
 const connectionHelp = `It finds the cluster by SKERRY_ADDR and the SKERRY_TLS variables. It can be repeated.
 `
 
-// pollInterval is the pause between two looks at Kubernetes or the cluster.
+// pollInterval is the pause between two polls of Kubernetes or the cluster.
 const pollInterval = time.Second
 
-// release is a stateful set of nodes, as one run of a command sees it.
+// release describes the StatefulSet of nodes that a command works on.
 type release struct {
 	name string
 	// hosts is the host name of each pod, with # for its number.
@@ -36,7 +36,7 @@ type release struct {
 	replicas int
 	timeout  time.Duration
 	std      cli.Streams
-	// said is the last line of progress, which is not repeated.
+	// said is the last progress line, kept to suppress duplicates.
 	said string
 }
 
@@ -125,7 +125,7 @@ func retry(ctx context.Context, timeout time.Duration, attempt func() error) err
 	}
 }
 
-// final reports whether an error would only be repeated by another attempt.
+// final reports whether an error is permanent, so that a retry cannot help.
 func final(err error) bool {
 	var usage *flags.UsageError
 	return errors.As(err, &usage) || founding.Refused(err)

@@ -21,7 +21,7 @@ With -rebalance it ends with skerry rebalance start -wait, if nodes have joined 
 
 ` + connectionHelp
 
-// rebalanceRetry is how long a rebalance may be refused, as it is right after nodes have restarted.
+// rebalanceRetry is how long a refused rebalance is retried. The cluster refuses one right after nodes have restarted.
 const rebalanceRetry = 2 * time.Minute
 
 type setup struct {
@@ -32,8 +32,8 @@ type setup struct {
 
 	api     *api
 	founded bool
-	// revived has the pods that were deleted because their node was removed. That is done only once for each, in case an
-	// operator is removing the node on purpose.
+	// revived holds the pods that were deleted because their node had been removed. Each pod is deleted only once for that reason, in
+	// case an operator is removing the node on purpose.
 	revived map[string]bool
 }
 
@@ -77,7 +77,7 @@ func (s *setup) run(ctx context.Context, std cli.Streams, args []string) (err er
 	return retry(ctx, rebalanceRetry, func() error { return s.scaleOut(ctx) })
 }
 
-// step does what can be done now. It returns nil once all pods are updated and ready.
+// step deletes stuck pods, and creates the cluster when enough pods run. It returns nil once all pods are updated and ready.
 func (s *setup) step(ctx context.Context) error {
 	set, err := s.api.statefulSet(ctx, s.name)
 	if err != nil {
@@ -91,7 +91,7 @@ func (s *setup) step(ctx context.Context) error {
 		return err
 	}
 	var missing []string
-	running := 0 // of the first pods, those that run the new revision
+	running := 0 // number of consecutive pods, from ordinal 0, that run the new revision
 	for ordinal := range set.Spec.Replicas {
 		p, exists := pods[s.pod(ordinal)]
 		stays := exists && p.Metadata.DeletionTimestamp == ""
@@ -116,7 +116,7 @@ func (s *setup) step(ctx context.Context) error {
 	return err
 }
 
-// replace deletes a pod that is not ready, if a new pod would be different.
+// replace deletes a pod that is not ready, if a new pod could help: the pod is outdated, or its node was removed.
 func (s *setup) replace(ctx context.Context, p pod, updated bool) error {
 	name := p.Metadata.Name
 	switch {

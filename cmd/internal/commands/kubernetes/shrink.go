@@ -21,7 +21,7 @@ the first of those pods exists, so that an upgrade can repair a cluster that is 
 
 ` + connectionHelp
 
-// settleTimeout is how long the command waits for an election, or for a node that has just stopped to count as silent.
+// settleTimeout is how long the command waits for an election, or for the cluster to notice that a node has just stopped.
 const settleTimeout = 10 * time.Second
 
 const shrinkReason = "fewer replicas in the Helm release"
@@ -56,7 +56,7 @@ func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error 
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	// All nodes begin to leave before any is waited for, so that no replica moves to a node that leaves next.
+	// Start the removal of all nodes before waiting for any, so that no replica moves to a node that is about to leave.
 	for _, node := range leaving {
 		err = retry(ctx, settleTimeout, func() error { return s.remove(ctx, node.GetNodeId()) })
 		if err != nil {
@@ -71,7 +71,7 @@ func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error 
 	return nil
 }
 
-// exists reports whether a pod may exist. Only a nameserver's clear no counts as a no.
+// exists reports whether a pod may exist. It returns false only if DNS reports that the pod's name does not exist.
 func (s *shrink) exists(ctx context.Context, ordinal int) bool {
 	_, err := net.DefaultResolver.LookupHost(ctx, s.host(ordinal))
 	var lookup *net.DNSError
@@ -124,7 +124,7 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 		if g.GetGroupId() == clusterv1.DirectoryGroup {
 			setting, wanted = "directory-replicas", int(settings.GetDirectoryReplicas())
 			if wanted == 0 {
-				wanted = 3 // it has more by default, and gives them up by itself
+				wanted = 3 // the directory has more replicas by default, but shrinks automatically
 			}
 		}
 		needed := min(wanted, len(g.Voters()))
@@ -136,7 +136,8 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 	return nil
 }
 
-// remove has the cluster begin to remove a node. One that is down cannot hand anything over, and is given up instead.
+// remove starts the removal of a node. A node that is down cannot hand over its replicas, so it is replaced instead of
+// decommissioned.
 func (s *shrink) remove(ctx context.Context, id string) error {
 	state, err := s.state(ctx)
 	if err != nil {
@@ -169,7 +170,7 @@ func (s *shrink) left(ctx context.Context) error {
 				replicas++
 			}
 		}
-		// A pod that was replaced meanwhile has joined as a new node.
+		// Remove the node again if needed: a pod that was recreated meanwhile has joined as a new node.
 		err = errors.Join(err, s.remove(ctx, node.GetNodeId()))
 	}
 	progress := fmt.Errorf("nodes to be removed: %d, with replicas left: %d", len(leaving), replicas)

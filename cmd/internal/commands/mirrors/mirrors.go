@@ -27,7 +27,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Commands are all of them.
+// Commands returns skerry mirror and skerry mirror finish.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{
@@ -148,7 +148,7 @@ func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror)
 	var open []io.Closer
 	defer func() {
 		for _, c := range open {
-			_ = c.Close() // nothing is buffered in them
+			_ = c.Close() // the connections buffer no data, so an error loses nothing
 		}
 	}()
 	source, err := s.dial("from", s.from, &open)

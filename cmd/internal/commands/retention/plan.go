@@ -54,7 +54,7 @@ type retentionView struct {
 	Keep      []verdictView `json:"keep"`
 	Truncated bool          `json:"truncated"`
 	Stopped   string        `json:"stopped,omitempty"`
-	// What waits for an approval.
+	// Questions lists the removals that are waiting for approval.
 	Questions []questionView `json:"questions,omitempty"`
 }
 
@@ -166,7 +166,7 @@ than 6h stays approved for as long as it is in use.
 
 func setUpApprove(set *flag.FlagSet) cli.Action {
 	c, g := client.Flags(set), client.GroupIDFlag(set)
-	g.Limit = 1 // there is no list
+	g.Limit = 1 // this command has no -limit, but the value must be valid
 	var period time.Duration
 	set.Var(config.Period(&period), "period", "`PERIOD` the retention period by which data goes, as it is shown")
 	until := set.String("until", "", "`TIME` the moment before which data ended, as it is shown")
@@ -246,8 +246,8 @@ func writeApproval(std cli.Streams, c *client.Client, answer *adminv1.ApproveRet
 	}, silent.Err())
 }
 
-// writeQuestions lists what waits for an approval, and how to give it; nothing if there
-// is nothing.
+// writeQuestions lists the removals that are waiting for approval, with the commands that approve them. It writes nothing if there
+// are none.
 func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 	if len(questions) == 0 {
 		return nil
@@ -259,7 +259,8 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 		until := time.Unix(0, q.GetUntil()).UTC().Format(time.RFC3339)
 		table.Row(periodText(q.GetPeriod()), until, output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
 			output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()), q.GetGroupId(), output.OneLine(q.GetReason()))
-		// Groups were asked one after the other: the first moment does for all.
+		// Suggest one command for each period. The groups were queried at slightly different times, and the earliest cutoff is valid for
+		// all of them.
 		if i == 0 || q.GetPeriod() != questions[i-1].GetPeriod() {
 			commands = append(commands, fmt.Sprintf("skerry retention approve -period %s -until %s\n", periodText(q.GetPeriod()), first(questions[i:])))
 		}
@@ -270,7 +271,7 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 	})
 }
 
-// first returns the first moment of the questions about the period of the first one.
+// first returns the earliest cutoff among the questions that have the same period as questions[0].
 func first(questions []*nodev1.RetentionQuestion) string {
 	until := questions[0].GetUntil()
 	for _, q := range questions {

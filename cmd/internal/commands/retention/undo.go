@@ -57,12 +57,11 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		if err != nil || *dryRun {
 			return errors.Join(err, silent)
 		}
-		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // blocks are older than their removal
+		return errors.Join(silent, scan.Rebuild(ctx, std, oldestUndone(answer))) // scan from the oldest block's time, which is earlier than -since
 	}
 }
 
-// writeUndone tells what became of the objects, beside the report about the blocks. The
-// first error is that of groups that did not answer.
+// writeUndone reports how many removed shards keep their objects. incomplete is the error for groups that did not respond.
 func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (incomplete, err error) {
 	silent, kept, late := client.NewSilence(), uint64(0), uint64(0)
 	for _, group := range answer.GetGroups() {
@@ -85,8 +84,8 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (
 	return silent.Err(), silent.Write(w)
 }
 
-// oldestUndone returns from when on blocks may come back. An undo that goes on behind an
-// interruption does not know.
+// oldestUndone returns the time from which the bucket must be scanned. It returns the zero time, which scans everything, if that
+// time is unknown, as when an interrupted undo is repeated.
 func oldestUndone(answer *adminv1.UndoRetentionResponse) time.Time {
 	oldest := uint64(0)
 	for _, group := range answer.GetGroups() {
