@@ -25,22 +25,22 @@ func Commands() []cli.Command {
 func queueCommands() []cli.Command {
 	return []cli.Command{
 		{
-			Name: "compaction status", Summary: "show what waits for compaction, how old it is, and why",
-			Detail: `Jobs wait for a worker; blocks wait to become a job. Returned blocks are those of
-jobs that failed. The age is that of the block that waits longest.
+			Name: "compaction status", Summary: "show the compaction backlog, its age, and why it is waiting",
+			Detail: `Jobs wait for a worker, and queued blocks wait to be put into a job. Returned blocks come from
+jobs that failed. The age is that of the block that has waited longest.
 
 ` + client.GroupsHelp,
 			Setup: func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionStatus) },
 		},
 		{
-			Name: "compaction jobs", Summary: "list compaction jobs, and why nobody has them",
+			Name: "compaction jobs", Summary: "list compaction jobs, and why they are not assigned",
 			Detail: client.GroupsHelp,
 			Setup:  func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionJobs) },
 		},
-		controlCommand("compaction retry", "JOB", "forget a job's failures, so that any worker may have it", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
-		controlCommand("compaction cancel", "JOB", "take a job apart; its blocks wait again", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
-		controlCommand("compaction pause", "", "create and assign no jobs; results of workers still count", nodev1.ControlCompactionRequest_ACTION_PAUSE),
-		controlCommand("compaction resume", "", "end a pause", nodev1.ControlCompactionRequest_ACTION_RESUME),
+		controlCommand("compaction retry", "JOB", "reset a job's failure count, so that it can be assigned again", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
+		controlCommand("compaction cancel", "JOB", "cancel a job, and return its blocks to the queue", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
+		controlCommand("compaction pause", "", "stop creating and assigning jobs; results of running jobs are still accepted", nodev1.ControlCompactionRequest_ACTION_PAUSE),
+		controlCommand("resume compaction after a pause", "", "end a pause", nodev1.ControlCompactionRequest_ACTION_RESUME),
 	}
 }
 
@@ -256,9 +256,9 @@ func outcome(act nodev1.ControlCompactionRequest_Action, changed bool) string {
 	texts := [2]string{"was so already", "changed"}
 	switch act {
 	case nodev1.ControlCompactionRequest_ACTION_RETRY_JOB:
-		texts = [2]string{"no such job, or nothing holds it back", "will be assigned again"}
+		texts = [2]string{"no such job, or it is not blocked", "will be assigned again"}
 	case nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB:
-		texts = [2]string{"no such job; it may be finished", "cancelled; its blocks wait again"}
+		texts = [2]string{"no such job; it may be finished", "cancelled; its blocks are queued again"}
 	case nodev1.ControlCompactionRequest_ACTION_PAUSE:
 		texts = [2]string{"was paused before", "paused"}
 	case nodev1.ControlCompactionRequest_ACTION_RESUME:
@@ -316,7 +316,7 @@ func writeControl(std cli.Streams, c *client.Client, act nodev1.ControlCompactio
 	for _, group := range answer.GetGroups() {
 		views = append(views, controlView{group.GetGroupId(), group.GetChanged(), group.GetError()})
 		if !silent.Heard(group.GetGroupId(), group.GetError()) {
-			table.Row(group.GetGroupId(), "not known to be done: "+output.OneLine(group.GetError()))
+			table.Row(group.GetGroupId(), "outcome unknown: "+output.OneLine(group.GetError()))
 		} else {
 			table.Row(group.GetGroupId(), outcome(act, group.GetChanged()))
 		}

@@ -18,11 +18,11 @@ import (
 
 func tombstonesCommand() cli.Command {
 	return cli.Command{
-		Name: "tombstones list", Summary: "list objects that workers are to delete",
-		Detail: `Tombstones ride on compaction jobs, some time after they were made. One of blocks
-names objects; one of a shard covers all objects of a shard's folder up to the end
-of a partition. Those of retention begin to wait after 24 hours; until then it can be
-undone. Ages leave out the time in which the cluster was stopped.
+		Name: "tombstones list", Summary: "list objects that await deletion by workers",
+		Detail: `Tombstones are attached to compaction jobs after a delay. A block tombstone names objects. A
+shard tombstone covers all objects in a shard's folder up to the end of a partition. The delay
+of retention's tombstones starts after 24 hours, and until then the removal can be undone. Ages
+exclude the time in which the cluster was stopped.
 
 Tombstones of a deleted tenant stay until the bucket shows that their objects are gone.
 Once a worker has reported one as done, it is listed as unconfirmed.

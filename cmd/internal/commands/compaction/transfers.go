@@ -17,10 +17,10 @@ import (
 
 func transfersCommand() cli.Command {
 	return cli.Command{
-		Name: "transfers", Summary: "list what compacted streams still have to hand over to their tenants' groups",
-		Detail: `What compaction makes of segments moves from the stream's GROUP to the group that its
-tenant belongs to, TO, within moments. Until then it is queried where it is. WHY is
-the last failure; without one it is on its way, or behind others.
+		Name: "transfers", Summary: "list compacted blocks that are waiting to move to their tenants' groups",
+		Detail: `Blocks that are compacted from segments move from the stream's group (GROUP) to their tenant's
+group (TO), normally within moments. Until then they are queried in the stream's group. WHY is
+the last error. Without an error, the transfer is in flight or queued behind others.
 
 ` + client.GroupsHelp,
 		Setup: setUpTransfers,

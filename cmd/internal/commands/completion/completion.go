@@ -28,8 +28,8 @@ func Command() cli.Command {
 zsh, in ~/.zshrc after compinit:      source <(skerry completion zsh)
 fish, in ~/.config/fish/config.fish:  skerry completion fish | source
 
-Nodes, groups, ranges and tenants are those of the cluster that the line, or
-SKERRY_ADDR, names. If none answers within a second, none are offered.
+Nodes, groups, ranges and tenants are completed from the cluster that -addr or SKERRY_ADDR
+names. If it does not respond within a second, none are offered.
 `,
 		Setup: func(*flag.FlagSet) cli.Action {
 			return func(_ context.Context, std cli.Streams, args []string) error {
@@ -38,7 +38,7 @@ SKERRY_ADDR, names. If none answers within a second, none are offered.
 				}
 				script, err := completionScripts.ReadFile("scripts/skerry." + args[0])
 				if err != nil {
-					return flags.Usagef("%q is none of bash, zsh, fish", args[0])
+					return flags.Usagef("%q is not one of bash, zsh, fish", args[0])
 				}
 				_, err = std.Out.Write(script)
 				return err

@@ -19,14 +19,14 @@ import (
 // Command returns skerry config check.
 func Command() cli.Command {
 	return cli.Command{
-		Name: "config check", Args: "FILE [-- FLAGS]", Summary: "show what a file of settings puts in force, and where each value comes from",
-		Detail: `FILE is Skerry's or Pyroscope's. It is read as a server would read it, with this environment
-and the server's FLAGS; so are the files that it names. Folders and addresses are checked for
-this machine and this user. Nothing is started, and the bucket is not asked: see skerry
-check bucket. Secrets are not shown.
+		Name: "config check", Args: "FILE [-- FLAGS]", Summary: "validate a config file, and show each effective setting and its source",
+		Detail: `FILE is a Skerry or Pyroscope config file. It is read as a server would read it, with this
+environment and the server's FLAGS. The files that it names are read too. Folders and addresses
+are checked for this machine and this user. Nothing is started, and secrets are not shown. The
+bucket is not contacted; for that, see: skerry check bucket
 
-Exit codes: 0 in order; 1 a file, a folder or an address cannot be used, or overrides are
-wrong; 2 a server would refuse the settings on any machine.
+Exit codes: 0 valid; 1 a file, a folder or an address cannot be used, or the overrides have
+errors; 2 a server would refuse the settings on any machine.
 `,
 		Setup: setUp,
 	}

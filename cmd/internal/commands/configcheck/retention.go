@@ -48,7 +48,7 @@ func (v *view) examineRetention(settings config.Retention) error {
 	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods of %s, placement limits of %d, read limits of %d",
 		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
 	if said.FaultCount > 0 {
-		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "fault"), strings.Join(said.Faults, "; "))
+		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))
 	}
 	return nil
 }

@@ -22,13 +22,13 @@ import (
 // Command returns skerry doctor.
 func Command() cli.Command {
 	return cli.Command{
-		Name: "doctor", Summary: "tell what is wrong with the cluster, what follows, and what to do",
-		Detail: `What the directory's leader found, and what can be seen from here: a router that does
-not answer, nodes that the router does not reach, copies of the map that are behind,
-several releases at once. Codes of findings are stable.
+		Name: "doctor", Summary: "diagnose the cluster's problems, with their consequences and fixes",
+		Detail: `Reports the findings of the directory's leader, and problems that the client can see: a router
+that does not respond, nodes that the router cannot reach, stale copies of the map, and mixed
+releases. The codes of findings are stable.
 
-Exit codes: 0 nothing critical; 1 something is, or, with -strict, something that
-warns; 2 wrong usage.
+Exit codes: 0 no critical finding; 1 a critical finding, or with -strict a warning; 2 wrong
+usage.
 `,
 		Setup: setUpDoctor,
 	}
@@ -157,7 +157,7 @@ func (v doctorView) summary() string {
 		found = fmt.Sprintf("%d critical, %s, %d for information", v.Critical, output.Plural(uint64(v.Warnings), "warning"), v.Infos)
 	}
 	if !v.Whole {
-		return found + "; the directory did not say what it knows"
+		return found + "; the directory did not report its findings"
 	}
 	text := fmt.Sprintf("cluster %s: %s; %d of %s alive", output.Printable(v.ClusterID), found, v.NodesAlive, output.Plural(uint64(v.Nodes), "node"))
 	if v.Unheard > 0 {

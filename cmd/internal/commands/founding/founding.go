@@ -28,42 +28,41 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-const initDetail = `Start the first nodes, 1, 3 or 5, with skerry node. They wait until this command
-makes them a cluster, once. If it is interrupted, repeat it: it goes on with what
-was begun. It never founds a cluster where there is one: a node whose -join leads to
-one refuses. Each node has an address of its own in -nodes; a name that stands for
-several is refused with what to write instead.
+const initDetail = `Start the first 1, 3 or 5 nodes with skerry node. They wait until this command creates a cluster
+from them. If the command is interrupted, run it again to resume. It never creates a second
+cluster: a node refuses if its -join leads to an existing one. Give each node's own address in
+-nodes. A name that resolves to several nodes is rejected, and the error lists the addresses to
+use instead.
 
-Where callers have roles it takes the role node, as nodes themselves do.
+If access control is enabled, the command requires the role node.
 
-With 1 node a cluster is as good as its disk. Nodes that come later join by
-themselves: skerry node -join.
+A single-node cluster loses its data if its disk fails. To add nodes later: skerry node -join.
 
-With -unattended it can run again and again, as a job does: it succeeds whenever one of the
-nodes has a cluster, and creates none if the nodes' bucket belongs to another cluster.
+-unattended makes the command safe to run repeatedly, as in a job. It succeeds if any of the
+nodes already has a cluster, and creates no cluster if the nodes' bucket belongs to another one.
 
-With -restore the cluster begins with what a backup holds, and with its settings. It has
-the old cluster's number of groups and replicas, unless flags say otherwise. The -storage
-flags are for a backup in a bucket; see: skerry backup -help
+With -restore the cluster starts with the data and settings of a backup. It has the old
+cluster's number of groups and replicas, unless flags override them. The -storage flags are for
+a backup in a bucket; see: skerry backup -help
 
 ` + bucket.TakeOverHelp
 
 // Command returns skerry init.
 func Command() cli.Command {
 	return cli.Command{
-		Name: "init", Summary: "create a cluster with the nodes that wait for one", Detail: initDetail,
+		Name: "init", Summary: "create a cluster from waiting nodes", Detail: initDetail,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			i := &initialization{now: time.Now, pause: pollPause, look: net.DefaultResolver.LookupNetIP}
 			i.client.Timeout = 10 * time.Second
-			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all founding nodes (any gRPC address of each; a HOST alone has port 9097)")
+			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all initial nodes (any gRPC address of each; a HOST alone has port 9097)")
 			set.IntVar(&i.groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
 			set.IntVar(&i.streamGroups, "streams.groups", 0,
 				"`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
-			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are as many nodes: 1, 3 or 5")
+			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are enough nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve")
-			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for that, and for each node to take its part")
+			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for all nodes to serve, and for each node to create its replicas")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
-			set.StringVar(&i.restore, "restore", "", "`BACKUP` fill the cluster from it: PLACE/ID, or a PLACE for its newest")
+			set.StringVar(&i.restore, "restore", "", "`BACKUP` restore this backup into the cluster: PLACE/ID, or a PLACE for the newest backup there")
 			set.BoolVar(&i.unattended, "unattended", false, "succeed if there is a cluster already, and refuse a bucket that another cluster owns")
 			i.flags = set
 			i.takeOver, i.places = bucket.TakeOverFlags(set)
@@ -179,10 +178,10 @@ func (i *initialization) check(args []string) ([]string, error) {
 		return nil, flags.Usagef("-take-over needs -restore")
 	}
 	if i.unattended && i.restore != "" {
-		return nil, flags.Usagef("-unattended does not go with -restore")
+		return nil, flags.Usagef("-unattended cannot be combined with -restore")
 	}
 	if i.nodes == "" {
-		return nil, flags.Usagef("-nodes is missing: want the addresses of the founding nodes, HOST:PORT,...")
+		return nil, flags.Usagef("-nodes is missing: want the addresses of the initial nodes, HOST:PORT,...")
 	}
 	addresses := strings.Split(i.nodes, ",")
 	for at := range addresses {
@@ -255,9 +254,9 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 // found sends the new cluster's map to each node in turn, which makes the node a member.
 func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers, plan founding) error {
 	m := plan.layout
-	first := "founding"
+	first := "creating"
 	if plan.again {
-		first = "going on with the founding of"
+		first = "resuming the creation of"
 	}
 	if _, err := fmt.Fprintf(out, "\n%s cluster %s: %s, %s of %s\n", first, plan.clusterID,
 		output.Plural(uint64(len(m.GetNodes())), "node"), output.Plural(uint64(len(m.GetGroups())-1), "data group"), output.Plural(uint64(replicasOf(m)), "replica")); err != nil {
@@ -282,11 +281,11 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 		case refused && at == 0 && !plan.again:
 			return fmt.Errorf("%w; nothing was changed", err)
 		case refused:
-			return fmt.Errorf("%w; the founding is not complete: mend that, and repeat this command", err)
+			return fmt.Errorf("%w; the cluster is only partly created: fix the cause, and repeat this command", err)
 		case err != nil:
-			return fmt.Errorf("%w; the founding is not complete: repeat this command", err)
+			return fmt.Errorf("%w; the cluster is only partly created: repeat this command", err)
 		}
-		if _, err := fmt.Fprintf(out, "%s is part of it\n", node.address); err != nil {
+		if _, err := fmt.Fprintf(out, "%s has joined\n", node.address); err != nil {
 			return err
 		}
 	}

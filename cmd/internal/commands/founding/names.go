@@ -97,7 +97,7 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	var founders []string
 	for _, node := range nodes {
 		if id := node.GetClusterId(); id != "" {
-			return fmt.Errorf("%s leads to several nodes, and %s belongs to cluster %s already: others enter it by themselves: skerry node -join %s",
+			return fmt.Errorf("%s leads to several nodes, and %s belongs to cluster %s already: other nodes join it automatically: skerry node -join %s",
 				address, node.GetNode().GetApiAddress(), id, address)
 		}
 		founders = append(founders, node.GetNode().GetApiAddress())
@@ -105,7 +105,7 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	slices.Sort(founders)
 	if len(silent) > 0 {
 		slices.Sort(silent)
-		return fmt.Errorf("%s leads to several nodes, and none answers at %s: repeat this command when all do, or name each founding node in -nodes",
+		return fmt.Errorf("%s leads to several nodes, and none answers at %s: repeat this command when all do, or name each initial node in -nodes",
 			address, strings.Join(silent, ", "))
 	}
 	switch n := len(founders); n {

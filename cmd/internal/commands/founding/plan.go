@@ -86,7 +86,7 @@ func begun(members []greeted) *clusterv1.RangeMap {
 
 // checkBegun checks that the given nodes are exactly the cluster's initial nodes, or its current nodes if layout is nil.
 func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greeted) error {
-	known, what := layout.GetNodes(), "was founded with"
+	known, what := layout.GetNodes(), "was created with"
 	if layout == nil {
 		known, what = knownNodes(nodes), "has"
 	}
@@ -101,12 +101,12 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 			}
 		}
 		if node.hello.GetClusterId() == "" {
-			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that one with -join instead, it enters the cluster by itself", cluster, node.address, what)
+			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that one with -join instead, so that it joins automatically", cluster, node.address, what)
 		}
-		return fmt.Errorf("cluster %s exists, and %s entered it later: nothing is to be founded", cluster, node.address)
+		return fmt.Errorf("cluster %s exists, and %s joined it later: there is nothing to create", cluster, node.address)
 	}
 	if layout == nil && len(rest) == 0 && len(nodes) < len(known) {
-		return fmt.Errorf("cluster %s exists, and %s belongs to it: nothing is to be founded", cluster, nodes[0].address)
+		return fmt.Errorf("cluster %s exists, and %s belongs to it: there is nothing to create", cluster, nodes[0].address)
 	}
 	var missing []string
 	for _, n := range known {
@@ -115,10 +115,10 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("cluster %s exists and %s more nodes than were given: %s; name exactly its nodes to complete its founding", cluster, what, strings.Join(missing, ", "))
+		return fmt.Errorf("cluster %s exists and %s more nodes than were given: %s; name exactly its nodes to complete its creation", cluster, what, strings.Join(missing, ", "))
 	}
 	if layout == nil && len(rest) > 0 {
-		return fmt.Errorf("cluster %s exists: start %s with -join instead, it enters the cluster by itself", cluster, rest[0].address)
+		return fmt.Errorf("cluster %s exists: start %s with -join instead, so that it joins automatically", cluster, rest[0].address)
 	}
 	return nil
 }
@@ -150,7 +150,7 @@ func checkNodes(nodes []greeted) error {
 	for _, node := range nodes {
 		record := node.hello.GetNode()
 		if record.GetNodeId() == "" || record.GetRaftAddress() == "" || record.GetApiAddress() == "" {
-			return fmt.Errorf("%s does not say who it is: it cannot be a node of this release", node.address)
+			return fmt.Errorf("%s did not report its id and addresses: it cannot be a node of this release", node.address)
 		}
 		if !record.WorksWith(clusterv1.FirstFormat) {
 			return fmt.Errorf("%s runs release %s, which does not work with a new cluster of this one: install the same release everywhere", node.address, record.GetVersion())
@@ -159,21 +159,21 @@ func checkNodes(nodes []greeted) error {
 			return fmt.Errorf("%s and %s are the same node %s: each node needs a data folder of its own, none copied from another", before, node.address, record.GetNodeId())
 		}
 		if before, twice := rafts[record.GetRaftAddress()]; twice {
-			return fmt.Errorf("%s and %s both tell others that their Raft address is %s: start each with a -raft.address of its own that the others can dial", before, node.address, record.GetRaftAddress())
+			return fmt.Errorf("%s and %s both advertise the Raft address %s: start each with a -raft.address of its own that the others can dial", before, node.address, record.GetRaftAddress())
 		}
 		if before, twice := apis[record.GetApiAddress()]; twice {
-			return fmt.Errorf("%s and %s both tell others that their address is %s: start each with a -node.address of its own that the others can dial", before, node.address, record.GetApiAddress())
+			return fmt.Errorf("%s and %s both advertise the address %s: start each with a -node.address of its own that the others can dial", before, node.address, record.GetApiAddress())
 		}
 		ids[record.GetNodeId()], rafts[record.GetRaftAddress()], apis[record.GetApiAddress()] = node.address, node.address, node.address
 		if len(nodes) > 1 && !config.OnLoopback(node.address) && (config.OnLoopback(record.GetApiAddress()) || config.OnLoopback(record.GetRaftAddress())) {
-			return fmt.Errorf("%s tells others to dial %s and %s, which lead to themselves: start it with -node.address and -raft.address that the others can dial", node.address, record.GetApiAddress(), record.GetRaftAddress())
+			return fmt.Errorf("%s advertises %s and %s, but other machines cannot dial a loopback address: start it with -node.address and -raft.address that the others can dial", node.address, record.GetApiAddress(), record.GetRaftAddress())
 		}
 	}
 	return nil
 }
 
 // errFounders reports an invalid number of initial nodes.
-var errFounders = errors.New("a cluster is founded with 1, 3 or 5 nodes; others join it later: skerry node -join")
+var errFounders = errors.New("a cluster is created with 1, 3 or 5 nodes; others join it later: skerry node -join")
 
 func checkAddresses(addresses []string) error {
 	if n := len(addresses); n == 0 || n > foundersMax || n%2 == 0 {

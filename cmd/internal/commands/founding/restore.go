@@ -62,7 +62,7 @@ func (i *initialization) checkRestore(plan founding) error {
 	case r == nil:
 		return fmt.Errorf("these nodes are cluster %s, and a backup is restored only into a new one: start nodes with empty data directories", plan.clusterID)
 	default:
-		return fmt.Errorf("cluster %s was founded for another backup: go on with -restore %s/%s, or start nodes with empty data directories", plan.clusterID, r.GetPlace(), r.GetBackupId())
+		return fmt.Errorf("cluster %s was created for another backup: resume with -restore %s/%s, or start nodes with empty data directories", plan.clusterID, r.GetPlace(), r.GetBackupId())
 	}
 }
 
@@ -93,11 +93,11 @@ func (i *initialization) fill(ctx context.Context, std cli.Streams, peers *peers
 	for _, node := range nodes {
 		d.founders[node.id()] = nodev1.NamedClient(peers.at(node.address).conn, nodev1.Names{ClusterID: plan.clusterID, NodeID: node.id()}, true)
 	}
-	outcome := "the backup is loaded already: skerry doctor tells what is left to do\n"
+	outcome := "the backup is loaded already: skerry doctor shows what is left to do\n"
 	answer, err := client.Call(ctx, &i.client, d.founders[nodes[0].id()].RangeMap, &nodev1.RangeMapRequest{})
 	if err != nil || answer.GetMap().GetCluster().GetRestoration().Loading() {
 		if err := d.load(ctx, std, plan.layout); err != nil {
-			return fmt.Errorf("%w; the restore is not complete: repeat this command, it goes on where it was", err)
+			return fmt.Errorf("%w; the restore is not complete: repeat this command, it resumes where it stopped", err)
 		}
 		outcome = bucket.Restored(*i.backup)
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-const inspectDetail = `Reads a stopped node's store and changes nothing. Group 1 is the directory, group
-0 is what the node keeps for itself. Bucket paths and keys are written as text, or
-as 0x and hexadecimal digits; the parts of a path are separated by slashes.
+const inspectDetail = `Reads a stopped node's store and changes nothing. Group 1 is the directory, and group 0 holds
+the node's local state. Bucket paths and keys are written as text, or as 0x followed by
+hexadecimal digits. Slashes separate the parts of a path.
 `
 
 // Commands returns the inspect commands.
@@ -27,7 +27,7 @@ func Commands() []cli.Command {
 		{Name: "inspect tree", Summary: "show the buckets of a stopped node's store with their sizes", Detail: inspectDetail, Setup: setUpInspectTree},
 		{Name: "inspect scan", Summary: "show the rows of a bucket of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectScan},
 		{Name: "inspect get", Args: "KEY", Summary: "show one row of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectGet},
-		{Name: "inspect hash", Summary: "show digests of the groups of a stopped node's store, to compare replicas by", Detail: inspectDetail, Setup: setUpInspectHash},
+		{Name: "inspect hash", Summary: "show a checksum of each group in a stopped node's store, for comparing replicas", Detail: inspectDetail, Setup: setUpInspectHash},
 		{Name: "inspect check", Summary: "verify the store and the Raft log of a stopped node", Detail: inspectDetail, Setup: setUpInspectCheck},
 	}
 }
@@ -45,7 +45,7 @@ func storeFlags(set *flag.FlagSet) *store {
 }
 
 func (s *store) groupFlag(set *flag.FlagSet) {
-	set.Uint64Var(&s.group, "group", 1, "`N` the group to look into")
+	set.Uint64Var(&s.group, "group", 1, "`N` the group to inspect")
 }
 
 // open opens the store read-only, calls fn, and closes the store. It also works on a read-only file system, such as a disk
@@ -59,7 +59,7 @@ func (s *store) open(std cli.Streams, fn func(*kv.Engine) error) error {
 		return err
 	}
 	if why := engine.Unlocked(); why != nil {
-		fmt.Fprintf(std.Err, "note: the store is not locked, no node may use it meanwhile (%v)\n", why)
+		fmt.Fprintf(std.Err, "note: the store could not be locked, so do not start a node on it meanwhile (%v)\n", why)
 	}
 	read := func() (err error) {
 		defer kv.Unreadable(&err)

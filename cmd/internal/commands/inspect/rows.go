@@ -79,7 +79,7 @@ func setUpInspectScan(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
 	s.groupFlag(set)
 	bucketPath := set.String("bucket", "", "`PATH` of the bucket, as inspect tree shows it")
-	from := set.String("from", "", "`KEY` to begin with")
+	from := set.String("from", "", "`KEY` first key to show")
 	limit := set.Int("limit", 100, "`N` rows at most; 0 for all")
 	return func(_ context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {

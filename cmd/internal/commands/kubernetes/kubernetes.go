@@ -22,7 +22,8 @@ import (
 // Commands returns skerry kubernetes setup and skerry kubernetes shrink.
 func Commands() []cli.Command { return []cli.Command{setupCommand(), shrinkCommand()} }
 
-const connectionHelp = `It finds the cluster by SKERRY_ADDR and the SKERRY_TLS variables. It can be repeated.
+const connectionHelp = `The command finds the cluster through SKERRY_ADDR and the SKERRY_TLS variables. It is safe to
+repeat.
 `
 
 // pollInterval is the pause between two polls of Kubernetes or the cluster.
@@ -43,7 +44,7 @@ type release struct {
 func (r *release) declare(set *flag.FlagSet) {
 	set.StringVar(&r.name, "statefulset", "", "`NAME` of the nodes' stateful set")
 	set.StringVar(&r.hosts, "hosts", "", "`HOST` that the node of each pod advertises, with # for the pod's number")
-	set.IntVar(&r.replicas, "replicas", 0, "`N` pods that it is to have")
+	set.IntVar(&r.replicas, "replicas", 0, "`N` desired number of pods")
 	set.DurationVar(&r.timeout, "wait-timeout", time.Hour, "`DURATION` how long each step may take")
 }
 

@@ -15,9 +15,10 @@ import (
 )
 
 const setupDetail = `The Helm chart runs this with each install and upgrade. Until all pods are updated and ready, it
-deletes those that are neither, because the stateful set would get to them only after healthy
-ones. With -groups it creates the cluster if there is none, as skerry init -unattended does.
-With -rebalance it ends with skerry rebalance start -wait, if nodes have joined or left.
+deletes pods that are both outdated and not ready, because the StatefulSet would replace them
+only after the healthy ones. With -groups it creates the cluster if there is none, as
+skerry init -unattended does. With -rebalance it finally runs skerry rebalance start -wait, if
+nodes have joined or left.
 
 ` + connectionHelp
 
@@ -44,7 +45,7 @@ func setupCommand() cli.Command {
 			s := &setup{revived: map[string]bool{}}
 			s.declare(set)
 			set.IntVar(&s.groups, "groups", 0, "`N` data groups of a new cluster; 0 never creates one")
-			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` of them that share the streams; 0 is automatic")
+			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams; 0 is automatic")
 			set.BoolVar(&s.rebalance, "rebalance", false, "fit the groups to the nodes if nodes have joined or left")
 			set.StringVar(&s.accountFolder, "service-account", accountFolder, "`DIR` with the token, ca.crt and namespace for the API of Kubernetes")
 			return s.run

@@ -65,7 +65,7 @@ func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error 
 	}
 	err = retry(ctx, s.timeout, func() error { return s.left(ctx) })
 	if err != nil {
-		return &cli.PendingError{Text: fmt.Sprintf("%v; the removal goes on: repeat the upgrade, or see: skerry operations", err)}
+		return &cli.PendingError{Text: fmt.Sprintf("%v; the removal continues: repeat the upgrade, or see: skerry operations", err)}
 	}
 	s.say("no node is left beyond the first %d pods", s.replicas)
 	return nil
@@ -115,7 +115,7 @@ func checkRemaining(state cluster.State, leaving []*clusterv1.Node) error {
 		case state.Live(id).GetAlive():
 			remaining++
 		case slices.ContainsFunc(groups, func(g *clusterv1.Group) bool { return g.ReplicaOn(id) != nil }):
-			return fmt.Errorf("node %s at %q is to stay, but is down: repair it first, with the old number of replicas", id, node.GetApiAddress())
+			return fmt.Errorf("node %s at %q must remain, but is down: repair it first, with the old number of replicas", id, node.GetApiAddress())
 		}
 	}
 	settings := state.GetMap().GetCluster().GetSettings()

@@ -41,7 +41,7 @@ From the first start until skerry mirror finish, Skerry runs no compaction or re
 and leaves the bucket alone. Connect no compaction-worker to the target before then.
 docs/switching.md has all steps.
 
-Exit codes: 0 stopped in order; 1 failed, or -compare found a difference; 2 wrong usage.
+Exit codes: 0 stopped cleanly; 1 failed, or -compare found a difference; 2 wrong usage.
 `,
 			Setup: setUpMirror,
 		},
@@ -73,11 +73,11 @@ type settings struct {
 
 func declare(set *flag.FlagSet) *settings {
 	s := &settings{store: config.ObjectFlags(set), plaintext: flags.NewChoice("neither", "from", "to")}
-	set.StringVar(&s.from, "from", "", "`HOST:PORT,...` gRPC addresses of the source; of Pyroscope's metastore name all replicas")
+	set.StringVar(&s.from, "from", "", "`HOST:PORT,...` gRPC addresses of the source; for Pyroscope's metastore, list all replicas")
 	set.StringVar(&s.to, "to", "", "`HOST:PORT,...` gRPC addresses of the target")
 	s.security.Declare(set)
 	set.Var(s.plaintext, "plaintext", "`SIDE` use no TLS and send no token to this side: neither, from, to")
-	set.DurationVar(&s.timeout, "timeout", 10*time.Second, "`DURATION` how long one call may take")
+	set.DurationVar(&s.timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
 	set.StringVar(&s.httpAddress, "http.address", "", "`HOST:PORT` serve the mirror's metrics at /metrics")
 	set.DurationVar(&s.options.Interval, "interval", 2*time.Second, "`DURATION` time between two passes over the newest blocks")
 	set.DurationVar(&s.options.FullInterval, "full-interval", time.Minute, "`DURATION` pause between two passes over all blocks")

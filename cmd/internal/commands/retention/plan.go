@@ -23,9 +23,9 @@ import (
 func planCommand() cli.Command {
 	return cli.Command{
 		Name: "retention plan", Summary: "show what retention would remove now, and why the rest stays",
-		Detail: `Nothing is changed. Retention removes all blocks that one shard of a tenant has in
-one partition, or none. Rows without a tenant are segments. What is long overdue stays
-until it is approved; the command that does so is shown.
+		Detail: `Nothing is changed. Retention removes either all or none of the blocks that one shard of a
+tenant has in one partition. Rows without a tenant are segments. Data that is long overdue stays
+until its removal is approved, and the output shows the command for that.
 
 ` + client.GroupsHelp,
 		Setup: setUpRetention,
@@ -124,7 +124,7 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	for _, group := range answer.GetGroups() {
 		asked = append(asked, group.GetPlan().GetQuestions()...)
 	}
-	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, output.Titled("would go, oldest first", verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why sweeps end", stops),
+	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, output.Titled("would be removed, oldest first", verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why sweeps end", stops),
 		func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
 }
 
@@ -150,14 +150,14 @@ func verdictTable(rows []groupVerdict) *output.Grid {
 
 func approveCommand() cli.Command {
 	return cli.Command{
-		Name: "retention approve", Summary: "let retention remove what it asks about",
-		Detail: `Retention asks before it removes data that was imported or rebuilt past its period, after
-the clock has jumped, after a stop of more than a day, and if a period has become shorter or
-is less than 6h. To see what waits, and why: skerry retention plan
+		Name: "retention approve", Summary: "approve removals that retention is holding back",
+		Detail: `Retention needs an approval to remove data that was already expired when it was imported or
+rebuilt. It also needs one after a clock jump, after a stop of more than a day, and if a period
+was shortened or is less than 6h. To see what is waiting, and why: skerry retention plan
 
-An approval is for data of one period that ended before a moment, once. Data goes with the
-next sweep. Data of other periods, and younger data, is asked about again. A period of less
-than 6h stays approved for as long as it is in use.
+An approval applies once, to data that has the given period and ended before the given time. The
+next sweep removes that data. Newer data, and data with other periods, needs another approval. A
+period of less than 6h stays approved for as long as it is in use.
 
 ` + client.GroupsHelp,
 		Setup: setUpApprove,
@@ -168,10 +168,10 @@ func setUpApprove(set *flag.FlagSet) cli.Action {
 	c, g := client.Flags(set), client.GroupIDFlag(set)
 	g.Limit = 1 // this command has no -limit, but the value must be valid
 	var period time.Duration
-	set.Var(config.Period(&period), "period", "`PERIOD` the retention period by which data goes, as it is shown")
-	until := set.String("until", "", "`TIME` the moment before which data ended, as it is shown")
-	tenant := set.String("tenant", "", "`TENANT` approve only for this one")
-	dry := set.Bool("dry-run", false, "tell what would be approved, but change nothing")
+	set.Var(config.Period(&period), "period", "`PERIOD` the retention period to approve, as shown in the plan")
+	until := set.String("until", "", "`TIME` approve data that ended before this time, as shown in the plan")
+	tenant := set.String("tenant", "", "`TENANT` approve only for this tenant")
+	dry := set.Bool("dry-run", false, "show what would be approved, but change nothing")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		moment, err := time.Parse(time.RFC3339, *until)
 		if err != nil || period <= 0 {
@@ -236,7 +236,7 @@ func writeApproval(std cli.Streams, c *client.Client, answer *adminv1.ApproveRet
 	}{dry, views}
 	return client.Show(std, c, document, func(w io.Writer) error {
 		if len(table.Rows) == 0 {
-			_, err := fmt.Fprintln(w, "no group asks for that; see: skerry retention plan")
+			_, err := fmt.Fprintln(w, "no group is waiting for this approval; see: skerry retention plan")
 			return cmp.Or(err, silent.Write(w))
 		}
 		if _, err := fmt.Fprintf(w, "%s:\n\n", title); err != nil {
@@ -266,7 +266,7 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 		}
 	}
 	return output.WriteAll(w, output.Titled("waits for approval", table), func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "\nif it is meant to go:\n\n%s", strings.Join(commands, ""))
+		_, err := fmt.Fprintf(w, "\nto approve the removal:\n\n%s", strings.Join(commands, ""))
 		return err
 	})
 }

@@ -19,14 +19,14 @@ import (
 
 func undoCommand() cli.Command {
 	return cli.Command{
-		Name: "retention undo", Summary: "bring back what retention removed in the last 24 hours",
-		Detail: `For 24 hours the objects of what retention removed are kept. This keeps them for good, and
-reads the metadata at their ends back into the index, as skerry rebuild does: see there for
-what is left out. The command reads the bucket itself: it needs the storage settings of the
-nodes. Repeat it after an interruption.
+		Name: "retention undo", Summary: "restore data that retention removed in the last 24 hours",
+		Detail: `The objects of data that retention removed are kept for 24 hours. This command cancels their
+deletion, and adds their blocks back to the index from the objects' footers. It skips the same
+blocks as skerry rebuild. The command reads the bucket directly, so it needs the storage
+settings of the nodes. After an interruption, run it again.
 
-First correct what made retention remove too much: a period, or a clock. What is past its
-period still goes again once that is approved; see: skerry retention plan
+First correct the period or the clock that made retention remove too much. Data that is still
+past its period is removed again once that is approved; see: skerry retention plan
 `,
 		Setup: setUpUndo,
 	}
@@ -34,14 +34,14 @@ period still goes again once that is approved; see: skerry retention plan
 
 func setUpUndo(set *flag.FlagSet) cli.Action {
 	scan := bucket.ScanFlags(set)
-	set.Lookup("since").Usage = "`TIME` undo what was removed from then on, such as -2h or 2026-01-31T00:00:00Z"
-	set.Lookup("tenant").Usage = "`TENANT` read back only its blocks, and segments with data of it; objects are kept of all"
-	dryRun := set.Bool("dry-run", false, "only tell what is kept that long")
+	set.Lookup("since").Usage = "`TIME` undo removals since this time, such as -2h or 2026-01-31T00:00:00Z"
+	set.Lookup("tenant").Usage = "`TENANT` restore only this tenant's blocks and segments; the objects of all tenants are kept"
+	dryRun := set.Bool("dry-run", false, "only show how many removed shards could be restored")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		now := time.Now()
 		since, err := timearg.Parse(scan.Since(), now)
 		if err != nil || !since.Before(now) {
-			return flags.Usagef("give -since, the time from which on removals are to be undone, such as -since -2h")
+			return flags.Usagef("give -since, the time of the earliest removal to undo, such as -since -2h")
 		}
 		if err := scan.CheckSettings(); err != nil {
 			return err
@@ -77,7 +77,7 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (
 		return nil, err
 	}
 	if late > 0 {
-		if _, err := fmt.Fprintf(w, "too late for %s: their objects go with what was removed before\n", output.Plural(late, "removed shard")); err != nil {
+		if _, err := fmt.Fprintf(w, "too late for %s: their objects will be deleted together with earlier removals\n", output.Plural(late, "removed shard")); err != nil {
 			return nil, err
 		}
 	}
