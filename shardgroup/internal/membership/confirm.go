@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// All questions of one pass, and each of them.
+	// confirmTimeout limits all calls of one confirmation pass, and askTimeout each call.
 	confirmTimeout  = 3 * time.Second
 	askTimeout      = time.Second
 	confirmParallel = 8
 )
 
-// removeSurplus removes replicas that the map does not give to this node any more,
-// as far as it is certain that they left their groups. It returns how many.
+// removeSurplus removes the local replicas that the map no longer places on this node, once it has confirmed that they left their
+// groups. It returns the number of removed replicas.
 func (r *reconciler) removeSurplus(ctx context.Context, surplus map[uint64]uint64) (removed int) {
 	if len(surplus) == 0 {
 		return 0
@@ -38,8 +38,8 @@ func (r *reconciler) removeSurplus(ctx context.Context, surplus map[uint64]uint6
 	return removed
 }
 
-// confirmRemovals returns the replicas that have left their groups for good: the
-// directory says so now, and so do the groups themselves, all asked at the same time.
+// confirmRemovals returns the replicas that have permanently left their groups. Both an up-to-date read of the directory and the group
+// itself must confirm the removal. The groups are queried in parallel.
 func (r *reconciler) confirmRemovals(ctx context.Context, surplus map[uint64]uint64) map[uint64]uint64 {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
@@ -70,8 +70,7 @@ func (r *reconciler) confirmRemovals(ctx context.Context, surplus map[uint64]uin
 	return confirmed
 }
 
-// confirmRemoval returns nil if a replica has left its group, as the directory
-// records it now, for good.
+// confirmRemoval returns nil if a replica has permanently left its group. record is the group's current record in the directory.
 func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group, replicaID uint64) error {
 	if record == nil {
 		return nil // the group was removed, and its id is never used again
@@ -90,7 +89,7 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 			continue
 		}
 		if membership.GetVoters()[other.GetReplicaId()] != other.GetNodeId() {
-			// What it knows may be as old as its own leave.
+			// This node may have left the group too, so its view of the membership may be outdated.
 			faults = append(faults, fmt.Errorf("node %s does not count itself among the voters", other.GetNodeId()))
 			continue
 		}
@@ -102,9 +101,8 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 	return fmt.Errorf("no member of the group could be asked: %w", errors.Join(faults...))
 }
 
-// directoryMap reads the map as of now, which is at least of a version. A replica
-// of the directory that the map does not give to this node is not asked: it may
-// have left, and wait for an answer in vain.
+// directoryMap reads the current map, with at least the given version. It skips a local directory replica that the map no longer
+// places here, because a replica that has left its group would never complete the read.
 func (r *reconciler) directoryMap(ctx context.Context, version uint64) (*clusterv1.Map, error) {
 	if r.cluster.Map().Group(clusterv1.DirectoryGroup).ReplicaOn(r.cluster.ID()) != nil {
 		attempt, cancel := context.WithTimeout(ctx, askTimeout)
@@ -123,8 +121,7 @@ func (r *reconciler) directoryMap(ctx context.Context, version uint64) (*cluster
 	return r.checkedMap(answer)
 }
 
-// checkedMap demands that a map is of the node's cluster: an address may be somebody
-// else's by now.
+// checkedMap checks that a map belongs to this node's cluster, because a node of another cluster may have taken over the address.
 func (r *reconciler) checkedMap(answer *nodev1.RangeMapResponse) (*clusterv1.Map, error) {
 	if id := answer.GetMap().GetCluster().GetClusterId(); id != r.cluster.ClusterID() {
 		return nil, fmt.Errorf("%w: the map is of cluster %q", fault.ErrOtherCluster, id)

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// Groups that are handed over at the same time.
+	// handoverParallel limits the groups whose leadership is transferred at the same time.
 	handoverParallel = 16
-	// How long one voter may take to become the leader before another one is asked, how
-	// often each is asked, and how long all of it may take for one group.
+	// A voter gets handoverTimeout to become the leader before the next voter is asked. Each voter is asked at most handoverTurns
+	// times, and handoverLimit bounds the whole handover of one group.
 	handoverPatience = time.Second
 	handoverTurns    = 2
 	handoverLimit    = 10 * time.Second
 )
 
-// handover gives the leadership of groups to other nodes.
+// handover transfers the leadership of groups to other nodes.
 type handover struct{ *common }
 
-// handOverAll gives the leadership of all groups away, of some at the same time. The
-// directory goes last: its leader hears of the others.
+// handOverAll transfers the leadership of all groups to other nodes, several groups at a time. The directory goes last, so that its
+// leader learns about the other transfers.
 func (h *handover) handOverAll(ctx context.Context) error {
 	phases := h.phases(ctx, h.voters())
 	var rest []*raft.Replica
@@ -64,7 +64,7 @@ func (h *handover) handOverAll(ctx context.Context) error {
 	return errors.Join(faults...)
 }
 
-// voters are the other nodes with a voter of a group that this one leads.
+// voters returns the other nodes that have a voter in any group that this node leads.
 func (h *handover) voters() []string {
 	m := h.cluster.Map()
 	if m == nil {
@@ -84,10 +84,11 @@ func (h *handover) voters() []string {
 	return slices.Collect(maps.Keys(nodes))
 }
 
-// successors returns the group's other voters that are the best there are, in random
-// order: those that answer by Raft on nodes that serve and are UP; or else on nodes that serve, though they are leaving, say; or
-// else all but those that stop, because a silent one may just be slow. A group that is handed to
-// a node that is gone has no leader until the next election.
+// successors returns the best candidates to lead a group, in random order. The choice matters because a group that is handed to a dead
+// node has no leader until the next election.
+//
+// First choice are voters that respond to Raft messages, on serving nodes in state UP. Second choice are such voters on serving nodes
+// in any state. The last resort is every voter whose node is not stopping, because a silent node may only be slow.
 func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint64 {
 	m := h.cluster.Map()
 	if m == nil {
@@ -118,8 +119,8 @@ func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint6
 	return nil
 }
 
-// handOver asks voters, one after the other, to lead. It returns nil if another one
-// does, or there is nobody to ask.
+// handOver asks the voters in turn to take over the leadership. It returns nil once this replica no longer leads, or if there are no
+// voters to ask.
 func handOver(ctx context.Context, voters []uint64, leads func() bool, ask func(uint64) error) error {
 	if len(voters) == 0 {
 		return nil

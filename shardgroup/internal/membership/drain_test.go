@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Voters that do not take a group over are asked a bounded number of times.
+// Voters that do not take over the leadership are asked only a limited number of times.
 func TestHandOverEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked []uint64

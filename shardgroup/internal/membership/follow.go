@@ -18,18 +18,17 @@ import (
 )
 
 const (
-	// A look at the local replica of the directory although nothing was told.
+	// followInterval is how often the local directory replica is read even without a change notification.
 	followInterval = 5 * time.Second
-	// Pause before another node is asked for the map.
+	// followRetry is the delay before another node is asked for the map.
 	followRetry = 500 * time.Millisecond
 )
 
-// follower keeps the node's copy of the map young.
+// follower keeps the node's copy of the map up to date.
 type follower struct{ *common }
 
-// followMap keeps the node's copy of the map: from its own replica of the
-// directory, or else by watching a node that has one. The copy may be late; it
-// never goes back.
+// followMap updates the node's copy of the map from the local directory replica, or else by watching another node. The copy may lag,
+// but its version never decreases.
 func (f *follower) followMap(ctx context.Context) {
 	for ctx.Err() == nil {
 		if g := f.host.Replica(clusterv1.DirectoryGroup); g != nil {
@@ -43,7 +42,7 @@ func (f *follower) followMap(ctx context.Context) {
 	}
 }
 
-// followLocal looks at the local replica once, and waits for the next change.
+// followLocal reads the map from the local replica once, and waits for the next change.
 func (f *follower) followLocal(ctx context.Context, g *raft.Replica) {
 	if answer, err := g.ReadStale(statemachine.ReadMap{}); err == nil {
 		if m := answer.(*clusterv1.RangeMap); m != nil {
@@ -57,7 +56,7 @@ func (f *follower) followLocal(ctx context.Context, g *raft.Replica) {
 	}
 }
 
-// takeMap makes a map the node's, if it is younger.
+// takeMap installs a map if it is newer than the node's current map.
 func (c *common) takeMap(m *clusterv1.RangeMap) {
 	if m.GetCluster().GetClusterId() != c.cluster.ClusterID() {
 		c.log.Error("got the map of another cluster", zap.String("cluster", m.GetCluster().GetClusterId()))
@@ -72,15 +71,14 @@ func (c *common) takeMap(m *clusterv1.RangeMap) {
 		c.cluster.Book.Follow(m.GetNodes())
 		c.options.MapVersion.Set(float64(c.cluster.Maps.Version()))
 		if own := c.cluster.Map().Node(c.cluster.Record.GetNodeId()); own != nil && own.GetRaftAddress() == "" && own.GetBoots() == c.cluster.Record.GetBoots() {
-			c.registered.Store(false) // others took it for gone, and must hear where it is
+			c.registered.Store(false) // the directory has cleared this node's address, so register again
 		}
 		loops.Wake(c.kick)
 		c.reportChanges(m)
 	}
 }
 
-// followRemote watches another node until that ends, or this node has a replica
-// of the directory.
+// followRemote watches another node's map until the stream ends or this node gets a directory replica.
 func (f *follower) followRemote(ctx context.Context) error {
 	address := f.someAddress(ctx)
 	if address == "" {
@@ -131,8 +129,8 @@ func (f *follower) untilDirectory(ctx context.Context) {
 	}
 }
 
-// someAddress picks a node to ask: one with a replica of the directory if the map
-// tells, else any that is known, or that the settings name.
+// someAddress picks a random node to contact. It prefers nodes with a directory replica, but sometimes also considers the other known
+// and configured addresses.
 func (c *common) someAddress(ctx context.Context) string {
 	addresses := c.directoryAddresses()
 	if len(addresses) == 0 || rand.IntN(4) == 0 {
@@ -144,8 +142,8 @@ func (c *common) someAddress(ctx context.Context) string {
 	return addresses[rand.IntN(len(addresses))]
 }
 
-// directoryAddresses returns where other nodes with a replica of the directory are,
-// in random order, so that one that hangs does not always come first.
+// directoryAddresses returns the addresses of the other nodes with a directory replica. The order is random, so that a hung node is
+// not always tried first.
 func (c *common) directoryAddresses() []string {
 	m := c.cluster.Map()
 	if m == nil {
@@ -161,8 +159,7 @@ func (c *common) directoryAddresses() []string {
 	return addresses
 }
 
-// allAddresses returns where other nodes are, as far as known, and those that the
-// settings name.
+// allAddresses returns the addresses of all other known nodes, and the configured join addresses.
 func (c *common) allAddresses(ctx context.Context) []string {
 	var addresses []string
 	seen := map[string]bool{c.options.APIAddress: true, "": true}
@@ -181,7 +178,7 @@ func (c *common) allAddresses(ctx context.Context) []string {
 	return addresses
 }
 
-// LeaderNode returns the node that leads a group, as far as this one knows.
+// LeaderNode returns the id of the node that leads a group, or "" if this node does not know the leader.
 func (c *common) LeaderNode(groupID uint64) string {
 	leader, m := c.host.LeaderOf(groupID), c.cluster.Map()
 	if leader == 0 || m == nil {
@@ -195,8 +192,7 @@ func (c *common) LeaderNode(groupID uint64) string {
 	return ""
 }
 
-// forward passes a call on to nodes that have a replica of the directory, until
-// one answers.
+// forward tries a call on the nodes with a directory replica, until one of them responds.
 func forward[A any](ctx context.Context, c *common, call func(context.Context, nodev1.NodeServiceClient) (A, error)) (A, error) {
 	var none A
 	faults := []error{fmt.Errorf("%w: this node has no replica of the directory", fault.ErrNotReady)}

@@ -16,35 +16,35 @@ import (
 )
 
 const (
-	// heartbeatTimeout bounds one report. It is short: the next one tells more.
+	// heartbeatTimeout limits the sending of one report. It is short, because the next report will be more current anyway.
 	heartbeatTimeout = time.Second
-	// heartbeatRound bounds the attempts at all nodes that may lead the directory. It
-	// reaches another one if some of them hang; the order changes each time.
+	// heartbeatRound limits the attempts on all nodes that may lead the directory. It leaves time to get past a few hung nodes, and
+	// the order of the nodes changes in each round.
 	heartbeatRound = 4 * heartbeatTimeout
-	// After a report that nobody took, since the directory has no leader, or one that has just
-	// begun; doubled each time, up to the interval.
+	// heartbeatRetry is the first delay after a report that no node accepted, because the directory has no leader or a very new
+	// leader. The delay doubles up to the heartbeat interval.
 	heartbeatRetry = 20 * time.Millisecond
 	// Each step of a change of replicas waits for reports. So after a change of the map, the nodes of a changing group
 	// send quickReports reports within quickIntervals heartbeat intervals.
 	quickReports, quickIntervals = 10, 2
 )
 
-// reporter tells the directory's leader what the node does.
+// reporter sends the node's reports to the directory's leader.
 type reporter struct {
 	*common
 
 	mu     sync.Mutex
-	leader string // node that took the last one
-	behind int    // answers in a row that told of a younger map
-	// The silent nodes of the last response, and when it came.
+	leader string // the node that accepted the last report
+	behind int    // consecutive responses that named a newer map version
+	// silent has the silent nodes from the last response, which arrived at silentAt.
 	silent   map[string]int64
 	silentAt time.Time
 }
 
-// silencesLast is how long a node believes what the directory's leader told it of silent nodes. They may return meanwhile.
+// silencesLast is how long a node trusts the leader's list of silent nodes. It is limited because those nodes may come back.
 const silencesLast = time.Minute
 
-// Silences returns how long nodes had been silent when the directory's leader last answered, by node id.
+// Silences returns, by node id, how long nodes had been silent at the last response from the directory's leader.
 func (m *Member) Silences() map[string]time.Duration {
 	r := &m.reporter
 	r.mu.Lock()
@@ -59,8 +59,7 @@ func (m *Member) Silences() map[string]time.Duration {
 	return silences
 }
 
-// sendHeartbeats reports to the directory's leader, again and again. A new leader hears
-// of everybody at once.
+// sendHeartbeats sends reports to the directory's leader periodically, and immediately when there is a new leader.
 func (r *reporter) sendHeartbeats(ctx context.Context) {
 	wait, retry := r.options.HeartbeatInterval, heartbeatRetry
 	for {
@@ -91,7 +90,7 @@ func (r *reporter) interval() time.Duration {
 	return r.options.HeartbeatInterval * quickIntervals / quickReports
 }
 
-// reportChanges makes the next reports quick if the map shows that one of the node's groups is changing its replicas.
+// reportChanges speeds up the next reports if the map shows that one of the node's groups is changing its replicas.
 func (c *common) reportChanges(m *clusterv1.RangeMap) {
 	for _, g := range m.GetGroups() {
 		changing := g.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING || len(g.Voters()) < len(g.GetReplicas())
@@ -104,8 +103,9 @@ func (c *common) reportChanges(m *clusterv1.RangeMap) {
 	}
 }
 
-// sendHeartbeat tries who leads the directory as far as the node's replica of it knows, the
-// last leader, where they point, then the others in random order. It reports whether one took it.
+// sendHeartbeat sends one report, and returns whether any node accepted it. It first tries the leader known to the local directory
+// replica, then the last known leader, and then the other directory replicas in random order. A leader hint in an error is followed at
+// once.
 func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	m := r.cluster.Map()
 	if m == nil {
@@ -149,7 +149,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 			return true
 		}
 		if r.refused(err) {
-			break // the directory's leader goes by what is committed
+			break // the refusal is final, because the directory's leader decides from committed state
 		}
 		if hint := leaderHint(err); hint != "" {
 			candidates = append([]string{hint}, candidates...)
@@ -175,8 +175,8 @@ func (r *reporter) heartbeatTo(ctx context.Context, nodeID string, request *node
 	return client.Heartbeat(ctx, request)
 }
 
-// heard notes who leads the directory. A node that stays behind its map, say for
-// a replica of the directory that was removed while nobody could tell, asks.
+// heard records the response of the directory's leader. If the node's map is behind twice in a row, heard fetches the map from the
+// leader. That happens, for example, if the local directory replica was removed while the node was unreachable.
 func (r *reporter) heard(ctx context.Context, leader string, response *nodev1.HeartbeatResponse) {
 	version := response.GetMapVersion()
 	r.mu.Lock()
@@ -203,7 +203,7 @@ func (r *reporter) heard(ctx context.Context, leader string, response *nodev1.He
 	r.takeMap(answer.GetMap())
 }
 
-// leaderHint returns the node that an error points to, empty for none.
+// leaderHint returns the leader that a routing error names, or "".
 func leaderHint(err error) string {
 	return fault.RouteDetail(err).GetLeaderNodeId()
 }

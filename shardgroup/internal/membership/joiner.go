@@ -22,39 +22,39 @@ import (
 )
 
 const (
-	// Between attempts to find the cluster, and to register with it.
+	// These are the delays between attempts to find the cluster, and between attempts to register with it.
 	meetInterval     = time.Second
 	registerInterval = 200 * time.Millisecond
-	// Between greetings once the node is registered: addresses spread by them
-	// while the directory is away.
+	// greetInterval is the time between Hello calls once the node is registered. These calls spread node addresses while the directory
+	// is unavailable.
 	greetInterval = 10 * time.Second
 	meetTimeout   = 2 * time.Second
-	// What a start may be held up by nodes that hang.
+	// askAroundTimeout limits how long hung nodes can delay this node's start.
 	askAroundTimeout = time.Second
-	// What the owner of a data directory has to answer, before it counts as gone.
+	// twinTimeout is how long another process with the same node id may take to respond before it is considered gone.
 	twinTimeout = 500 * time.Millisecond
-	// How often a node that waits says so.
+	// waitingLog is how often a waiting node logs what it is waiting for.
 	waitingLog = 30 * time.Second
 )
 
-// joiner finds the node's cluster and makes the node known there.
+// joiner finds the node's cluster, and registers the node with it.
 type joiner struct {
 	*common
 	registrar registrar
-	// Makes the node part of a cluster.
+	// become makes the node a member of a cluster.
 	become   func(func(cluster.Identity) (cluster.Identity, error), *clusterv1.RangeMap) error
 	attempts attempts
 	missed   missedAddresses
-	// The node says hello to all others.
+	// greeting is set while the node is sending Hello calls to all other nodes.
 	greeting atomic.Bool
 }
 
-// run introduces the node to others: until it is part of a cluster, until that
-// cluster knows its present addresses, and from then on now and then.
+// run contacts other nodes until this node has joined a cluster and has registered its current addresses. After that it only sends
+// occasional Hello calls.
 //
 //	waiting ──Found, or a cluster at Join──► member ──Join accepted──► registered
 func (j *joiner) run(ctx context.Context) {
-	said := time.Now().Add(-waitingLog + 5*time.Second) // an election may be all that is missing
+	said := time.Now().Add(-waitingLog + 5*time.Second) // delay the first log line by 5 s, in case the node only waits for an election
 	var greeted time.Time
 	for ctx.Err() == nil {
 		switch {
@@ -73,7 +73,7 @@ func (j *joiner) run(ctx context.Context) {
 			j.attempts.note(err)
 			if err == nil {
 				j.registered.Store(true)
-				loops.Wake(j.beat) // who is registered is alive, and need not wait to say so
+				loops.Wake(j.beat) // send a heartbeat at once, so that the node counts as alive
 				continue
 			}
 			if time.Since(said) > waitingLog && ctx.Err() == nil {
@@ -93,14 +93,14 @@ func (j *joiner) run(ctx context.Context) {
 	}
 }
 
-// greet says hello to nodes, all at the same time, and learns what they know. A node
-// that the cluster has moved on from ends.
+// greet sends Hello to the addresses in parallel, and learns the nodes that they know. If the cluster refuses this node permanently,
+// the process exits.
 func (j *joiner) greet(ctx context.Context, addresses []string) {
 	j.refused(j.hello(ctx, j.cluster.Record, addresses))
 }
 
-// greetBeside greets all known nodes in the background, once at a time: nodes that hang
-// must not hold up a registration.
+// greetBeside greets all known nodes in the background, so that hung nodes do not delay the registration. Only one such round runs at
+// a time.
 func (j *joiner) greetBeside(ctx context.Context) {
 	if !j.greeting.CompareAndSwap(false, true) {
 		return
@@ -111,8 +111,8 @@ func (j *joiner) greetBeside(ctx context.Context) {
 	})
 }
 
-// hello returns a refusal, if any of the nodes knows that the cluster has moved on
-// from the node as it is described.
+// hello sends Hello to the addresses in parallel. It returns a refusal if any node reports that the cluster no longer accepts the node
+// described by self.
 func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []string) error {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
 	defer cancel()
@@ -129,7 +129,7 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 			}
 			if own != "" && slices.Contains(answer.GetPredecessors(), own) {
 				err = j.cluster.MarkSuperseded(answer.GetClusterId())
-				// Other addresses may hang, and the node must not acknowledge adds meanwhile.
+				// Stop at once: other addresses may hang, and this node must not acknowledge adds while it waits for them.
 				cancel()
 			}
 			if isRefusal(err) {
@@ -150,12 +150,12 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 	return refusal
 }
 
-// askAround asks, before any replica starts, whether the cluster has moved on from
-// this data directory: a replica on an old copy of it has forgotten what it
-// acknowledged and whom it voted for. This start was never registered, so if as many
-// are known, the last one was elsewhere: it asks as of the start before, and without
-// addresses, which nobody may learn yet. Nodes that do not answer at once do not count:
-// when a whole cluster starts there may be none that knows anything.
+// askAround checks, before any replica starts, whether the data directory is an outdated copy. A replica on an old copy would have
+// forgotten its acknowledgements and votes.
+//
+// The current start is not registered yet, so if the cluster already knows this boot count, another copy made that start. The check
+// therefore presents the previous boot count, and no addresses, which other nodes must not learn yet. Nodes that do not respond
+// quickly are ignored, because none may be up when a whole cluster starts.
 func (j *joiner) askAround(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askAroundTimeout)
 	defer cancel()
@@ -179,7 +179,7 @@ func (j *joiner) askAround(ctx context.Context) error {
 	return fmt.Errorf("%w %s: the cluster refuses it: %w", fault.ErrDataDir, j.options.DataDir, fault.ReadRefusal(refusal))
 }
 
-// register makes the node's present addresses known.
+// register records the node's current addresses in the directory.
 func (j *joiner) register(ctx context.Context) error {
 	if g := j.host.Replica(clusterv1.DirectoryGroup); g != nil {
 		attempt, cancel := context.WithTimeout(ctx, meetTimeout)
@@ -205,7 +205,7 @@ func (j *joiner) register(ctx context.Context) error {
 	return nil
 }
 
-// refused reports a cluster that does not want the node: the process must end.
+// refused reports whether err is a permanent refusal by the cluster, and if so makes the process exit.
 func (c *common) refused(err error) bool {
 	if !isRefusal(err) {
 		return false
@@ -218,7 +218,7 @@ func (c *common) refused(err error) bool {
 	return true
 }
 
-// isRefusal tells a refusal for good from a failure that passes.
+// isRefusal reports whether err is a permanent refusal rather than a temporary failure.
 func isRefusal(err error) bool {
 	return status.Code(err) == codes.FailedPrecondition || errors.Is(err, fault.ErrUnwanted) || errors.Is(err, fault.ErrSuperseded)
 }

@@ -1,5 +1,5 @@
-// Package membership makes a node part of a cluster and keeps it one: it finds the cluster, follows its map, runs
-// the replicas that the map places on the node, and reports.
+// Package membership manages a node's membership in its cluster. It finds the cluster, follows the cluster's map, runs the replicas
+// that the map places on the node, and sends heartbeats.
 package membership
 
 import (
@@ -21,17 +21,17 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// Options say how the node finds its cluster, and whom it tells.
+// Options holds the settings and dependencies of a Member.
 type Options struct {
 	DataDir string
-	// Where the node's API is.
+	// APIAddress is the advertised address of the node's API.
 	APIAddress string
-	// See the options of a node.
+	// Join, Resolve, Found and Groups are documented in the node's options.
 	Join    []string
 	Resolve func(ctx context.Context, addresses []string) []string
 	Found   bool
 	Groups  int
-	// Tells apart processes on copies of one data directory.
+	// ProcessID distinguishes processes that run on copies of the same data directory.
 	ProcessID         string
 	HeartbeatInterval time.Duration
 	Clock             *clock.Clock
@@ -40,26 +40,26 @@ type Options struct {
 	MapVersion        prometheus.Gauge
 }
 
-// Node is the node that a member speaks for.
+// Node is the node that a Member represents.
 type Node interface {
 	// Report describes the node for the directory's leader.
 	Report(context.Context) *nodev1.NodeReport
-	// Reported is called after each heartbeat, with whether the directory's leader took it.
+	// Reported is called after each heartbeat, with whether the directory's leader accepted it.
 	Reported(taken bool)
-	// ClockCompared is called after the node's clock was compared with those of others.
+	// ClockCompared is called after the node's clock has been compared with the other nodes' clocks.
 	ClockCompared()
 	// Fail is called with the reason why the process must end.
 	Fail(error)
 }
 
-// Directory is the directory as this node's own API serves it.
+// Directory is the part of this node's own API that serves directory calls.
 type Directory interface {
 	Heartbeat(context.Context, *nodev1.HeartbeatRequest) (*nodev1.HeartbeatResponse, error)
 	RangeMap(context.Context, *nodev1.RangeMapRequest) (*nodev1.RangeMapResponse, error)
 }
 
-// Member makes the node part of a cluster, and keeps it one: it finds the cluster and registers, follows the map
-// and runs the replicas that the map places here, and reports.
+// Member manages the node's membership in a cluster. It finds the cluster and registers with it, follows the map, runs the replicas
+// that the map places on this node, and sends heartbeats.
 type Member struct {
 	*common
 	follower   follower
@@ -70,39 +70,39 @@ type Member struct {
 	handover   handover
 	readiness  readiness
 
-	joining sync.Mutex // one attempt to become part of a cluster at a time
+	joining sync.Mutex // serializes attempts to join a cluster
 	closed  atomic.Bool
 }
 
-// common is what the parts of a member share.
+// common holds the state that the components of a Member share.
 type common struct {
 	options Options
 	cluster *cluster.Cluster
 	host    *raft.Host
 	log     *zap.Logger
 	doors   doors
-	// What runs until the node is closed, whatever the groups do.
+	// background tracks the goroutines that run until the node is closed.
 	background sync.WaitGroup
 	life       context.Context
 
-	// Wakes the reconciler.
+	// kick wakes the reconciler.
 	kick chan struct{}
-	// Wakes the heartbeats: there is news that must not wait.
+	// beat triggers an immediate heartbeat.
 	beat chan struct{}
-	// The number of reports that are still to follow each other quickly.
+	// quick is the number of reports that are still to be sent at the shorter interval.
 	quick atomic.Int32
-	// Told when the local replica of the directory has applied something.
+	// applied is signalled when the local directory replica has applied an entry.
 	applied chan struct{}
-	// The cluster knows this start of the node.
+	// registered is set once the directory has recorded this start of the node.
 	registered atomic.Bool
-	// The node gives its leaders away and takes no new ones.
+	// stopping is set while the node transfers its leaderships away and accepts no new ones.
 	stopping atomic.Bool
-	// The node waits for the directory's leader to let it stop, and gets the responses here.
+	// wantsToStop is set while the node waits for permission to stop. The leader's responses arrive on stopObstacles.
 	wantsToStop   atomic.Bool
 	stopObstacles chan string
 }
 
-// New returns a member that does nothing before Start. It goes on for as long as the life that it is given.
+// New returns a Member that does nothing until Start, and then runs until the context life ends.
 func New(life context.Context, options Options, c *cluster.Cluster, host *raft.Host, log *zap.Logger) *Member {
 	shared := &common{
 		options: options, cluster: c, host: host, log: log, life: life,
@@ -116,7 +116,7 @@ func New(life context.Context, options Options, c *cluster.Cluster, host *raft.H
 	return m
 }
 
-// Start makes the node what it was: a member of its cluster, or one that waits for a cluster.
+// Start resumes the node's membership in its cluster. A node without a cluster starts to look for one.
 func (m *Member) Start() error {
 	member := m.cluster.ClusterID() != ""
 	if member {
@@ -128,8 +128,8 @@ func (m *Member) Start() error {
 			return err
 		}
 	}
-	// A start that was refused does not count: an old copy that is started again
-	// and again must not overtake the original.
+	// Count the start only after the check above. Otherwise an old copy that is started repeatedly would overtake the original's boot
+	// count.
 	if err := cluster.WriteBoots(m.options.DataDir, m.cluster.Record.GetBoots()); err != nil {
 		return err
 	}
@@ -142,33 +142,34 @@ func (m *Member) Start() error {
 	return nil
 }
 
-// Close waits until nothing goes on any more. The life that the member was given must have ended.
+// Close waits for the member's goroutines. The context that was passed to New must have ended.
 func (m *Member) Close() {
 	m.closed.Store(true)
-	func() { // from here on nobody becomes a member any more
+	func() { // wait for a join in progress; later joins see closed and fail
 		m.joining.Lock()
 		defer m.joining.Unlock()
 	}()
 	m.background.Wait()
 }
 
-// Applied says that the local replica of the directory has applied something.
+// Applied notifies the member that the local directory replica has applied an entry.
 func (m *Member) Applied() { loops.Wake(m.applied) }
 
-// Changed says that the replicas that run may not be those that should.
+// Changed notifies the member that the running replicas may no longer match the map.
 func (m *Member) Changed() { loops.Wake(m.kick) }
 
-// Led says that a group has a new leader: the directory, whose leader knows no node yet, or a group that this node now leads.
+// Led triggers a heartbeat after a leader change: either the directory has a new leader, which has no reports yet, or this node has
+// become a group's leader.
 func (m *Member) Led() { loops.Wake(m.beat) }
 
-// Stopping tells whether the node gives its leaders away and takes no new ones.
+// Stopping reports whether the node is transferring its leaderships away in order to stop.
 func (m *Member) Stopping() bool { return m.stopping.Load() }
 
-// Drain gives the leadership of all groups away, before a stop: writers then wait
-// for a transfer, which takes milliseconds, and not for an election. It returns
-// when the node leads no group that has another voter, or an error that names the
-// groups that still lead here, after 10 s for each or when the context ends. The node
-// takes no new leadership for long: it tells the directory's leader that it stops.
+// Drain transfers the leadership of all groups before a stop, so that writers wait milliseconds for a transfer instead of waiting for
+// an election. It also tells the directory's leader that the node is stopping, so the node keeps no new leadership.
+//
+// Drain returns nil once the node leads no group that has another voter. After 10 s per group, or when the context ends, it returns an
+// error that names the groups that the node still leads.
 func (m *Member) Drain(ctx context.Context) error {
 	m.stopping.Store(true)
 	loops.Wake(m.beat)
@@ -178,8 +179,7 @@ func (m *Member) Drain(ctx context.Context) error {
 	return m.handover.handOverAll(ctx)
 }
 
-// becomeMember makes a waiting node part of a cluster, durably, and starts Raft.
-// The map may be nil.
+// becomeMember durably records the node's membership in a cluster, and starts Raft. The map may be nil.
 func (m *Member) becomeMember(join func(cluster.Identity) (cluster.Identity, error), known *clusterv1.RangeMap) error {
 	m.joining.Lock()
 	defer m.joining.Unlock()
@@ -199,7 +199,7 @@ func (m *Member) becomeMember(join func(cluster.Identity) (cluster.Identity, err
 	return err
 }
 
-// Found makes a waiting node part of a new cluster. One whose settings lead to another cluster refuses.
+// Found makes a waiting node a member of a new cluster. It fails if the node's join addresses lead to another cluster.
 func (m *Member) Found(ctx context.Context, first *clusterv1.RangeMap) error {
 	if m.cluster.ClusterID() == "" {
 		if err := m.joiner.checkBeside(ctx, first.GetCluster()); err != nil {
@@ -216,25 +216,24 @@ func (m *Member) Admit(ctx context.Context, request *nodev1.JoinRequest) (*clust
 	return m.registrar.admitNode(ctx, request)
 }
 
-// Incomplete returns the node's groups of which a member does not serve.
+// Incomplete returns the node's groups that have a member which is not serving.
 func (m *Member) Incomplete(ctx context.Context) map[uint64]bool { return m.handover.incomplete(ctx) }
 
-// HandOver gives the leadership of all groups away, of some at the same time.
+// HandOver transfers the leadership of all groups to other nodes, several groups at a time.
 func (m *Member) HandOver(ctx context.Context) error { return m.handover.handOverAll(ctx) }
 
-// Absent describes replicas that the node ought to run and does not.
+// Absent describes the replicas that should run on this node but do not.
 func (m *Member) Absent() []*nodev1.GroupReplica { return m.reconciler.absent() }
 
-// Waiting says what a node without a cluster waits for.
+// Waiting returns an error that explains why the node has no cluster yet.
 func (m *Member) Waiting() error { return m.joiner.waiting() }
 
-// Forward passes a call on to nodes that have a replica of the directory, until
-// one answers.
+// Forward tries a call on the nodes with a directory replica, until one of them responds.
 func Forward[A any](ctx context.Context, m *Member, call func(context.Context, nodev1.NodeServiceClient) (A, error)) (A, error) {
 	return forward(ctx, m.common, call)
 }
 
-// Successors returns the replicas that a group would be handed to, as far as others say what they do.
+// Successors returns the replicas to which a group's leadership would be transferred, based on the phases that the other nodes report.
 func (m *Member) Successors(ctx context.Context, g *raft.Replica, others []string) []uint64 {
 	return m.handover.successors(g, m.phases(ctx, others))
 }

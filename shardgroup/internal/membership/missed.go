@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// A successor of the cluster appears at addresses where no node of the cluster answers. So a node greets some of these
-// more often than the others.
+// A cluster that supersedes this cluster would appear at addresses where none of this cluster's nodes respond. A node therefore greets
+// a sample of those addresses more often.
 const (
 	missedInterval = 2 * time.Second
 	missedPerRound = 8
 )
 
-// missedAddresses are the addresses whose last greeting was not answered by a node of the cluster.
+// missedAddresses is the set of addresses at which no node of this cluster responded to the last Hello.
 type missedAddresses struct {
 	mu  sync.Mutex
 	set map[string]bool
@@ -41,7 +41,7 @@ func (m *missedAddresses) among(ctx context.Context, known func(context.Context)
 	none := len(m.set) == 0
 	m.mu.Unlock()
 	if none {
-		return nil // known may have to look up names
+		return nil // return early, because calling known may need DNS lookups
 	}
 	addresses := known(ctx)
 	m.mu.Lock()

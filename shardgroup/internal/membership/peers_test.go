@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// fakePeer answers what a test says; what is nil hangs.
+// fakePeer responds with the functions that a test sets. A call whose function is nil hangs.
 type fakePeer struct {
 	nodev1.NodeServiceClient
 	heartbeat  func() error
@@ -68,8 +68,7 @@ func (p *fakePeer) RangeMap(ctx context.Context, _ *nodev1.RangeMapRequest, _ ..
 	return &nodev1.RangeMapResponse{Map: p.rangeMap()}, nil
 }
 
-// nodeAmong is node "self" of cluster "c", without replicas, among peers that have one
-// of each group.
+// nodeAmong returns node "self" of cluster "c". The node has no replicas, and each peer has a replica of every group.
 func nodeAmong(t *testing.T, life context.Context, peers map[string]*fakePeer) *Member {
 	t.Helper()
 	n := nodeWith(t, life, func(address string) (nodev1.NodeServiceClient, error) {
@@ -86,7 +85,7 @@ func nodeAmong(t *testing.T, life context.Context, peers map[string]*fakePeer) *
 	return n
 }
 
-// nodeWith is node "self" of cluster "c", without replicas and without a map.
+// nodeWith returns node "self" of cluster "c", without replicas and without a map.
 func nodeWith(t *testing.T, life context.Context, peers func(address string) (nodev1.NodeServiceClient, error)) *Member {
 	t.Helper()
 	host := raft.NewHost(life, raft.Options{NodeID: "self", Metrics: raft.NewMetrics()}, zap.NewNop())
@@ -125,12 +124,12 @@ func mapOf(clusterID string, version uint64, peers map[string]*fakePeer) *cluste
 	return m
 }
 
-// replicaOf is the id of a peer's replicas.
+// replicaOf returns the id of a peer's replicas.
 func replicaOf(peer string) uint64 { return uint64(peer[0]) }
 
-// Two replicas of the directory that hang do not keep reports from the third.
+// A heartbeat reaches the third directory replica even if the other two hang.
 func TestHeartbeatsPassNodesThatHang(t *testing.T) {
-	for range 20 { // in any order
+	for range 20 { // repeat, because the replicas are tried in random order
 		synctest.Test(t, func(t *testing.T) {
 			n := nodeAmong(t, t.Context(), map[string]*fakePeer{"x": {}, "y": {}, "z": {heartbeat: func() error { return nil }}})
 			begin := time.Now()
@@ -142,7 +141,7 @@ func TestHeartbeatsPassNodesThatHang(t *testing.T) {
 	}
 }
 
-// Nodes that hang do not hold up a registration.
+// Hung nodes do not delay a registration.
 func TestRegistrationPassesNodesThatHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := map[string]*fakePeer{"x": {}, "y": {}}
@@ -169,8 +168,7 @@ func TestRegistrationPassesNodesThatHang(t *testing.T) {
 	})
 }
 
-// Only a voter by its own account says who has left, and only the own cluster's map
-// counts.
+// A removal can be confirmed only by a node that considers itself a voter, and only with a map of the same cluster.
 func TestRemovalsAreConfirmed(t *testing.T) {
 	voters := func(ids ...string) func() (*nodev1.Membership, error) {
 		return func() (*nodev1.Membership, error) {

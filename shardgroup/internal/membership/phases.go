@@ -10,20 +10,19 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// What nodes do, as they say it themselves: the map has what operators want of them, and
-// reports are with the directory's leader, a second old.
+// A phase is a node's current activity, as the node itself reports it. The map has only the state that operators requested, and
+// heartbeats reach only the directory's leader and may be a second old.
 const (
-	phaseStopping = "stopping" // leaders are given away
-	phaseWaiting  = "waiting"  // for a cluster
+	phaseStopping = "stopping" // transferring leaderships away
+	phaseWaiting  = "waiting"  // waiting for a cluster
 	phaseStarting = "starting" // replicas have not caught up
 	phaseServing  = "serving"
 )
 
-// phasesTimeout is what nodes have to answer: one that hangs must not hold up a stop.
+// phasesTimeout limits the wait for other nodes' phases, so that a hung node cannot delay a stop.
 const phasesTimeout = 500 * time.Millisecond
 
-// phases asks nodes at once what they are doing. Those that do not answer in time are
-// missing from the answer.
+// phases asks nodes in parallel for their phases. Nodes that do not respond in time are missing from the result.
 func (c *common) phases(ctx context.Context, nodeIDs []string) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, phasesTimeout)
 	defer cancel()
@@ -49,8 +48,8 @@ func (c *common) phases(ctx context.Context, nodeIDs []string) map[string]string
 	return phases
 }
 
-// incomplete returns the node's groups of which a member does not serve: once it is back, it
-// needs what they apply meanwhile. Nodes that were removed or given up never come back.
+// incomplete returns the node's groups that have a member which is not serving. Such a member will need the entries that it has
+// missed. Removed and lost nodes are ignored, because they never return.
 func (h *handover) incomplete(ctx context.Context) map[uint64]bool {
 	m := h.cluster.Map()
 	if m == nil {

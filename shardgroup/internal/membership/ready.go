@@ -13,21 +13,21 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// readiness remembers that the node was ready once.
+// readiness remembers whether the node has been ready since it started.
 type readiness struct {
 	mu     sync.Mutex
 	once   bool
-	lonely time.Time // since when no group has a leader; zero if some have
-	// Groups that have stopped on other nodes; see watchStoppedGroups.
+	lonely time.Time // since when none of the node's groups has a leader; zero if any has
+	// stopped has the groups that have stopped on other nodes; see watchStoppedGroups.
 	stopped map[uint64]bool
 }
 
 const (
-	// A node without the leader of any group is cut off; elections take less.
+	// cutOff is how long a node may see no leader in any group before it counts as cut off. Elections take less time.
 	cutOff = 10 * time.Second
 )
 
-// Phase is what the node is doing, in a word.
+// Phase returns the node's current activity as one word.
 func (m *Member) Phase() string {
 	switch {
 	case m.life.Err() != nil || m.stopping.Load():
@@ -40,11 +40,11 @@ func (m *Member) Phase() string {
 	return phaseServing
 }
 
-// Ready returns nil if the node serves: it has a map, and its replicas have caught
-// up since its start. Afterwards one replica that has no leader does not count,
-// nor do nodes that are away: only a node that hears of no leader at all is cut
-// off. Replicas and groups that have stopped for good do not count either, since the node's other groups serve.
-// The error says what is missing, for people.
+// Ready returns nil if the node is serving: it has a map, and its replicas have caught up since it started. Otherwise the error
+// explains to an operator what is missing.
+//
+// After the first catch-up, the node stays ready if some groups lack a leader or other nodes are down, unless it sees no leader at
+// all. Permanently stopped replicas and groups are ignored, because the node's other groups still serve.
 func (m *Member) Ready() error {
 	switch {
 	case m.closed.Load() || m.stopping.Load():
@@ -59,8 +59,7 @@ func (m *Member) Ready() error {
 	return m.judge()
 }
 
-// waiting says what a node without a cluster waits for. Where there is one nobody must
-// be led to found another.
+// waiting explains why the node has no cluster yet. If a cluster exists, the text must not suggest creating another one.
 func (j *joiner) waiting() error {
 	fault := j.attempts.last()
 	var outside *outsideError
@@ -118,8 +117,8 @@ func (m *Member) judge() error {
 	return nil
 }
 
-// checkTakenOver keeps a node that has taken the place of another one unready until that one's replicas are made anew.
-// Whoever restarts nodes goes on as soon as this one is ready, and a group that still lacks a voter would lose its quorum.
+// checkTakenOver keeps a replacement node unready until the replicas of the replaced node have been recreated. A rolling restart
+// continues as soon as this node is ready, and a group that still lacks a voter would then lose its quorum.
 func (m *Member) checkTakenOver() error {
 	known := m.cluster.Map()
 	self := known.Node(m.cluster.ID())
@@ -134,13 +133,13 @@ func (m *Member) checkTakenOver() error {
 	return nil
 }
 
-// attempts remember why the last one to join a cluster, or to register with it, failed.
+// attempts holds the error of the last attempt to join a cluster or to register with it.
 type attempts struct {
 	mu    sync.Mutex
 	fault error
 }
 
-// note keeps why the node could not join or register; nil if it could.
+// note records the result of an attempt; nil means success.
 func (a *attempts) note(fault error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 
 const (
 	reconcileInterval = 5 * time.Second
-	// While something could not be done.
+	// reconcileRetry replaces reconcileInterval after a pass that left work undone.
 	reconcileRetry = 500 * time.Millisecond
 )
 
@@ -25,12 +25,11 @@ type reconciler struct {
 	*common
 
 	mu     sync.RWMutex
-	faults map[uint64]error // why a replica cannot be started
+	faults map[uint64]error // by group id, why the replica cannot be started
 }
 
-// reconcile makes the node run the replicas that the map gives to it, and no
-// others. It compares what is with what ought to be, again and again: nothing has
-// to be told, and what fails is tried again.
+// reconcile makes the node run exactly the replicas that the map places on it. It compares actual and desired state periodically, so
+// it depends on no notification and retries whatever failed.
 func (r *reconciler) reconcile(ctx context.Context) {
 	for ctx.Err() == nil {
 		wait := reconcileInterval
@@ -45,7 +44,7 @@ func (r *reconciler) reconcile(ctx context.Context) {
 	}
 }
 
-// reconcileOnce reports whether all is as it ought to be.
+// reconcileOnce runs one pass, and reports whether the running replicas now match the map.
 func (r *reconciler) reconcileOnce(ctx context.Context, m *clusterv1.Map) bool {
 	if r.host.Suspended() {
 		return true
@@ -55,7 +54,7 @@ func (r *reconciler) reconcileOnce(ctx context.Context, m *clusterv1.Map) bool {
 		r.log.Error("cannot read which replicas the node has", zap.Error(err))
 		return false
 	}
-	// First what others wait for: a removal may have to wait itself.
+	// Start replicas first, because their groups are waiting for them, and a removal may block.
 	settled := true
 	for _, record := range m.Proto().GetGroups() {
 		if record.ReplicaOn(r.cluster.ID()) != nil && ctx.Err() == nil {
@@ -69,7 +68,7 @@ func (r *reconciler) reconcileOnce(ctx context.Context, m *clusterv1.Map) bool {
 	}
 	settled = settled && waiting == 0
 	if len(marked) > waiting {
-		loops.Wake(r.kick) // replicas may wait for that
+		loops.Wake(r.kick) // a new replica may have been waiting for this removal
 	}
 	surplus := map[uint64]uint64{}
 	for groupID, replicaID := range recorded {
@@ -78,25 +77,24 @@ func (r *reconciler) reconcileOnce(ctx context.Context, m *clusterv1.Map) bool {
 		}
 	}
 	if removed := r.removeSurplus(ctx, surplus); removed > 0 {
-		loops.Wake(r.kick) // replicas may wait for that
+		loops.Wake(r.kick) // a new replica may have been waiting for this removal
 	} else if len(surplus) > 0 {
 		settled = false
 	}
 	return settled
 }
 
-// ensure makes a replica run that the map gives to this node, and reports whether
-// it does as it ought to.
+// ensure starts a replica that the map places on this node. It returns false if the start must be retried.
 func (r *reconciler) ensure(record *clusterv1.Group) bool {
 	id := record.GetGroupId()
 	started, err := r.host.Place(record)
 	if errors.Is(err, raft.ErrSuspended) {
-		return false // since this pass began
+		return false // the host was suspended after this pass started
 	}
 	changed := r.note(id, err)
 	switch {
 	case errors.Is(err, raft.ErrStopped):
-		return true // it was logged, and there is nothing to try again
+		return true // the failure is already logged, and retrying would not help
 	case started && err == nil:
 		r.log.Info("a replica starts", zap.Uint64("group", id), zap.Uint64("replica", record.ReplicaOn(r.cluster.ID()).GetReplicaId()))
 	case started && changed && !errors.Is(err, raft.ErrReplaced) && r.life.Err() == nil:
@@ -105,7 +103,7 @@ func (r *reconciler) ensure(record *clusterv1.Group) bool {
 	return err == nil
 }
 
-// note keeps why a replica cannot be started, and reports whether that is news.
+// note records why a replica cannot be started, and reports whether the reason has changed.
 func (r *reconciler) note(groupID uint64, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,7 +116,7 @@ func (r *reconciler) note(groupID uint64, err error) bool {
 	return before == nil || before.Error() != err.Error()
 }
 
-// absent describes replicas that the node ought to run and does not.
+// absent describes the replicas that should run on this node but do not.
 func (r *reconciler) absent() []*nodev1.GroupReplica {
 	m := r.cluster.Map()
 	if m == nil {

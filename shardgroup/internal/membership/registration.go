@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// registrar registers starts of nodes, where the directory has a replica.
+// registrar registers the starts of nodes. It works only on a node with a directory replica.
 type registrar struct{ *common }
 
 // admitNode registers a start of a node through the local replica of the directory.
@@ -76,8 +76,8 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	}
 }
 
-// replacedBy returns the nodes whose place a node has taken. Only a node that is new to the cluster takes a place: nodes
-// that come back with their data may have swapped addresses.
+// replacedBy returns the nodes that a joining node replaces. Only a node that is new to the cluster can replace another, because nodes
+// that return with their data may merely have swapped addresses.
 func replacedBy(m *clusterv1.Map, came *clusterv1.Node) (replaced []*clusterv1.ReplacedNode) {
 	known := m.Node(came.GetNodeId())
 	if known != nil {
@@ -86,7 +86,7 @@ func replacedBy(m *clusterv1.Map, came *clusterv1.Node) (replaced []*clusterv1.R
 	for _, other := range m.Proto().GetNodes() {
 		if statemachine.SharedAddress(other, came) != "" && other.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
 			replaced = append(replaced, &clusterv1.ReplacedNode{NodeId: other.GetNodeId(), Boots: other.GetBoots()})
-			// That one may have been lost before it had taken over from its own predecessor.
+			// The replaced node may itself have been lost before it had fully replaced its own predecessor.
 			replaced = append(replaced, m.Proto().Replaced(other)...)
 		}
 	}
@@ -101,8 +101,8 @@ func readDirectory(ctx context.Context, g *raft.Replica) (*clusterv1.Map, error)
 	return clusterv1.NewMap(answer.(*clusterv1.RangeMap))
 }
 
-// registration words the start of a node for the directory. An error says why it has to
-// wait: another node is recorded at its address, and may be there.
+// registration builds the directory change that records a node's start. It returns an error if the node must wait because another node
+// is registered at the same address and may still be running.
 func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *clusterv1.Node, processID string) (*raftlogv1.DirectoryChange, error) {
 	var over []*raftlogv1.NodeStart
 	admits := m.Proto().GetCluster().Supports(clusterv1.FeatureAddressReuse)
@@ -112,8 +112,8 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 			continue
 		}
 		if !admits {
-			// Routers find nobody by the map when nodes have changed places, but the leader's
-			// own does.
+			// Suggest the leader's address. After nodes have swapped addresses, other routers cannot find them through the map, but
+			// the router in the leader's process still works.
 			at := ""
 			if leader := r.cluster.Book.API(r.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
 				at = " -addr " + leader
@@ -135,9 +135,9 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 	return change, nil
 }
 
-// checkOver returns nil if the start by which the directory knows a node is over: the one
-// that comes answers at its address. Who only has its Raft address must not meet it at
-// the address of its API.
+// checkOver returns nil if the registered node is no longer running at the shared address. The joining node must respond at its own
+// API address. If only the Raft address is shared, the registered node must also not claim that address when it is called at its API
+// address.
 func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, processID string) error {
 	dns.Default.Expect(came.GetIp(), came.GetApiAddress())
 	answer, err := r.helloAt(ctx, came.GetApiAddress())
@@ -157,7 +157,7 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 	return nil
 }
 
-// helloAt asks who is at an address, for a moment.
+// helloAt asks which node is at an address, with a short timeout.
 func (r *registrar) helloAt(ctx context.Context, address string) (*nodev1.HelloResponse, error) {
 	client, err := r.cluster.Stranger(address)
 	if err != nil {
@@ -168,15 +168,14 @@ func (r *registrar) helloAt(ctx context.Context, address string) (*nodev1.HelloR
 	return client.Hello(ctx, &nodev1.HelloRequest{})
 }
 
-// refusedForGood tells whether waiting cannot help a node that the directory did
-// not register. An address that another node still has does: it may be about to
-// register its own new one.
+// refusedForGood reports whether the directory's refusal of a node is permanent. An address conflict is not permanent, because the
+// other node may be about to register a new address.
 func refusedForGood(m *clusterv1.Map, came *clusterv1.Node) bool {
 	return cluster.Outlived(m, came) != nil || !came.WorksWith(m.Proto().GetCluster().FormatOrFirst())
 }
 
-// checkTwin refuses a process on a copy of a data directory whose owner lives, as
-// far as this node knows where that would be.
+// checkTwin refuses a process that runs on a copy of a data directory while the original process still responds at its registered
+// address.
 func (r *registrar) checkTwin(ctx context.Context, request *nodev1.JoinRequest) error {
 	id := request.GetNode().GetNodeId()
 	m := r.cluster.Map()

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 )
 
-// whoAnswers is the process at an address; nil: nobody is there.
+// whoAnswers fakes the process at an address. A nil value means that nothing listens there.
 type whoAnswers struct {
 	nodev1.NodeServiceClient
 	hello *nodev1.HelloResponse
@@ -27,7 +27,7 @@ func (w whoAnswers) Hello(context.Context, *nodev1.HelloRequest, ...grpc.CallOpt
 	return w.hello, nil
 }
 
-// An address changes hands only if who comes answers there, and the other one does not.
+// An address is reassigned only if the joining node responds there and the previous node does not.
 func TestWhoIsAtAnAddress(t *testing.T) {
 	node := func(id, api, raft string) *clusterv1.Node {
 		return &clusterv1.Node{NodeId: id, ApiAddress: api, RaftAddress: raft, Boots: 7}
@@ -87,8 +87,7 @@ func TestWhoIsAtAnAddress(t *testing.T) {
 	}
 }
 
-// What the directory has forgotten does not come back by hearsay, but with the node's
-// next start.
+// An address that the directory has cleared is not relearned from other nodes. Only the node's next start restores it.
 func TestAddressesAreForgotten(t *testing.T) {
 	raft := map[string]string{}
 	book := cluster.NewAddressBook(&clusterv1.Node{NodeId: "a", RaftAddress: "a:1"}, func(nodeID, address string) { raft[nodeID] = address })

@@ -19,8 +19,8 @@ import (
 // resolveTimeout bounds the lookup of the names in Options.Join.
 const resolveTimeout = 500 * time.Millisecond
 
-// doors are the addresses that Options.Join stands for. Names are looked up again and
-// again, at most once in meetInterval: what they stand for changes.
+// joinTargets caches the addresses that Options.Join resolves to. DNS records change, so the names are resolved again, at most once
+// per meetInterval.
 type doors struct {
 	mu        sync.Mutex
 	at        time.Time
@@ -41,15 +41,14 @@ func (c *common) joinAddresses(ctx context.Context) []string {
 	return c.doors.addresses
 }
 
-// door is who answers at one of these addresses.
+// helloResult is the result of a Hello call to one join address.
 type door struct {
 	address string
 	hello   *nodev1.HelloResponse
 	err     error
 }
 
-// knock says hello at all addresses that Options.Join stands for, at the same time,
-// and leaves out the node itself and the nodes of clusters that another one has superseded.
+// helloAll sends Hello to all join addresses in parallel. The result omits this node, and the nodes of superseded clusters.
 func (j *joiner) knock(ctx context.Context) []door {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
 	defer cancel()
@@ -76,7 +75,7 @@ func (j *joiner) knock(ctx context.Context) []door {
 	return others
 }
 
-// outsideError tells that a cluster is there, but has not let the node in.
+// outsideError means that a cluster was found but has not admitted the node.
 type outsideError struct {
 	clusterID, address string
 	cause              error
@@ -88,8 +87,8 @@ func (e *outsideError) Error() string {
 
 func (e *outsideError) Unwrap() error { return e.cause }
 
-// lookForCluster joins the cluster that a node at Options.Join belongs to. It returns
-// an outsideError if there is one.
+// lookForCluster joins the cluster of a node at one of the join addresses. It returns an outsideError if it finds a cluster but cannot
+// join it.
 func (j *joiner) lookForCluster(ctx context.Context) error {
 	if len(j.options.Join) == 0 {
 		return errors.New("no addresses to join at are set")
@@ -123,7 +122,7 @@ func (j *joiner) lookForCluster(ctx context.Context) error {
 	return errors.Join(faults...)
 }
 
-// oneCluster refuses to choose: an address may have become that of another cluster's node.
+// oneCluster fails if the join addresses lead to different clusters, which can happen when an address is reused.
 func oneCluster(found []door) error {
 	var first door
 	for _, d := range found {
@@ -156,9 +155,9 @@ func (j *joiner) askToJoin(ctx context.Context, address string) (*clusterv1.Rang
 	return answer.GetMap(), nil
 }
 
-// checkBeside refuses to found a cluster with a node whose settings name another one:
-// it may have lost its disk, and half of the clients would write beside the data.
-// Addresses at which nobody answers say nothing, and neither do clusters that the new one supersedes.
+// checkBeside refuses to create a cluster on a node whose join addresses lead to another cluster. The node may have lost its disk, and
+// some clients would then write to a new, empty cluster. Unreachable addresses are ignored, and so are clusters that the new cluster
+// supersedes.
 func (j *joiner) checkBeside(ctx context.Context, created *clusterv1.Cluster) error {
 	for _, d := range j.knock(ctx) {
 		if other := d.hello.GetClusterId(); other != "" && other != created.GetClusterId() && !created.Supersedes(other) {

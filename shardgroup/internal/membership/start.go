@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// remember loads what the node knew of its cluster.
+// remember loads the node's last known state of its cluster from disk.
 func (m *Member) remember() error {
 	own, err := m.host.DirectoryMap()
 	if err == nil {
@@ -22,8 +22,7 @@ func (m *Member) remember() error {
 	return err
 }
 
-// startRaft starts Raft and the replicas that the node knows of, once, when the node
-// has a cluster.
+// startRaft starts Raft and the node's known replicas. It is called once, when the node has a cluster.
 func (m *Member) startRaft() error {
 	if err := m.host.Open(m.cluster.ClusterID()); err != nil {
 		return err
@@ -40,8 +39,8 @@ func (m *Member) startRaft() error {
 	return nil
 }
 
-// startKnown starts the replicas that a map gives to this node. What is wrong
-// with one that was started before is wrong with the directory.
+// startKnown starts the replicas that the map places on this node. An unexpected error fails the node's start, because it means that
+// the data directory is damaged.
 func (m *Member) startKnown(known *clusterv1.Map) error {
 	for _, record := range known.Proto().GetGroups() {
 		if record.ReplicaOn(m.cluster.ID()) == nil {
@@ -49,8 +48,8 @@ func (m *Member) startKnown(known *clusterv1.Map) error {
 		}
 		_, err := m.host.Place(record)
 		switch {
-		case errors.Is(err, raft.ErrSuspended): // the reconciler starts them
-		case errors.Is(err, raft.ErrStopped): // the node runs without it
+		case errors.Is(err, raft.ErrSuspended): // the reconciler starts the replica later
+		case errors.Is(err, raft.ErrStopped): // the node runs without this replica
 		case errors.Is(err, raft.ErrReplaced):
 			m.log.Info("the replica on disk is not the one that the map names; it is removed first", zap.Uint64("group", record.GetGroupId()))
 		case errors.Is(err, raft.ErrRemoved):
@@ -64,8 +63,7 @@ func (m *Member) startKnown(known *clusterv1.Map) error {
 	return nil
 }
 
-// compareSettings says which settings of an existing cluster are not what this
-// start asks for: they are kept as they were.
+// compareSettings logs the configured settings that differ from those of the existing cluster. The cluster's settings stay in effect.
 func (m *Member) compareSettings(known *clusterv1.RangeMap) {
 	if groups := len(known.GetGroups()) - 1; m.options.Found && groups != m.options.Groups {
 		m.log.Info("the number of groups is that of the cluster", zap.Int("groups", groups), zap.Int("asked_for", m.options.Groups))

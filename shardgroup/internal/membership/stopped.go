@@ -13,7 +13,7 @@ import (
 // stoppedInterval is the time between two searches for stopped groups.
 const stoppedInterval = time.Second
 
-// Stopped returns why the replica of a group that the map gives to this node has stopped for good, and nil if it has not.
+// Stopped returns the reason why this node's replica of a group has stopped permanently, or nil if it has not.
 func (m *Member) Stopped(groupID uint64) error {
 	known := m.cluster.Map()
 	if known == nil {
@@ -22,8 +22,8 @@ func (m *Member) Stopped(groupID uint64) error {
 	return m.host.Stopped(groupID, known.Group(groupID).ReplicaOn(m.cluster.ID()).GetReplicaId())
 }
 
-// watchStoppedGroups runs until the node is ready for the first time. A replica cannot catch up if most of its group has
-// stopped on other nodes, and the node must not wait for it: a rolling restart with the release that has the fix would stall.
+// watchStoppedGroups looks for groups that have stopped on other nodes, until this node is ready for the first time. A replica of such
+// a group cannot catch up, and readiness must not wait for it. Otherwise a rolling restart with a fixed release would stall.
 func (m *Member) watchStoppedGroups(ctx context.Context) {
 	for ready := false; !ready && ctx.Err() == nil; {
 		loops.Pause(ctx, stoppedInterval)
@@ -66,7 +66,7 @@ func (m *Member) findStoppedGroups(ctx context.Context) map[uint64]bool {
 	return stopped
 }
 
-// stoppedReplicas asks nodes for the ids of their replicas that have stopped for good.
+// stoppedReplicas asks nodes for the ids of their permanently stopped replicas.
 func (m *Member) stoppedReplicas(ctx context.Context, nodes map[string]bool) map[uint64]bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -79,7 +79,7 @@ func (m *Member) stoppedReplicas(ctx context.Context, nodes map[string]bool) map
 			if err != nil {
 				return
 			}
-			status, _ := client.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // a node that is away may come back with its replicas
+			status, _ := client.GroupStatus(ctx, &nodev1.GroupStatusRequest{}) // ignore errors: the replicas of an unreachable node may still come back
 			mu.Lock()
 			defer mu.Unlock()
 			for _, replica := range status.GetReplicas() {

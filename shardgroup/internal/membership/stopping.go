@@ -10,12 +10,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// leaderlessBeats is the number of heartbeat intervals for which a node that wants to stop waits for a directory without
-// a leader. After that the majority is away or the node is cut off, and staying would help nobody.
+// leaderlessBeats is how many heartbeat intervals a stopping node waits for a response from the directory's leader. After that, either
+// a majority is down or the node is cut off, so waiting longer would not help.
 const leaderlessBeats = 15
 
-// AwaitStop returns nil when the node can stop without taking the quorum from a group. The node serves meanwhile. If the
-// context ends first, the error says what the node was waiting for.
+// AwaitStop returns nil once the node can stop without costing any group its quorum. The node keeps serving meanwhile. If the context
+// ends first, the error says what the node was waiting for.
 func (m *Member) AwaitStop(ctx context.Context) error {
 	if m.cluster.ClusterID() == "" || len(m.host.Replicas()) == 0 {
 		return nil
@@ -41,10 +41,10 @@ func (m *Member) AwaitStop(ctx context.Context) error {
 	}
 }
 
-// answeredStop takes the leader's response to a report that wanted to stop.
+// answeredStop handles the leader's response to a request to stop.
 func (c *common) answeredStop(obstacle string) {
 	if obstacle == "" {
-		// The next report must not take back what the leader has noted.
+		// The leader now counts this node as stopping, and the next report must not contradict that.
 		c.stopping.Store(true)
 	}
 	select {

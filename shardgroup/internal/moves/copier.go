@@ -19,31 +19,31 @@ import (
 // Group is one side of a move.
 type Group interface {
 	Step(context.Context, *raftlogv1.MoveStep) (*nodev1.StepMoveResponse, error)
-	// Digest sums up what the group has of a span of the range.
+	// Digest returns a checksum of the group's rows in a span of the range.
 	Digest(ctx context.Context, operation uint64, span *raftlogv1.MovedSpan) (*nodev1.DigestMoveResponse, error)
 }
 
-// Source is a replica of the range's group. What it answers is applied there already.
+// Source is a replica of the range's current group. When it responds to a step, it has already applied that step.
 type Source interface {
 	Group
 	Watch(of *clusterv1.Range, operation uint64) (*statemachine.Watch, error)
 }
 
-// CopyOptions bound copies.
+// CopyOptions holds the limits of a copy.
 type CopyOptions struct {
-	// Of one command with rows.
+	// ChunkBytes limits the rows in one command.
 	ChunkBytes int
-	// Compared at a time.
+	// CheckBytes is the amount of data that one digest comparison covers.
 	CheckBytes int
-	// How often changes are sent while rows are copied and checked; 0 for afterwards.
+	// FollowEach is how often changed rows are sent during the bulk copy and the check. 0 means only afterwards.
 	FollowEach time.Duration
-	// The source is fenced once so few rows have changed while the last ones were sent.
+	// The source is fenced once a round of changes has at most FenceRows rows.
 	FenceRows int
-	// How long it may be fenced for the last rows.
+	// FenceTimeout limits how long the source may be fenced while the last rows are sent.
 	FenceTimeout time.Duration
-	// Copies whose digest is wrong, before the move is given up.
+	// Attempts is the number of copies with a wrong digest after which the move is abandoned.
 	Attempts int
-	// Time, of which tests have one of their own. Pause ends with the context.
+	// Now, Pause and WithTimeout let tests simulate time. Pause must return when its context ends.
 	Now         func() time.Time
 	Pause       func(context.Context, time.Duration)
 	WithTimeout func(context.Context, time.Duration) (context.Context, context.CancelFunc)
@@ -57,66 +57,66 @@ func CopyDefaults() CopyOptions {
 	}
 }
 
-// Copier copies one range. It is for one goroutine.
+// Copier copies one range to another group. It is not safe for concurrent use.
 type Copier struct {
-	// Ends with the leadership that the copy belongs to.
+	// life ends with the leadership under which the copy runs.
 	life           context.Context
 	options        CopyOptions
 	operation      *clusterv1.Operation
 	source, target Group
 	origin         Source
 
-	// Both groups know of the copy that step names.
+	// begun is set once both groups have accepted the copy number in step.
 	begun bool
 	step  *raftlogv1.MoveStep
-	// The last copy of this driver that the target is known to have received.
+	// received is the number of this copier's last copy that the target is known to have accepted.
 	received uint64
-	// The source may refuse writes.
+	// fenced is set while the source may be refusing writes.
 	fenced bool
-	// Of what was sent, in this copy or those before; nil for nothing.
+	// watch tracks changes to the rows that have been sent, in this copy or earlier copies. It is nil if nothing has been sent.
 	watch *statemachine.Watch
 	state *statemachine.RangeState
-	// All rows were sent once, up to this name; the digests agreed, up to that one.
+	// after is the row name up to which the bulk copy has been sent. same is the row name up to which the digests have matched.
 	after, same    []byte
 	whole, checked bool
-	// Times that changes were sent since then.
+	// rounds counts the rounds of changes sent since the check finished.
 	rounds int
-	// Rows that have changed, and that the target may not have.
+	// unsent has the changed rows that the target may not have yet.
 	unsent []*raftlogv1.MovedRow
-	// Size of the rows behind after, while the target may or may not have them; else 0.
+	// chunk is the size of the chunk whose delivery is unconfirmed, so that a retry sends the same rows. It is 0 otherwise.
 	chunk    int
 	wrong    int
 	progress *clusterv1.MoveProgress
 	began    time.Time
 
 	pace Pace
-	// What the last piece of work took, and rest that is due before the next.
+	// worked is the duration of the last piece of work. owed is the pause that is due before the next piece.
 	worked, owed time.Duration
-	// Rows that clients may have added to what is left to do: as many go without a rest.
+	// free is the number of rows that may be sent without a pause, because clients may have added that many to the remaining work.
 	free int
-	// When Run was called, and when the target had all changes.
+	// called is when Run was called. followed is when the target last had all changes.
 	called, followed time.Time
 }
 
-// NewCopier returns a copier for a move that runs, during a leadership. Close must follow.
+// NewCopier returns a copier for a running move. life must end with the leadership. The caller must call Close.
 func NewCopier(life context.Context, operation *clusterv1.Operation, source Source, target Group, options CopyOptions) *Copier {
 	return &Copier{life: life, options: options, operation: operation, source: source, origin: source, target: target, progress: &clusterv1.MoveProgress{}}
 }
 
-// Outcome is how far a copy is.
+// Outcome is the state in which a copy has stopped. The zero value means that the copy is not finished.
 type Outcome struct {
-	// The target has everything, and the source is sealed: the directory decides.
+	// Sealed means that the target has all rows and the source is sealed. The directory can now decide the move.
 	Sealed bool
-	// Why the range cannot be moved at all.
+	// Refusal is the reason why the range cannot be moved at all.
 	Refusal string
-	// What the target still has of another move.
+	// Obstacle is another move whose leftovers in the target block this move.
 	Obstacle *raftlogv1.Move
 }
 
 var errWrong = errors.New("the target does not have what was sent")
 
-// Run goes on with the copy until it is complete, the slice or the context ends, or something fails. The source
-// takes writes afterwards, but if it is sealed.
+// Run continues the copy until it is complete, the time slice or the context ends, or an error occurs. Afterwards the source accepts
+// writes, unless it is sealed.
 func (c *Copier) Run(ctx context.Context) (Outcome, error) {
 	c.called = c.options.Now()
 	for {
@@ -132,7 +132,7 @@ func (c *Copier) Run(ctx context.Context) (Outcome, error) {
 		case errors.Is(err, statemachine.ErrWatchLost):
 			c.drop()
 		default:
-			return outcome, err // what was sent counts
+			return outcome, err // the next call continues after the rows already sent
 		}
 		if ctx.Err() != nil {
 			return Outcome{}, ctx.Err()
@@ -176,8 +176,8 @@ func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
 	}
 }
 
-// few tells whether so little has changed that clients may wait for the rest. If there is no end of
-// changes, they wait longer, but never for as long as the fence may take.
+// few reports whether the last round of changes was small enough to fence the source for the rest. The threshold grows if changes keep
+// coming, but the round must always be much shorter than FenceTimeout.
 func (c *Copier) few(rows int, took time.Duration) bool {
 	c.rounds++
 	if took > c.options.FenceTimeout/4 {
@@ -187,21 +187,21 @@ func (c *Copier) few(rows int, took time.Duration) bool {
 	return rows <= c.options.FenceRows<<min(c.rounds/fenceRounds, 16)
 }
 
-// After so many rounds twice as many rows may be left for the fence.
+// fenceRounds is the number of rounds after which the row threshold for fencing doubles.
 const fenceRounds = 8
 
-// number returns one for a copy that is higher than all that are known.
+// number returns a copy number that is higher than all known numbers.
 func (c *Copier) number(known uint64) uint64 {
 	return max(uint64(c.options.Now().UnixNano()), c.step.GetCopy()+1, known+1)
 }
 
-// Hold has the source take writes, whatever drivers before have left, and copies nothing.
+// Hold makes the source accept writes, even if an earlier copier left it fenced. It copies nothing.
 func (c *Copier) Hold(ctx context.Context) (Outcome, error) {
 	c.begun = false
 	return c.open(ctx, 0)
 }
 
-// open begins a copy at the source, with a number above all that are known.
+// open starts a copy at the source, with a number higher than all known numbers.
 func (c *Copier) open(ctx context.Context, known uint64) (Outcome, error) {
 	for ctx.Err() == nil {
 		c.step = &raftlogv1.MoveStep{
@@ -216,7 +216,7 @@ func (c *Copier) open(ctx context.Context, known uint64) (Outcome, error) {
 		case present.GetState() == raftlogv1.Move_STATE_SEALED:
 			return Outcome{Sealed: true}, nil
 		case opened.GetAlready() || outrun(opened, c.step):
-			known = present.GetCopy() // of another driver, whose clock may be ahead
+			known = present.GetCopy() // the number came from another copier, whose clock may be ahead
 			continue
 		}
 		c.fenced = false
@@ -228,7 +228,8 @@ func (c *Copier) open(ctx context.Context, known uint64) (Outcome, error) {
 	return Outcome{}, ctx.Err()
 }
 
-// begin begins a copy: all that others have begun are over. What this driver has sent counts.
+// begin starts a new copy in both groups, which ends the copies of all other copiers. The rows that this copier has already sent stay
+// valid.
 func (c *Copier) begin(ctx context.Context) (Outcome, error) {
 	c.phase("beginning")
 	for known := uint64(0); ctx.Err() == nil; {
@@ -240,7 +241,7 @@ func (c *Copier) begin(ctx context.Context) (Outcome, error) {
 		case err != nil:
 			return Outcome{}, err
 		case taken.GetRefusal() == "":
-			// Another driver may have put older rows in place of those that this one has sent.
+			// Another copier may have overwritten this copier's rows with older rows, so repeat the check.
 			if taken.GetOutcome().GetReceived() != c.received {
 				c.same, c.checked = nil, false
 			}
@@ -256,13 +257,13 @@ func (c *Copier) begin(ctx context.Context) (Outcome, error) {
 	return Outcome{}, ctx.Err()
 }
 
-// outrun tells whether a copy was refused because a higher one has begun.
+// outrun reports whether a copy was refused because a copy with a higher number has started.
 func outrun(opened *nodev1.StepMoveResponse, step *raftlogv1.MoveStep) bool {
 	present := opened.GetOutcome().GetMove()
 	return opened.GetRefusal() != "" && present.GetState() != raftlogv1.Move_STATE_LEAVING && present.GetCopy() > step.GetCopy()
 }
 
-// follow begins to watch the source, and to send all of it.
+// follow starts to watch the source for changes, and restarts the bulk copy from the first row.
 func (c *Copier) follow() error {
 	var err error
 	if c.watch, err = c.origin.Watch(c.step.GetBefore(), c.step.GetOperationId()); err != nil {
@@ -275,11 +276,11 @@ func (c *Copier) follow() error {
 
 func withoutOperation(r *clusterv1.Range) *clusterv1.Range {
 	r = proto.CloneOf(r)
-	r.OperationId = 0 // as groups know it
+	r.OperationId = 0 // groups store their ranges without the operation id
 	return r
 }
 
-// take has a group take a step of the copy.
+// take sends a step of the copy to a group.
 func (c *Copier) take(ctx context.Context, group Group, kind raftlogv1.MoveStep_Step, change func(*raftlogv1.MoveStep)) (*nodev1.StepMoveResponse, error) {
 	step := &raftlogv1.MoveStep{Step: kind, OperationId: c.step.GetOperationId(), Before: c.step.GetBefore(), After: c.step.GetAfter(), Copy: c.step.GetCopy()}
 	if change != nil {
@@ -288,7 +289,8 @@ func (c *Copier) take(ctx context.Context, group Group, kind raftlogv1.MoveStep_
 	return group.Step(ctx, step)
 }
 
-// must is take, but a refusal ends the copy: another driver has begun one, or the move was decided.
+// must is like take, but a refusal ends the copy. A refusal means that another copier has started a copy, or that the move was
+// decided.
 func (c *Copier) must(ctx context.Context, group Group, kind raftlogv1.MoveStep_Step, change func(*raftlogv1.MoveStep)) (*nodev1.StepMoveResponse, error) {
 	answer, err := c.take(ctx, group, kind, change)
 	if err == nil && answer.GetRefusal() != "" {
@@ -298,7 +300,7 @@ func (c *Copier) must(ctx context.Context, group Group, kind raftlogv1.MoveStep_
 	return answer, err
 }
 
-// next turns to the present state of the source. Without one there is nothing to go on with.
+// next switches to the source's current state. If that fails, the copy must start over.
 func (c *Copier) next() error {
 	c.release()
 	state, err := c.watch.Next()
@@ -316,12 +318,12 @@ func (c *Copier) next() error {
 
 func (c *Copier) release() {
 	if c.state != nil {
-		_ = c.state.Close() // it has only read
+		_ = c.state.Close() // the transaction is read-only
 		c.state = nil
 	}
 }
 
-// drop forgets what was sent.
+// drop discards the copier's progress, so that the next Run starts over.
 func (c *Copier) drop() {
 	c.begun = false
 	c.release()
@@ -331,11 +333,11 @@ func (c *Copier) drop() {
 	}
 }
 
-// Close ends the copier. What it has sent stays until the next copy begins.
+// Close releases the copier. The rows that it has sent stay in the target until the next copy starts.
 func (c *Copier) Close() { c.drop() }
 
-// finish fences the source, sends the last rows and seals it. It does not end with the caller's
-// context: the source must not stay fenced.
+// finish fences the source, sends the last rows, and seals the source. It ignores the caller's context, because a cancellation must
+// not leave the source fenced.
 func (c *Copier) finish() (Outcome, error) {
 	c.phase("switching over")
 	short, cancel := c.options.WithTimeout(c.life, c.options.FenceTimeout)
@@ -370,9 +372,8 @@ func (c *Copier) fence(ctx context.Context) error {
 	return err
 }
 
-// reopen lets writes go on, by the beginning of another copy, which goes on where this one was.
-// The source may be sealed after all, if only the answer was lost. It is told until it answers: if
-// it has no leader, the leadership ends, and the next leader sees to it.
+// reopen lifts the fence by starting a new copy, which keeps the progress made so far. It may find the source sealed, if only the
+// response to SEAL was lost. It retries until the source responds or the leadership ends; the next leader then lifts the fence.
 func (c *Copier) reopen(cause error) (Outcome, error) {
 	for c.begun = false; c.fenced && c.life.Err() == nil; c.options.Pause(c.life, reopenPause) {
 		if outcome, _ := c.begin(c.life); outcome.Sealed {
@@ -385,5 +386,5 @@ func (c *Copier) reopen(cause error) (Outcome, error) {
 	return Outcome{}, fmt.Errorf("the range takes writes again: %w", cause)
 }
 
-// How often a source is told to take writes again.
+// reopenPause is the delay between attempts to lift the fence.
 const reopenPause = 20 * time.Millisecond

@@ -30,7 +30,7 @@ const (
 
 var errDown = errors.New("no answer")
 
-// run copies until the source is sealed. Each call in vain must leave the source open.
+// run copies until the source is sealed. Every call that does not finish the copy must leave the source open for writes.
 func (p *pair) run(c *moves.Copier) {
 	p.t.Helper()
 	for range 10 {
@@ -45,13 +45,13 @@ func (p *pair) run(c *moves.Copier) {
 		if state := p.source.state(); state == raftlogv1.Move_STATE_FENCED || state == raftlogv1.Move_STATE_SEALED {
 			p.t.Fatalf("the source is %s after %v", state, err)
 		}
-		p.source.add(20) // clients go on
+		p.source.add(20) // clients keep writing
 	}
 	p.t.Fatal("the copy does not end")
 }
 
-// Whatever step fails, however often, and whether it was taken or not: the copy ends, the target
-// has all that was written, and the source is not fenced for longer than a call lasts.
+// The copy finishes and the target has every write, whichever step fails, however often, and whether or not the failed step was
+// applied. The source is never left fenced after a call.
 func TestStepsFail(t *testing.T) {
 	for _, kind := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
 		for _, taken := range []bool{false, true} {
@@ -82,7 +82,7 @@ func TestStepsFail(t *testing.T) {
 	}
 }
 
-// A source that does not answer in time is told to go on, until it answers.
+// If the source times out while fenced, the copier keeps trying to lift the fence until the source responds.
 func TestFenceTimesOut(t *testing.T) {
 	for _, late := range []raftlogv1.MoveStep_Step{fence, rows, complete, seal} {
 		t.Run(late.String(), func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestFenceTimesOut(t *testing.T) {
 				}
 				return nil
 			})
-			p.changing = fence // there are rows to send behind the fence
+			p.changing = fence // make sure that there are rows to send after the fence
 			c := p.copier()
 			if outcome, err := c.Run(t.Context()); !errors.Is(err, context.DeadlineExceeded) || outcome != (moves.Outcome{}) {
 				t.Fatalf("got %+v, %v", outcome, err)
@@ -126,8 +126,8 @@ func TestFenceTimesOut(t *testing.T) {
 	}
 }
 
-// Another driver begins a copy at any step, by a clock that is far ahead, and may put old rows in
-// place: this one goes on with a higher number, and seals nothing that the target has not.
+// Another copier, whose clock is far ahead, starts a copy at any step and may write outdated rows. This copier must continue with a
+// higher number, and must not seal the source before the target has all rows.
 func TestOtherDrivers(t *testing.T) {
 	for _, at := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
 		for _, ahead := range []uint64{1, uint64(365 * 24 * time.Hour)} {
@@ -144,7 +144,7 @@ func TestOtherDrivers(t *testing.T) {
 						p.source.take(other)
 						other.Step = receive
 						p.target.take(other)
-						other.Step, other.Number, other.Whole = rows, 1, &raftlogv1.MovedSpan{} // the range was empty once
+						other.Step, other.Number, other.Whole = rows, 1, &raftlogv1.MovedSpan{} // the other copier saw the range while it was still empty
 						p.target.take(other)
 						if fails {
 							return errDown
@@ -158,7 +158,7 @@ func TestOtherDrivers(t *testing.T) {
 	}
 }
 
-// A number that the target has received before, in whatever move, is passed.
+// The copier picks a number above any that the target has received, even in another move.
 func TestTargetReceivedHigher(t *testing.T) {
 	p := newPair(t)
 	step := p.step(receive, uint64(time.Now().Add(time.Hour).UnixNano()))
@@ -171,7 +171,7 @@ func TestTargetReceivedHigher(t *testing.T) {
 	p.run(p.copier())
 }
 
-// What is left of another move is named, so that the directory has it removed.
+// The leftovers of another move are reported, so that the controller can remove them.
 func TestObstacle(t *testing.T) {
 	p := newPair(t)
 	step := p.step(receive, 1)
@@ -189,7 +189,7 @@ func TestObstacle(t *testing.T) {
 	p.run(c)
 }
 
-// A copy that is wrong once is made anew; one that stays wrong is given up, before the fence.
+// After one digest mismatch the copy restarts. If the mismatch persists, the move is abandoned before the fence.
 func TestDigestsDiffer(t *testing.T) {
 	for wrong, refused := range map[int]bool{1: false, 2: false, 3: true} {
 		t.Run(fmt.Sprint(wrong), func(t *testing.T) {
@@ -214,7 +214,7 @@ func TestDigestsDiffer(t *testing.T) {
 	}
 }
 
-// If the source cannot tell what has changed, the copy begins anew.
+// If the source loses track of the changes, the copy restarts.
 func TestWatchFails(t *testing.T) {
 	p := newPair(t)
 	p.lost = []error{statemachine.ErrWatchLost, errDown}
@@ -225,7 +225,7 @@ func TestWatchFails(t *testing.T) {
 	p.run(c)
 }
 
-// A move that is cancelled ends the copy at any step, and the source takes writes.
+// Cancelling a move at any step ends the copy, and the source accepts writes again.
 func TestCancelled(t *testing.T) {
 	for _, at := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
 		t.Run(at.String(), func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestCancelled(t *testing.T) {
 	}
 }
 
-// A move that is paused leaves the source open, whatever the leader before has left there.
+// Pausing a move leaves the source open for writes, in whatever state the previous leader left it.
 func TestHold(t *testing.T) {
 	for _, last := range []raftlogv1.MoveStep_Step{open, fence, seal} {
 		t.Run(last.String(), func(t *testing.T) {
@@ -278,7 +278,7 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// A call that ends early loses nothing of what was sent.
+// A call that ends early keeps the progress that it has made.
 func TestCallsEnd(t *testing.T) {
 	p := newPair(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -302,7 +302,7 @@ func TestCallsEnd(t *testing.T) {
 	}
 }
 
-// Clients that write all the time do not keep a range from moving.
+// Continuous writes do not prevent a range from moving.
 func TestSteadyWrites(t *testing.T) {
 	p := newPair(t)
 	p.options.FenceRows = 1
@@ -317,7 +317,7 @@ func TestSteadyWrites(t *testing.T) {
 // A range that is too large to be compared within one call is compared in several.
 func TestLargeRangesAreCompared(t *testing.T) {
 	p := newPair(t)
-	p.changing = open // else each call has much to send
+	p.changing = open // add blocks only at OPEN, or every call would have many changes to send
 	p.options.CheckBytes = 6000
 	read := 0
 	p.reading = func() error {
@@ -332,7 +332,7 @@ func TestLargeRangesAreCompared(t *testing.T) {
 	}
 }
 
-// wantSame demands that the target has what the source has.
+// wantSame checks that the target has the same data as the source.
 func (p *pair) wantSame() {
 	p.t.Helper()
 	watch := p.source.machine.Watch(p.before(), operation)
@@ -359,7 +359,7 @@ func (p *pair) wantSame() {
 	}
 }
 
-// A new group has no tables. What it has of its first index shard goes all the same.
+// A move into a new group, which has no tables yet, is cancelled. The partly copied first index shard must still be removed.
 func TestCancelledWithinTheFirstShard(t *testing.T) {
 	p := newPair(t)
 	p.options.ChunkBytes = 1

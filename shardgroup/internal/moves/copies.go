@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// copyPatience is how long a copy is kept for the next call: the directory's leader, or its
-// successor, asks again within seconds, but not for a move that is paused.
+// copyIdleTimeout is how long a copier is kept between calls. The directory's leader calls again within seconds, unless the move is
+// paused.
 const copyPatience = time.Minute
 
 // copies copies ranges of a group to other groups while the node leads it.
@@ -25,17 +25,17 @@ type copies struct {
 	group *raft.Replica
 
 	mu sync.Mutex
-	// Of the leadership; nil without one.
+	// tenure is the context of the leadership, or nil while the node does not lead the group.
 	tenure context.Context
 	known  map[uint64]*copied
 	calls  sync.WaitGroup
 }
 
-// copied is the copy of one operation.
+// copied holds the copier of one operation.
 type copied struct {
-	turn   chan struct{} // full while a call works on it
+	turn   chan struct{} // holds a value while a call uses the copier
 	copier *Copier
-	// Closes it if nobody asks any more.
+	// idle closes the copier if no further call comes.
 	idle *time.Timer
 }
 
@@ -58,8 +58,8 @@ func (c *copies) run(ctx context.Context) {
 	}
 }
 
-// enter returns the copy of an operation, a new one if there is none, and has the end of the
-// leadership wait. leave must follow.
+// enter locks the copier of an operation, and creates it if necessary. The end of the leadership waits until the caller has called
+// leave.
 func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*copied, context.Context, error) {
 	c.mu.Lock()
 	if c.tenure == nil {
@@ -72,7 +72,7 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 		target := &other{peers: c.moves.options.Peers, group: operation.GetAfter()[0].GetGroupId()}
 		options := CopyDefaults()
 		if !c.moves.options.Cluster.Map().Proto().GetCluster().Supports(clusterv1.FeatureFollowingCopies) {
-			options.FollowEach = 0 // nodes of the release before may stop if an index shard goes of which they have a part
+			options.FollowEach = 0 // nodes of the previous release may crash if a partly copied index shard is removed
 		}
 		one = &copied{turn: make(chan struct{}, 1), copier: NewCopier(tenure, operation, own{c.moves, c.group}, target, options)}
 		one.idle = time.AfterFunc(copyPatience, func() { c.forget(id, one) })
@@ -97,24 +97,24 @@ func (c *copies) leave(one *copied) {
 	c.calls.Done()
 }
 
-// forget ends a copy that no call works on.
+// forget closes an idle copier.
 func (c *copies) forget(id uint64, one *copied) {
 	select {
 	case one.turn <- struct{}{}:
 	default:
-		return // it is asked for again
+		return // a call is using the copier again
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	one.copier.Close() // a call that came at this moment may have gone on without being known
+	one.copier.Close() // close it even if it is no longer in known, because a racing call may have used it
 	if c.known[id] == one {
 		delete(c.known, id)
 	}
 	<-one.turn
 }
 
-// copyRange goes on with the copy of a range until it is complete or the time is over. While the
-// move is paused, it only has the range take writes.
+// copyRange continues the copy of a range until it is complete or the time slice ends. For a paused move, it only makes sure that the
+// range accepts writes.
 func (m *Moves) copyRange(ctx context.Context, request *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error) {
 	operation := request.GetOperation()
 	if len(operation.GetBefore()) != 1 || len(operation.GetAfter()) != 1 || operation.GetKind() != clusterv1.Operation_KIND_MOVE {
@@ -136,7 +136,7 @@ func (m *Moves) copyRange(ctx context.Context, request *nodev1.CopyRangeRequest)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(tenure, cancel)()
-	if deadline, limited := ctx.Deadline(); limited { // the answer must be in time
+	if deadline, limited := ctx.Deadline(); limited { // stop a little early, so that the response arrives in time
 		var early context.CancelFunc
 		ctx, early = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/20))
 		defer early()
@@ -148,11 +148,11 @@ func (m *Moves) copyRange(ctx context.Context, request *nodev1.CopyRangeRequest)
 	before := one.copier.Progress()
 	pace := Pace{Rest: request.GetRest(), BytesPerSecond: request.GetBytesPerSecond(), Slice: time.Duration(request.GetSlice())}
 	if pace.Slice == 0 {
-		pace.Rest = 1 // a leader of the release before sets no pace
+		pace.Rest = 1 // a controller of the previous release sets no pace
 	}
 	one.copier.SetPace(pace)
 	outcome, err := one.copier.Run(ctx)
-	err = led.group.CheckRead(err) // a damaged replica loses the lead, and the next leader copies
+	err = led.group.CheckRead(err) // a damaged replica gives up the leadership, and the next leader continues the copy
 	m.metrics.went(before, one.copier.Progress())
 	response := &nodev1.CopyRangeResponse{Progress: one.copier.Progress(), Sealed: outcome.Sealed, Refusal: outcome.Refusal, Obstacle: outcome.Obstacle}
 	if err != nil && ctx.Err() == nil {
@@ -164,7 +164,7 @@ func (m *Moves) copyRange(ctx context.Context, request *nodev1.CopyRangeRequest)
 	return response, nil
 }
 
-// own is the group that is copied.
+// own is the source group of a copy, reached through the local replica.
 type own struct {
 	moves *Moves
 	*raft.Replica
@@ -178,8 +178,7 @@ func (o own) Digest(ctx context.Context, operation uint64, span *raftlogv1.Moved
 	return o.moves.DigestMove(ctx, &nodev1.DigestMoveRequest{GroupId: o.GroupID, OperationId: operation, Span: span})
 }
 
-// other is the group that a range is copied to: any replica will do, and the next one after a
-// failure.
+// other is the target group of a copy. Any of its replicas can serve the calls, and the next replica is tried after a failure.
 type other struct {
 	peers  peers.Peers
 	group  uint64

@@ -6,7 +6,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// metrics count what is copied of ranges that move to other groups.
+// metrics counts the rows and bytes that range moves copy.
 type metrics struct {
 	rows, bytes prometheus.Counter
 	rest        prometheus.Gauge
@@ -32,7 +32,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.rows, m.bytes, m.rest}
 }
 
-// went counts what a call has copied. A copy that began anew counts from there.
+// went counts the data that one call has copied. If the copy restarted during the call, the count starts from zero.
 func (m *metrics) went(before, after *clusterv1.MoveProgress) {
 	if after.GetBytes() < before.GetBytes() {
 		before = nil

@@ -1,5 +1,5 @@
-// Package moves is a node's part in moving, splitting and merging ranges; the controller decides when. It copies a range
-// from a group that the node leads to another one, while both serve:
+// Package moves implements the node's side of moving, splitting and merging ranges, which the controller initiates. It copies a range
+// from a group that the node leads to another group, while both groups keep serving:
 //
 //	OPEN ─► RECEIVE ─► all rows ─► what has changed, again and again ─► digests agree?
 //	  ▲                                                                      │
@@ -23,12 +23,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// Scans are the backups and digests that read the node's state. They rest for clients as moves do.
+// Scans reports on the backups and digests that read the node's state. Scans are throttled in the same way as moves.
 type Scans interface {
 	Busy() bool
 }
 
-// Options are what moves use.
+// Options holds the dependencies of Moves.
 type Options struct {
 	Groups  groups.Groups
 	Peers   peers.Peers
@@ -43,11 +43,11 @@ type Options struct {
 type Moves struct {
 	options Options
 	metrics *metrics
-	// By group id, the *copies of each group that the node leads.
+	// led maps a group id to its *copies, for each group that the node leads.
 	led sync.Map
 }
 
-// New returns the moves of a node.
+// New returns the move service of a node.
 func New(options Options) *Moves { return &Moves{options: options, metrics: newMetrics()} }
 
 // Lead lets a group's ranges be copied, until the context ends.
@@ -58,7 +58,8 @@ func (m *Moves) Lead(ctx context.Context, g *raft.Replica) {
 	c.run(ctx)
 }
 
-// Rest returns how many times as long as they work moves must rest for the node's clients. It is called once for each report.
+// Rest returns how long moves must pause to protect the node's clients, as a multiple of their working time. It is called once per
+// heartbeat.
 func (m *Moves) Rest() float64 {
 	known := m.options.Cluster.Map()
 	moving := known != nil && slices.ContainsFunc(known.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })

@@ -6,41 +6,42 @@ import (
 	"time"
 )
 
-// Pace is how fast a copy goes. It holds for the rows that were there, and for their check. What clients change
-// meanwhile is sent as fast as it comes, or the copy would never end. The zero value is full speed.
+// Pace throttles the bulk copy and its check. Rows that clients change meanwhile are never throttled, or the copy would not finish.
+// The zero value means full speed.
 type Pace struct {
-	// How many times as long as it has worked a copy rests.
+	// Rest is the pause after each piece of work, as a multiple of the work's duration.
 	Rest float64
-	// 0 for no limit.
+	// BytesPerSecond limits the rate of the copy; 0 means no limit.
 	BytesPerSecond uint64
-	// Run returns after about that time; 0 for when the copy is complete.
+	// Slice is the approximate time after which Run returns. With 0, Run returns when the copy is complete.
 	Slice time.Duration
 }
 
 // SetPace sets the pace of the next Run.
 func (c *Copier) SetPace(p Pace) {
 	if c.pace = p; c.options.FollowEach == 0 {
-		c.pace.Rest = min(p.Rest, 1) // changes pile up until all is copied, and too many begin it anew
+		c.pace.Rest = min(p.Rest, 1) // changes accumulate until the bulk copy ends, and too many would restart the copy
 	}
 }
 
 const (
-	// Beside clients a copy works in pieces that are so much smaller: a call may have to wait for one.
+	// gentleParts divides the size of a piece while clients are active, because a client's call may have to wait for one piece.
 	gentleParts = 8
-	// A small piece that takes longer has mostly waited for Raft, as calls do then: they notice no larger one.
+	// If a small piece takes longer than gentleWork, it was mostly waiting for Raft. Clients' calls then wait as long, so larger
+	// pieces do no harm.
 	gentleWork = 8 * time.Millisecond
-	// About those of a whole piece.
+	// manyRows is about the number of rows in a full-size piece.
 	manyRows = 1000
-	// Of one pause: changes are sent between two.
+	// pauseMost limits a single pause, so that changes can be sent between pauses.
 	pauseMost = 250 * time.Millisecond
-	// Work that took longer has waited for something else, such as a leader.
+	// workMost caps the working time that counts toward a pause. Longer work was waiting for something else, such as a leader.
 	workMost = 100 * time.Millisecond
 )
 
-// piece returns how many of so many bytes are worked on next.
+// piece returns the size of the next piece of work, given the full size in bytes.
 func (c *Copier) piece(bytes int) int {
 	if limit := c.pace.BytesPerSecond; limit > 0 && c.free < manyRows && !c.whole {
-		bytes = int(min(uint64(bytes), limit)) // no bursts of more than a second
+		bytes = int(min(uint64(bytes), limit)) // limit a burst to one second's worth of bytes
 	}
 	if c.pace.Rest == 0 || c.options.FollowEach == 0 || c.free >= manyRows {
 		return bytes
@@ -48,7 +49,7 @@ func (c *Copier) piece(bytes int) int {
 	return max(1, bytes/gentleParts*min(max(1, int(c.worked/gentleWork)), gentleParts))
 }
 
-// After returns the rest that follows on work, in which so many bytes were sent.
+// After returns the pause that must follow a piece of work, given its duration and the bytes sent.
 func (p Pace) After(work time.Duration, bytes uint64) time.Duration {
 	rest := time.Duration(p.Rest * float64(min(work, workMost)))
 	if p.BytesPerSecond > 0 {
@@ -59,11 +60,11 @@ func (p Pace) After(work time.Duration, bytes uint64) time.Duration {
 
 var errSliceOver = errors.New("the slice is over")
 
-// paced does a piece of work once the rest after the last one is over. Meanwhile the target follows the source:
-// so neither the changes in memory nor the age of the state that is read grow with the length of a copy.
+// paced runs a piece of work after the pause for the previous piece. It keeps sending changed rows during the pause, so that neither
+// the buffered changes nor the age of the source's snapshot grow with the length of the copy.
 func (c *Copier) paced(ctx context.Context, work func() (rows int, err error)) error {
 	for {
-		// A command whose answer was lost is repeated as it was, before any other.
+		// Send changes only if no chunk is unconfirmed, because such a chunk must be repeated before any other command.
 		due := c.options.FollowEach > 0 && c.options.Now().Sub(c.followed).Abs() >= c.options.FollowEach
 		if c.chunk == 0 && (due || c.behind()) {
 			if _, err := c.sendChanges(ctx); err != nil {
@@ -92,7 +93,7 @@ func (c *Copier) paced(ctx context.Context, work func() (rows int, err error)) e
 	return c.over(ctx)
 }
 
-// over tells why Run has to return.
+// over returns an error if Run must return because its context or its time slice has ended.
 func (c *Copier) over(ctx context.Context) error {
 	if ctx.Err() == nil && c.pace.Slice > 0 && c.options.Now().Sub(c.called) >= c.pace.Slice {
 		return errSliceOver

@@ -9,11 +9,11 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 )
 
-// timed is a pair with a time of its own, in which a step or a digest takes a millisecond.
+// timed is a pair with simulated time, in which each step or digest takes one millisecond.
 type timed struct {
 	*pair
 	worked, rested time.Duration
-	// Blocks that clients add during each rest.
+	// adds is the number of blocks that clients add during each pause.
 	adds int
 }
 
@@ -30,7 +30,7 @@ func newTimed(t *testing.T) *timed {
 	return p
 }
 
-// copy returns what was sent, and in how many calls, which take turns with the paces.
+// copy runs the copy, cycling through the paces call by call. It returns the bytes sent and the number of calls.
 func (p *timed) copy(paces ...moves.Pace) (bytes uint64, calls int) {
 	p.t.Helper()
 	c := p.copier()
@@ -58,7 +58,7 @@ func TestCopiesRest(t *testing.T) {
 	}
 }
 
-// A copy that cannot send changes on its way must not take long.
+// A copy that cannot send changes during the bulk copy uses short pauses, so that it finishes quickly.
 func TestCopiesThatDoNotFollowHurry(t *testing.T) {
 	p := newTimed(t)
 	p.options.FollowEach = 0
@@ -76,7 +76,7 @@ func TestCopiesKeepToTheirRate(t *testing.T) {
 	}
 }
 
-// Clients add more during a rest than a piece holds.
+// The copy finishes even if clients add more rows during each pause than one piece holds.
 func TestSlowCopiesOutrunClients(t *testing.T) {
 	p := newTimed(t)
 	p.adds = 30
@@ -92,7 +92,7 @@ func TestSlowCopiesOutrunClients(t *testing.T) {
 	t.Error("changes waited for the end of the copy")
 }
 
-// The target knows a repeat by its number alone, so it must have the same rows.
+// A repeated command must have the same rows even if the pace has changed, because the target recognizes a repeat only by its number.
 func TestRepeatsIgnoreAnotherPace(t *testing.T) {
 	p := newTimed(t)
 	lost := uint64(0)

@@ -20,23 +20,23 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// operation moves the range between the groups of a pair.
+// operation is the id of the move between the groups of a pair.
 const operation = 9
 
-// pair is two groups, between which the range of all tenants moves. They are state machines without
-// Raft; what happens to steps on their way is up to each test.
+// pair is two groups between which the range of all tenants moves. The groups are state machines without Raft, and each test decides
+// which steps fail.
 type pair struct {
 	t              *testing.T
 	source, target *group
 	options        moves.CopyOptions
-	// Before the source is fenced, and each time its rows are read, clients add blocks.
+	// changing selects when clients add blocks: before the fence step, or whenever the source's rows are read.
 	changing raftlogv1.MoveStep_Step
-	// What becomes of a step, before it is taken; an error is all that its sender gets.
+	// These hooks run before a step is applied. If a hook returns an error, the sender gets only that error.
 	wait  func(context.Context, *raftlogv1.MoveStep) error
 	event func(step *raftlogv1.MoveStep, take func()) error
-	// Before a digest of the target.
+	// reading is called before each digest of the target.
 	reading func() error
-	// Of Watch.
+	// lost has the errors that Watch returns.
 	lost []error
 	sent []*raftlogv1.MoveStep
 }
@@ -48,7 +48,7 @@ type group struct {
 	index   uint64
 	of      *clusterv1.Range
 	serial  int
-	// Digests that do not fit.
+	// wrong is the number of digests that will be falsified.
 	wrong int
 }
 
@@ -107,7 +107,7 @@ func (p *pair) step(kind raftlogv1.MoveStep_Step, number uint64) *raftlogv1.Move
 	return &raftlogv1.MoveStep{Step: kind, OperationId: operation, Copy: number, Before: p.before(), After: after, Kept: kept}
 }
 
-// copier copies the range, until the test ends.
+// copier returns a copier for the range, which is closed when the test ends.
 func (p *pair) copier() *moves.Copier {
 	op := p.step(open, 0)
 	c := moves.NewCopier(p.t.Context(), &clusterv1.Operation{
@@ -117,10 +117,10 @@ func (p *pair) copier() *moves.Copier {
 	return c
 }
 
-// during has a function called for each step. It may have the step taken, and lose the answer.
+// during sets a hook that is called for each step. The hook may apply the step and still return an error, to simulate a lost response.
 func (p *pair) during(event func(step *raftlogv1.MoveStep, take func()) error) { p.event = event }
 
-// begun returns how often the first rows were sent.
+// begun returns how often the bulk copy was started.
 func (p *pair) begun() (times int) {
 	last := uint64(0)
 	for _, step := range p.sent {
@@ -190,7 +190,7 @@ func (g *group) take(step *raftlogv1.MoveStep) *nodev1.StepMoveResponse {
 	return answer
 }
 
-// state is how far the group is in the move.
+// state returns the group's state in the move.
 func (g *group) state() raftlogv1.Move_State {
 	g.t.Helper()
 	state := raftlogv1.Move_STATE_UNSPECIFIED
@@ -207,7 +207,7 @@ func (g *group) state() raftlogv1.Move_State {
 	return state
 }
 
-// add has clients add blocks, which must be taken unless the range is fenced.
+// add adds blocks as clients would. The group must accept them unless the range is fenced.
 func (g *group) add(count int) {
 	g.t.Helper()
 	for range count {
@@ -218,7 +218,7 @@ func (g *group) add(count int) {
 	}
 }
 
-// refused counts nothing: a fenced range takes no block.
+// refused checks that the group rejects a block because the range is fenced.
 func (g *group) refused() {
 	g.t.Helper()
 	if g.state() == raftlogv1.Move_STATE_FENCED && g.addBlock().GetStatus() == raftlogv1.Result_STATUS_OK {

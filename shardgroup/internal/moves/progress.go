@@ -7,7 +7,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Progress returns how far the copy is.
+// Progress returns the progress of the copy.
 func (c *Copier) Progress() *clusterv1.MoveProgress {
 	progress := proto.CloneOf(c.progress)
 	progress.Rest = c.pace.Rest
@@ -16,12 +16,12 @@ func (c *Copier) Progress() *clusterv1.MoveProgress {
 
 func (c *Copier) phase(name string) { c.progress.Phase = name }
 
-// leastShare is the part of a range from which on a copy extrapolates its size. The first point may be arbitrarily
-// near the start of the range, and the size of its rows divided by that share would be astronomical.
+// leastShare is the fraction of a range that must be copied before its total size is extrapolated. The first point may be very close
+// to the start of the range, which would give an absurdly large estimate.
 const leastShare = 1.0 / 20
 
-// estimate says how much there is. Nearly all rows are of index shards, which are copied in the
-// order of their points, and points are spread evenly.
+// estimate updates the copy's rate and estimated total size. It relies on nearly all rows being index shards, which are copied in the
+// order of their evenly spread points.
 func (c *Copier) estimate() {
 	p := c.progress
 	if elapsed := c.options.Now().Sub(c.began).Seconds(); elapsed > 0 {

@@ -34,10 +34,10 @@ func (c *Copier) sendChunk(ctx context.Context) (int, error) {
 	return len(rows), nil
 }
 
-// sendRows sends the next command with rows, which may have come before.
+// sendRows sends rows as the copy's next numbered command. The target may already have received that command.
 func (c *Copier) sendRows(ctx context.Context, rows []*raftlogv1.MovedRow, whole *raftlogv1.MovedSpan) error {
 	number := c.step.GetNumber() + 1
-	for more := true; more; { // older rows may have to go first
+	for more := true; more; { // the target may need several steps to remove older rows first
 		answer, err := c.must(ctx, c.target, raftlogv1.MoveStep_STEP_ROWS, func(s *raftlogv1.MoveStep) { s.Number, s.Rows, s.Whole = number, rows, whole })
 		if err != nil {
 			return err
@@ -52,10 +52,10 @@ func (c *Copier) sendRows(ctx context.Context, rows []*raftlogv1.MovedRow, whole
 	return nil
 }
 
-// behind tells whether the target lacks changes that the state has.
+// behind reports whether the current snapshot has changes that the target lacks.
 func (c *Copier) behind() bool { return len(c.unsent) > 0 || c.state.Changes() > 0 }
 
-// sendChanges sends what has changed since the state before was read, and returns how many rows.
+// sendChanges sends the rows that have changed since the previous snapshot, and returns their number.
 func (c *Copier) sendChanges(ctx context.Context) (sent int, err error) {
 	if !c.behind() {
 		if err := c.next(); err != nil {
@@ -77,8 +77,8 @@ func (c *Copier) sendChanges(ctx context.Context) (sent int, err error) {
 	}
 }
 
-// check compares what both sides have, span by span, as a call may end before all is read. Changes of a
-// span since then come after it.
+// check compares the digests of source and target span by span, so that the next call can continue where this call stopped. Later
+// changes to a checked span are sent afterwards.
 func (c *Copier) check(ctx context.Context) error {
 	c.phase("checking")
 	for !c.checked {

@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// StepMove is refused in the answer, not by an error, if repeating the step would not help.
+// StepMove proposes a step of a move. A permanent refusal is returned in the response, not as an error.
 func (m *Moves) StepMove(ctx context.Context, request *nodev1.StepMoveRequest) (*nodev1.StepMoveResponse, error) {
 	g, err := m.options.Groups.Data(request.GetGroupId())
 	if err != nil {
@@ -34,7 +34,7 @@ func (m *Moves) StepMove(ctx context.Context, request *nodev1.StepMoveRequest) (
 	return response, nil
 }
 
-// StepAnswer words what became of a step.
+// StepAnswer converts the result of a step into a response.
 func StepAnswer(group uint64, result *raftlogv1.Result) (*nodev1.StepMoveResponse, error) {
 	response := &nodev1.StepMoveResponse{Outcome: &raftlogv1.MoveOutcome{}, Already: result.GetStatus() == raftlogv1.Result_STATUS_ALREADY}
 	switch result.GetStatus() {
@@ -48,13 +48,14 @@ func StepAnswer(group uint64, result *raftlogv1.Result) (*nodev1.StepMoveRespons
 	return response, response.Outcome.UnmarshalVT(result.GetPayload())
 }
 
-// CopyRange is answered by the group's leader only.
+// CopyRange continues the copy of a range. Only the leader of the source group can serve it.
 func (m *Moves) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error) {
 	response, err := m.copyRange(ctx, request)
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetOperation().GetGroupId())
 	}
-	// A copy guesses its size by how far it is among the points, of which a range may have few.
+	// Prefer the measured size. The copier extrapolates from its position in the range, which is inaccurate if the range has few
+	// points.
 	if p := response.GetProgress(); p != nil && p.GetTotalBytes() != p.GetBytes() {
 		if size := m.options.Census.Bytes(request.GetOperation().GetBefore()[0]); size > p.GetBytes() {
 			p.TotalBytes = size
@@ -63,7 +64,8 @@ func (m *Moves) CopyRange(ctx context.Context, request *nodev1.CopyRangeRequest)
 	return response, nil
 }
 
-// DigestMove does not count as a question: it waits for nobody, and few move at a time.
+// DigestMove returns the digest of a span of a moving range. It does not count against the query limits, because only a few ranges
+// move at a time.
 func (m *Moves) DigestMove(ctx context.Context, request *nodev1.DigestMoveRequest) (*nodev1.DigestMoveResponse, error) {
 	g, err := m.options.Groups.Data(request.GetGroupId())
 	if err != nil {
@@ -76,8 +78,8 @@ func (m *Moves) DigestMove(ctx context.Context, request *nodev1.DigestMoveReques
 	return answer.(*nodev1.DigestMoveResponse), nil
 }
 
-// ReplaceRanges is refused in the answer, not by an error, if the group does not
-// own the ranges: repeating it would not help.
+// ReplaceRanges splits or merges a group's ranges. If the group does not own the ranges, the refusal is permanent, and is returned in
+// the response instead of as an error.
 func (m *Moves) ReplaceRanges(ctx context.Context, request *nodev1.ReplaceRangesRequest) (*nodev1.ReplaceRangesResponse, error) {
 	g, err := m.options.Groups.Data(request.GetGroupId())
 	if err != nil {

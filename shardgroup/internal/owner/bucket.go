@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Bucket is Pyroscope's bucket as the features of a node see it. A node gets its bucket after its start, or never. Until then
-// everything is allowed.
+// Bucket tells the node's components what they may do in Pyroscope's bucket. The bucket is attached after the node has started, or
+// never. Until then everything is allowed.
 type Bucket struct {
 	cluster *cluster.Cluster
 	log     *zap.Logger
@@ -25,7 +25,7 @@ type Bucket struct {
 // NewBucket returns a bucket that is not attached yet.
 func NewBucket(c *cluster.Cluster, log *zap.Logger) *Bucket { return &Bucket{cluster: c, log: log} }
 
-// Attach makes the node obey the owner record of a store. The caller runs the guard that it returns.
+// Attach makes the node obey the owner record in a store. The caller must run the returned Guard.
 func (b *Bucket) Attach(store objects.Bucket) *Guard {
 	guard := NewGuard(store, b.cluster, b.log)
 	b.guard.Store(guard)
@@ -40,28 +40,28 @@ func (b *Bucket) Store() objects.Bucket {
 	return nil
 }
 
-// Allows is Guard.Allows.
+// Allows calls Guard.Allows on the current guard.
 func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
 
-// Mirrored is Guard.Mirrored.
+// Mirrored calls Guard.Mirrored on the current guard.
 func (b *Bucket) Mirrored() bool { return b.guard.Load().Mirrored() }
 
-// Unread is Guard.Unread.
+// Unread calls Guard.Unread on the current guard.
 func (b *Bucket) Unread() bool { return b.guard.Load().Unread() }
 
-// Report is Guard.Report.
+// Report calls Guard.Report on the current guard.
 func (b *Bucket) Report() *nodev1.BucketReport { return b.guard.Load().Report() }
 
 // Collectors returns the metrics of the guard.
 func (b *Bucket) Collectors() []prometheus.Collector { return Collectors(b.guard.Load) }
 
-// TakenOver reports whether the node may take the dead letters in its bucket, and write placement rules there.
+// TakenOver reports whether the node may recover the dead letters in its bucket, and write placement rules there.
 func (b *Bucket) TakenOver() bool {
 	cluster, _ := b.cluster.Watch()
 	return cluster != nil && cluster.TakenOver() && b.guard.Load().Allows()
 }
 
-// LeftAlone reports whether the bucket's dead letters are another metastore's, or another cluster's.
+// LeftAlone reports whether the bucket's dead letters belong to another metastore or cluster.
 func (b *Bucket) LeftAlone() bool {
 	cluster, _ := b.cluster.Watch()
 	return cluster == nil || !cluster.TakenOver() || b.guard.Load().Report().GetOwner() != ""
@@ -75,7 +75,8 @@ func (b *Bucket) CheckOwner() error {
 	return nil
 }
 
-// CheckFree refuses to create a cluster over a bucket that has an owner, or that may have one.
+// CheckFree returns an error if the bucket has an owner, or if the owner record cannot be read. A new cluster must not use such a
+// bucket.
 func (b *Bucket) CheckFree(ctx context.Context) error {
 	store := b.Store()
 	if store == nil {
@@ -98,7 +99,7 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 	return nil
 }
 
-// CompleteTakeOver completes an operator's takeover, which the directory has accepted, by writing the owner record.
+// CompleteTakeOver writes the owner record after the directory has accepted an operator's takeover.
 func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRequest, response *nodev1.OperateResponse) (*nodev1.OperateResponse, error) {
 	guard := b.guard.Load()
 	if guard == nil {

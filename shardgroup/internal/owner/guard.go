@@ -20,7 +20,8 @@ import (
 const (
 	// MaxInterval is the longest time between two reads of the record.
 	MaxInterval = 10 * time.Second
-	// lease is how long a node acts on a read, counted from its start. It lets a few reads in a row fail.
+	// lease is how long a read of the record stays valid, counted from the start of the read. It is long enough to survive a few
+	// failed reads.
 	lease = time.Minute
 	// checkTimeout bounds a read and the claim that may follow it.
 	checkTimeout = 20 * time.Second
@@ -28,24 +29,25 @@ const (
 
 // Cluster is what a guard needs to know of its node's cluster.
 type Cluster interface {
-	// Watch returns the cluster's description, or nil while the node has none, and a channel that is closed when it changes.
+	// Watch returns the cluster's description, or nil if the node has no cluster yet, and a channel that is closed on the next change.
 	Watch() (*clusterv1.Cluster, <-chan struct{})
 }
 
-// Guard follows the owner record of a node's bucket. A nil guard stands for a node without a bucket: it allows all,
-// and reports nothing.
+// Guard watches the owner record in a node's bucket. A nil Guard stands for a node without a bucket: it allows everything and reports
+// nothing.
 type Guard struct {
 	bucket  objects.Bucket
 	cluster Cluster
 	log     *zap.Logger
-	// Full while the record is read or written, so that an older read cannot overwrite the result of a takeover.
+	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
+	// takeover.
 	turn chan struct{}
 
 	mu sync.Mutex
-	// The last record that was read, nil if the bucket had none, and when that read started.
+	// owner is the last record that was read, or nil if the bucket had none. readAt is when that read started.
 	owner  *record
 	readAt time.Time
-	// Why the last read failed.
+	// err is the error of the last read.
 	err error
 }
 
@@ -54,7 +56,7 @@ func NewGuard(bucket objects.Bucket, cluster Cluster, log *zap.Logger) *Guard {
 	return &Guard{bucket: bucket, cluster: cluster, log: log, turn: make(chan struct{}, 1)}
 }
 
-// Allows reports whether the node may hand out deletions, take dead letters and write placement rules.
+// Allows reports whether the node may hand out deletions, recover dead letters and write placement rules.
 func (g *Guard) Allows() bool {
 	if g == nil {
 		return true
@@ -65,8 +67,8 @@ func (g *Guard) Allows() bool {
 	return g.fresh() && (g.owner == nil || g.owner.ClusterID == cluster.GetClusterId())
 }
 
-// Mirrored reports whether the last record that was read is a mirror's. It has no lease: a mirror copies for days, and
-// relies on the cluster to change nothing while the bucket is down.
+// Mirrored reports whether the last record that was read belongs to a mirror. The result does not expire with the lease, because a
+// mirror runs for days and needs the cluster to change nothing even during an outage of the bucket.
 func (g *Guard) Mirrored() bool {
 	if g == nil {
 		return false
@@ -86,11 +88,11 @@ func (g *Guard) Unread() bool {
 	return g.readAt.IsZero()
 }
 
-// fresh reports whether the last good read is within its lease. The caller holds the lock.
+// fresh reports whether the last successful read is within its lease. The caller holds g.mu.
 func (g *Guard) fresh() bool { return !g.readAt.IsZero() && time.Since(g.readAt) < lease }
 
-// Report says why the guard allows nothing. It is nil if it allows all, before the first read has ended, and while the
-// node has no cluster.
+// Report explains why the guard is blocking changes. It returns nil if nothing is blocked, before the first read has finished, and
+// while the node has no cluster.
 func (g *Guard) Report() *nodev1.BucketReport {
 	if g == nil {
 		return nil
@@ -112,7 +114,7 @@ func (g *Guard) Report() *nodev1.BucketReport {
 	return nil
 }
 
-// Run checks the record after each interval until the context ends, and at once when the cluster may claim the bucket.
+// Run checks the record once per interval until the context ends. It also checks as soon as the cluster may claim the bucket.
 func (g *Guard) Run(ctx context.Context, interval time.Duration) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -132,7 +134,7 @@ func (g *Guard) Run(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// logChange logs the guard's state if it differs from the last one that was logged, and returns it.
+// logChange logs the guard's state if it differs from last, and returns the current state.
 func (g *Guard) logChange(last string) string {
 	const held = "deletions, dead letters and placement rules are held back; see: skerry doctor"
 	report := g.Report()
@@ -154,14 +156,15 @@ func (g *Guard) logChange(last string) string {
 	return state
 }
 
-// mayClaim reports whether a cluster becomes the owner of a bucket that has none. A restored cluster may be a test copy,
-// so it does only if it has superseded the original. Data format 1 does not record whether clients have added blocks.
+// mayClaim reports whether a cluster may claim a bucket that has no owner. A restored cluster may be a test copy, so it may claim the
+// bucket only if it has superseded the original. A cluster in data format 1 never claims, because that format does not record whether
+// clients have added blocks.
 func mayClaim(c *clusterv1.Cluster) bool {
 	source := c.GetRestoration().GetClusterId()
 	return c.GetTakenOverAt() != 0 && (source == "" || source == c.GetClusterId() || len(c.GetPredecessors()) > 0)
 }
 
-// Check reads the record, and claims a bucket without one if the cluster may.
+// Check reads the record. If the bucket has none, Check claims the bucket when mayClaim allows it.
 func (g *Guard) Check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -176,15 +179,16 @@ func (g *Guard) Check(ctx context.Context) {
 	}
 	err = g.claim(ctx, newRecord(cluster, "", "clients add blocks"))
 	if err != nil && !errors.Is(err, objects.ErrExists) {
-		// The bucket stays without an owner, which holds nothing back. The metrics of the bucket count the failure.
+		// A bucket without an owner blocks nothing, so this is not an error. The bucket's metrics count the failure.
 		g.log.Debug("claiming the bucket failed", zap.Error(err))
 		return
 	}
-	// Another cluster may have claimed the bucket at the same moment. If this read fails, the next check tells.
+	// Read the record back, because another cluster may have claimed the bucket at the same time. If this read fails, the next check
+	// repeats it.
 	_, _ = g.refresh(ctx)
 }
 
-// claim writes a record unless there is one, as far as the store can tell.
+// claim writes the record only if none exists. On a store without conditional writes, it writes unconditionally.
 func (g *Guard) claim(ctx context.Context, r *record) error {
 	content, err := r.encode()
 	if err != nil {
@@ -196,8 +200,8 @@ func (g *Guard) claim(ctx context.Context, r *record) error {
 	return g.bucket.Put(ctx, RecordName, content)
 }
 
-// TakeOver makes the cluster the owner, whoever it was before. It returns what it does for the operator, or nothing if
-// the cluster is the owner already.
+// TakeOver makes this cluster the bucket's owner, replacing any other owner. It returns a description of the change for the operator,
+// or "" if the cluster already owns the bucket.
 func (g *Guard) TakeOver(ctx context.Context, actor, reason string, dryRun bool) (step string, err error) {
 	if err := g.enter(ctx); err != nil {
 		return "", err
@@ -241,7 +245,7 @@ func newRecord(c *clusterv1.Cluster, actor, reason string) *record {
 	}
 }
 
-// refresh reads the record and remembers the result. The caller has the turn.
+// refresh reads the record and caches the result. The caller holds g.turn.
 func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	started := time.Now()
 	found, err := read(ctx, g.bucket)
@@ -249,7 +253,8 @@ func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err == nil && found == nil && g.owner != nil && slices.Contains(g.owner.Predecessors, cluster.GetClusterId()) {
-		// A record that was deleted must not hand the bucket back to a superseded cluster. The successor writes it again.
+		// Keep the cached record. Deleting the record must not return the bucket to a superseded cluster, and the successor will
+		// rewrite it.
 		found = g.owner
 	}
 	g.err = err
@@ -257,7 +262,7 @@ func (g *Guard) refresh(ctx context.Context) (*record, error) {
 	case err == nil:
 		g.owner, g.readAt = found, started
 	case errors.Is(err, errDamaged):
-		// Somebody has changed the record, so the last read is out of date.
+		// The record has been modified, so the cached copy is outdated.
 		g.owner, g.readAt = nil, time.Time{}
 	}
 	return found, err
@@ -274,7 +279,7 @@ func (g *Guard) enter(ctx context.Context) error {
 
 func (g *Guard) leave() { <-g.turn }
 
-// Collectors returns the metrics of whichever guard the function returns.
+// Collectors returns the metrics of the guard that the given function returns at scrape time.
 func Collectors(guard func() *Guard) []prometheus.Collector {
 	gauge := func(reason string, holds func(*nodev1.BucketReport) bool) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{

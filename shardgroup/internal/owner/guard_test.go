@@ -21,7 +21,7 @@ type fixedCluster struct{ *clusterv1.Cluster }
 
 func (c fixedCluster) Watch() (*clusterv1.Cluster, <-chan struct{}) { return c.Cluster, nil }
 
-// flakyBucket is a folder whose reads can fail.
+// flakyBucket is a bucket in a local folder whose reads can be made to fail.
 type flakyBucket struct {
 	objects.Bucket
 	down atomic.Bool

@@ -1,11 +1,11 @@
-// Package owner decides whether a cluster may change what is in its bucket. Two clusters can share a bucket without ever
-// meeting: a restored copy beside the live cluster, or lost nodes that return after a recovery. If both had objects
-// deleted, each would delete blocks that the other lists. So a record in the bucket names the one cluster that hands
-// out deletions, takes dead letters and writes placement rules.
+// Package owner decides whether a cluster may change the contents of its bucket. Two clusters can share a bucket without knowing of
+// each other: a restored copy and the live cluster, or lost nodes that return after a recovery. If both deleted objects, each would
+// delete blocks that the other still lists. A record in the bucket therefore names the one cluster that may hand out deletions,
+// recover dead letters and write placement rules.
 //
-// The record is no lock. Each node reads it again and again, and acts on a read for the length of a lease at most. So
-// the old owner may go on for that long after an operator replaced it. That does no harm: a tombstone waits far longer
-// before it is handed out, so the results of its job are in the bucket when the new owner catches up.
+// The record is not a lock. Each node reads it periodically, and trusts a read for at most one lease, so the old owner may continue
+// for that long after an operator has replaced it. That is harmless: a tombstone waits much longer before it is handed out, so the
+// results of its job are in the bucket when the new owner catches up.
 package owner
 
 import (
@@ -20,7 +20,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// RecordName is the name of the record in the bucket. It is no folder, because Pyroscope takes folders for tenants.
+// RecordName is the name of the owner record in the bucket. The record is not in a folder, because Pyroscope treats folders as
+// tenants.
 const RecordName = "skerry-owner.json"
 
 const maxRecordBytes = 64 << 10
@@ -29,17 +30,17 @@ const maxRecordBytes = 64 << 10
 type record struct {
 	ClusterID string    `json:"cluster_id"`
 	Since     time.Time `json:"since"`
-	// Who made the cluster the owner and why, for people.
+	// Actor and Reason tell operators who made the cluster the owner, and why.
 	Actor  string `json:"actor,omitempty"`
 	Reason string `json:"reason,omitempty"`
-	// The clusters that the owner has superseded.
+	// Predecessors lists the clusters that the owner has superseded.
 	Predecessors []string `json:"predecessors,omitempty"`
-	// Mirror is set by skerry mirror, which reserves the bucket for Pyroscope's metastore. ClusterID is then an id that no
-	// cluster has, so older releases hold back too.
+	// Mirror is set by `skerry mirror`, which reserves the bucket for Pyroscope's metastore. ClusterID is then an id that no cluster
+	// has, so that older releases also leave the bucket alone.
 	Mirror bool `json:"mirror,omitempty"`
 }
 
-// errDamaged marks an object that is there and names no owner.
+// errDamaged means that the record exists but names no valid owner.
 var errDamaged = errors.New("it is damaged")
 
 // read returns the record, or nil if the bucket has none.

@@ -1,4 +1,4 @@
-// Package planview translates the tables of the state machine for those who decide on them: the planner and the delivery loop.
+// Package planview adapts the state machine's tables to the interfaces that the planner and the delivery loop read.
 package planview
 
 import (
@@ -20,22 +20,21 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// View shows one state of a group to the planner. Lists are read row by row,
-// as far as the planner goes. It must not be used after Inspect's function
-// returned.
+// View presents one state of a group to the planner. Lists are read lazily, row by row. A View is valid only inside the function that
+// was passed to Inspect.
 type View struct {
 	statemachine.View
 	read *jobsRead
 }
 
-// jobsRead is what a view has read of jobs. One poll asks for the same job as a report, a plan and an assignment.
+// jobsRead caches the jobs that a view has read, because one poll looks up the same job for its report, its plan and its assignment.
 type jobsRead struct {
 	states map[string]*raftlogv1.JobState
 	// totals is nil until it is read.
 	totals []jobs.Total
 }
 
-// jobsKept bounds the jobs that a view remembers.
+// jobsKept limits the jobs that a view caches.
 const jobsKept = 1024
 
 func (r *jobsRead) keep(state *raftlogv1.JobState) *raftlogv1.JobState {
@@ -45,7 +44,7 @@ func (r *jobsRead) keep(state *raftlogv1.JobState) *raftlogv1.JobState {
 	return state
 }
 
-// jobState returns a job, or nil if there is none of the name. The caller must not change it.
+// jobState returns a job by name, or nil if it does not exist. The caller must not modify the result.
 func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 	state := v.read.states[name]
 	if state != nil {
@@ -82,7 +81,7 @@ func Listed[From, To any](list iter.Seq2[From, error], translate func(From) To) 
 	}
 }
 
-// Settled leaves out what a group must not decide about: ranges come, go, or are fenced.
+// Settled filters out the rows that the group must not plan for, because their range is moving in, moving out, or fenced.
 func Settled[T any](v View, list iter.Seq2[T, error], of func(T) (tenant string, shard uint32)) iter.Seq2[T, error] {
 	if len(v.Moves) == 0 {
 		return list
@@ -101,7 +100,7 @@ func Settled[T any](v View, list iter.Seq2[T, error], of func(T) (tenant string,
 
 func ownerOfKey(w queue.Waiting) (string, uint32) { return w.Tenant, w.Shard }
 
-// Failing is a list that cannot be read.
+// Failing returns a list that yields only the given error.
 func Failing[T any](err error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T
@@ -113,13 +112,13 @@ func planKey(w queue.Waiting) compaction.Key {
 	return compaction.Key{Tenant: w.Tenant, Shard: w.Shard, Level: w.Level, Oldest: planner.Time(w.Oldest), Blocks: w.Blocks}
 }
 
-// OldestKeys is for planning.
+// OldestKeys lists a level's queue keys, the key with the oldest block first.
 func (v View) OldestKeys(level uint32) iter.Seq2[compaction.Key, error] {
 	return Listed(Settled(v, v.Queue.Oldest(level), ownerOfKey), planKey)
 }
 
-// FullKeys is for planning. The table orders the keys that have queue.Full blocks. Jobs of segments may be larger: a group
-// has few keys of segments, so those with too few blocks are skipped one by one.
+// FullKeys lists the queue keys that have at least blocksMin blocks. The table indexes only the keys with queue.Full blocks. Jobs of
+// segments may need more, but a group has few segment keys, so the smaller keys are simply skipped.
 func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[compaction.Key, error] {
 	if level >= queue.Levels || blocksMin < queue.Full[level] || level > 0 && blocksMin != queue.Full[level] {
 		return Failing[compaction.Key](fmt.Errorf("level %d: there is no order of keys with %d blocks", level, blocksMin))
@@ -136,7 +135,7 @@ func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2
 	}
 }
 
-// SegmentBytes is for planning.
+// SegmentBytes returns the size of a segment's object.
 func (v View) SegmentBytes(shard uint32, id string) (uint64, error) {
 	parsed, err := metastorev1.ParseID(id)
 	if err != nil {
@@ -145,7 +144,7 @@ func (v View) SegmentBytes(shard uint32, id string) (uint64, error) {
 	return v.Index.ObjectBytes(index.KeyOf(parsed, "", shard), parsed)
 }
 
-// Blocks is for planning.
+// Blocks lists the queued blocks of a key that follow the given position.
 func (v View) Blocks(level uint32, tenant string, shard uint32, after compaction.Place) iter.Seq2[compaction.Place, error] {
 	var place queue.Place
 	if after != (compaction.Place{}) {
@@ -160,7 +159,7 @@ func (v View) Blocks(level uint32, tenant string, shard uint32, after compaction
 	})
 }
 
-// Returned is for planning.
+// Returned lists the batches of blocks that failed jobs returned to a level's queue.
 func (v View) Returned(level uint32) iter.Seq2[compaction.Batch, error] {
 	batches := Settled(v, v.Queue.Returned(level), func(r queue.Returned) (string, uint32) { return r.Tenant, r.Shard })
 	return Listed(batches, func(r queue.Returned) compaction.Batch {
@@ -171,14 +170,13 @@ func (v View) Returned(level uint32) iter.Seq2[compaction.Batch, error] {
 	})
 }
 
-// OutboxFull is for planning.
+// OutboxFull reports whether the outbox of a shard's stream is full.
 func (v View) OutboxFull(shard uint32) (bool, error) {
 	stream, err := v.Outbox.Stream(shard)
 	return stream.Full(), err
 }
 
-// Tombstones is for planning. The embedded view's table of the same name is
-// hidden by it; see held.
+// Tombstones lists the waiting tombstones. The method shadows the embedded table, which is reachable as v.View.Tombstones.
 func (v View) Tombstones() iter.Seq2[compaction.Tombstone, error] {
 	waiting := Settled(v, v.View.Tombstones.Waiting(), func(t *raftlogv1.Tombstone) (string, uint32) { return t.GetTenant(), t.GetShard() })
 	return Listed(waiting, func(t *raftlogv1.Tombstone) compaction.Tombstone {
@@ -186,7 +184,7 @@ func (v View) Tombstones() iter.Seq2[compaction.Tombstone, error] {
 	})
 }
 
-// JobOf is a stored job as the planner knows it.
+// JobOf converts a stored job into the planner's type.
 func JobOf(state *raftlogv1.JobState) schedule.Job {
 	status := schedule.Unassigned
 	if state.GetInProgress() {
@@ -198,7 +196,7 @@ func JobOf(state *raftlogv1.JobState) schedule.Job {
 	}
 }
 
-// Job is for planning.
+// Job returns a job by name, and whether it exists.
 func (v View) Job(name string) (schedule.Job, bool, error) {
 	state, err := v.jobState(name)
 	if state == nil || err != nil {
@@ -207,7 +205,7 @@ func (v View) Job(name string) (schedule.Job, bool, error) {
 	return JobOf(state), true, nil
 }
 
-// JobPlan is for planning.
+// JobPlan returns the sources and tombstones of a job.
 func (v View) JobPlan(name string) (compaction.Job, error) {
 	job, err := v.job(name)
 	return compaction.Job{
@@ -224,13 +222,13 @@ func (v View) job(name string) (*raftlogv1.CompactionJob, error) {
 	return state.GetJob(), err
 }
 
-// Completed is for planning.
+// Completed returns the token with which a job succeeded, as long as the tombstone of its sources exists.
 func (v View) Completed(name string) (uint64, bool, error) {
 	held, err := v.View.Tombstones.Get(name)
 	return held.GetToken(), held.GetToken() > 0, err
 }
 
-// Jobs is for planning.
+// Jobs lists a level's jobs that have the given status and at least failuresMin failures.
 func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) iter.Seq2[schedule.Job, error] {
 	if v.read.totals == nil {
 		totals, err := v.View.Jobs.Totals()
@@ -240,7 +238,7 @@ func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) ite
 		v.read.totals = append([]jobs.Total{}, totals...)
 	}
 	inProgress := status == schedule.InProgress
-	// The totals spare most looks: few jobs have failed, and some levels have none.
+	// Check the totals first, which avoids most scans: few jobs have failed, and some levels have no jobs.
 	if !slices.ContainsFunc(v.read.totals, func(t jobs.Total) bool {
 		return t.Level == level && t.InProgress == inProgress && t.Failures >= failuresMin
 	}) {
@@ -252,13 +250,13 @@ func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) ite
 	return Listed(list, func(state *raftlogv1.JobState) schedule.Job { return JobOf(v.read.keep(state)) })
 }
 
-// JobsCount is for planning.
+// JobsCount returns the number of jobs in the group.
 func (v View) JobsCount() (int, error) { return v.View.JobsCount, nil }
 
-// LastToken is for planning.
+// LastToken returns the last job token that was issued.
 func (v View) LastToken() (uint64, error) { return v.View.LastToken, nil }
 
-// Rows is for planning.
+// Rows lists the index shards that follow the given position, for retention.
 func (v View) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
 	return func(yield func(retention.Row, error) bool) {
 		var behind index.ShardKey
@@ -280,7 +278,7 @@ func (v View) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
 	}
 }
 
-// TenantsOf is for planning.
+// TenantsOf lists the tenants that have data in the segments of a partition and shard, with the end time of that data.
 func (v View) TenantsOf(partition planner.Time, shard uint32) iter.Seq2[retention.TenantEnd, error] {
 	return func(yield func(retention.TenantEnd, error) bool) {
 		err := v.Index.TenantsIn(placeKey(partition, "", shard), func(tenant string, bounds index.Bounds) bool {
@@ -292,18 +290,18 @@ func (v View) TenantsOf(partition planner.Time, shard uint32) iter.Seq2[retentio
 	}
 }
 
-// OldestLive is for planning.
+// OldestLive returns the start of the oldest partition in which a tenant's shard has live blocks.
 func (v View) OldestLive(tenant string, shard uint32) (planner.Time, bool, error) {
 	partition, found, err := v.Index.OldestLive(tenant, shard)
 	return partitionStart(partition), found, err
 }
 
-// The state machine names partitions by Unix seconds.
+// partitionStart converts the state machine's partition id, in Unix seconds, into a time.
 func partitionStart(seconds uint64) planner.Time {
 	return planner.Time(seconds) * planner.Time(time.Second)
 }
 
-// PartitionSeconds is the name of the partition that starts at a time.
+// PartitionSeconds returns the id of the partition that starts at the given time.
 func PartitionSeconds(start planner.Time) uint64 { return uint64(start) / uint64(time.Second) }
 
 func placeKey(partition planner.Time, tenant string, shard uint32) index.ShardKey {
@@ -312,7 +310,7 @@ func placeKey(partition planner.Time, tenant string, shard uint32) index.ShardKe
 	return key
 }
 
-// WorkerJob is a job as workers know it, with what its tombstones name.
+// WorkerJob returns a job in the form of the workers' API, including the contents of its tombstones.
 func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 	job, err := v.job(name)
 	if err != nil {
@@ -326,7 +324,7 @@ func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 		if err != nil {
 			return nil, err
 		}
-		// One that was added anew since waits for its own time.
+		// Skip a tombstone that was added again after the job was created, because its delay has restarted.
 		if held != nil && held.GetJob() == name {
 			out.Tombstones = append(out.Tombstones, WorkerTombstone(held))
 		}
@@ -334,7 +332,7 @@ func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 	return out, nil
 }
 
-// WorkerTombstone is a tombstone as workers know it.
+// WorkerTombstone converts a tombstone into the form of the workers' API.
 func WorkerTombstone(t *raftlogv1.Tombstone) *metastorev1.Tombstones {
 	if len(t.GetBlocks()) > 0 {
 		return &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{

@@ -11,20 +11,20 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
 
-// ackGroup is acks of streams in one range.
+// ackGroup holds the acks for the streams of one range.
 type ackGroup struct {
 	Ref  *clusterv1.RangeRef
 	Acks []*raftlogv1.TransferAck
 }
 
-// ByRange divides acks by the ranges of their streams.
+// ByRange groups acks by the range of their streams.
 func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 	var groups []ackGroup
 	places := map[uint64]int{}
 	for _, ack := range acks {
 		r := v.streamRange(ack.GetStream())
 		if r == nil {
-			continue // the stream has gone; its outbox went with it
+			continue // the stream has moved to another group, together with its outbox
 		}
 		place, known := places[r.GetRangeId()]
 		if !known {
@@ -37,14 +37,14 @@ func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 	return groups
 }
 
-// ackAll has the group forget what was accepted elsewhere.
+// ackAll proposes the acks, which remove the accepted transfers from the outboxes.
 func (t *tenure) ackAll(groups []ackGroup, patience time.Duration) error {
 	var errs []error
 	began, first, overdue := time.Now(), firstAcks(t.size.partAcks), firstAcks(8*t.size.partAcks)
 	for _, g := range groups {
 		err := inParts(t.ctx, t.node.turns, patience-time.Since(began), g.Acks, first, overdue, func(part []*raftlogv1.TransferAck) error {
 			err := t.ack(g.Ref, part)
-			if errors.Is(err, fault.ErrRefused) { // it concerns no other part
+			if errors.Is(err, fault.ErrRefused) { // a refusal affects only this part, so continue with the others
 				errs, err = append(errs, err), nil
 			}
 			return err
@@ -58,7 +58,7 @@ func firstAcks(limit int) func([]*raftlogv1.TransferAck) []*raftlogv1.TransferAc
 	return func(acks []*raftlogv1.TransferAck) []*raftlogv1.TransferAck { return acks[:min(len(acks), limit)] }
 }
 
-// ack proposes acks. Those that are refused must not hold up others.
+// ack proposes acks. After a conflict it splits them in halves, so that a refused ack does not block the others.
 func (t *tenure) ack(ref *clusterv1.RangeRef, acks []*raftlogv1.TransferAck) error {
 	command := groups.Command{Kind: raftlogv1.Kind_KIND_ACK_TRANSFERS, Range: ref, Payload: &raftlogv1.AckTransfers{Acks: acks}}
 	result, err := t.node.options.Groups.Propose(t.ctx, t.group, command)

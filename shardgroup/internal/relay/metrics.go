@@ -14,8 +14,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// metrics count what a node's relays do. What waits is told at scrape
-// time, by outboxes.
+// metrics counts the work of a node's relays. The outboxes collector reports the backlog at scrape time.
 type metrics struct {
 	delivered, acked prometheus.Counter
 	failed           *prometheus.CounterVec
@@ -58,7 +57,7 @@ func (m *metrics) sent(transfers int, took time.Duration) {
 	m.durations.Observe(took.Seconds())
 }
 
-// aged observes the ages of the transfers of a batch that were accepted.
+// aged records the age of each accepted transfer in a batch.
 func (m *metrics) aged(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOutcome, now time.Time) {
 	for i, transfer := range batch.Transfers {
 		if i < len(outcomes) && delivery.Accepted(transfer, outcomes[i]) {
@@ -76,7 +75,7 @@ var (
 		"Streams of a group whose segments are not compacted since their outbox is full.", []string{"group"}, nil)
 )
 
-// outboxes reports, when it is scraped, what waits in the outboxes of the groups that the node leads.
+// outboxes reports, at scrape time, the outbox backlog of the groups that the node leads.
 type outboxes struct{ groups groups.Groups }
 
 // Describe implements prometheus.Collector.
@@ -96,7 +95,7 @@ func (o outboxes) Collect(metrics chan<- prometheus.Metric) {
 	}
 }
 
-// outboxState tells what waits in a group's outboxes.
+// outboxState exports the backlog of a group's outboxes.
 func outboxState(v statemachine.View, now planner.Time, group string, metrics chan<- prometheus.Metric) error {
 	var waiting, full uint64
 	age := 0.0
@@ -126,7 +125,7 @@ func outboxState(v statemachine.View, now planner.Time, group string, metrics ch
 	return nil
 }
 
-// oldestTransfer returns when the transfer of a stream was made that waits longest.
+// oldestTransfer returns the creation time of a stream's oldest waiting transfer.
 func oldestTransfer(v statemachine.View, stream uint32) (planner.Time, error) {
 	for at, err := range v.Outbox.Of(outbox.Position{Stream: stream}) {
 		if err != nil {

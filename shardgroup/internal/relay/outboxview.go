@@ -16,12 +16,11 @@ import (
 	"github.com/skerrydb/skerry/statemachine/outbox"
 )
 
-// outboxView shows the outboxes of one state to the delivery loop. It must not be
-// used after Inspect's function returned.
+// outboxView presents the outboxes of one state to the delivery loop. It is valid only inside the function that was passed to Inspect.
 type outboxView struct {
 	statemachine.View
 	context context.Context
-	// Of the streams that were listed.
+	// incarnations caches the incarnation of each stream that Streams has listed.
 	incarnations map[uint32]uint64
 }
 
@@ -32,7 +31,7 @@ func NewOutboxView(ctx context.Context, v statemachine.View) outboxView {
 	return outboxView{v, ctx, map[uint32]uint64{}}
 }
 
-// Streams is for delivery.
+// Streams implements delivery.Outbox.
 func (v outboxView) Streams() iter.Seq2[delivery.Stream, error] {
 	streams := planview.Settled(planview.Of(v.View), v.Outbox.Streams(), func(s outbox.Listed) (string, uint32) { return "", s.Shard })
 	return planview.Listed(streams, func(s outbox.Listed) delivery.Stream {
@@ -41,12 +40,12 @@ func (v outboxView) Streams() iter.Seq2[delivery.Stream, error] {
 	})
 }
 
-// After is for delivery.
+// After implements delivery.Outbox.
 func (v outboxView) After(after delivery.Position) iter.Seq2[delivery.Position, error] {
 	return planview.Listed(v.Outbox.Of(outbox.Position(after)), func(at outbox.Position) delivery.Position { return delivery.Position(at) })
 }
 
-// Chain is for delivery.
+// Chain implements delivery.Outbox.
 func (v outboxView) Chain(pair delivery.Pair) iter.Seq2[delivery.Row, error] {
 	incarnation, known := v.incarnations[pair.Stream]
 	if !known {
@@ -61,13 +60,13 @@ func (v outboxView) Chain(pair delivery.Pair) iter.Seq2[delivery.Row, error] {
 	})
 }
 
-// Find is for delivery.
+// Find implements delivery.Finder.
 func (v outboxView) Find(at delivery.Position) (*raftlogv1.Transfer, error) {
 	return v.Outbox.Find(outbox.Position(at))
 }
 
-// Load is for delivery. The blocks stay encoded: they were checked when their job completed, and
-// are again by whoever takes them.
+// Load implements delivery.Outbox. It leaves the blocks encoded, because they were validated when their job completed and the receiver
+// validates them again.
 func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
 	var blocks []*metastorev1.BlockMeta
 	for _, encoded := range row.GetPacked() {
@@ -94,7 +93,7 @@ func (v outboxView) Load(row delivery.Row) ([]*metastorev1.BlockMeta, error) {
 	return blocks, err
 }
 
-// streamRange returns the group's range that holds a stream; nil if none does.
+// streamRange returns the group's range that contains a stream, or nil.
 func (v outboxView) streamRange(stream uint32) *clusterv1.Range {
 	for _, r := range v.Ranges {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM && r.Contains(clusterv1.StreamPoint(stream)) {

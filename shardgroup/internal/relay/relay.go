@@ -22,41 +22,38 @@ import (
 )
 
 const (
-	// Between looks at outboxes although nothing was told, and at empty ones: what
-	// fills them tells.
+	// The outboxes are checked every outboxInterval even without a notification. Empty outboxes are checked only every outboxIdle,
+	// because a completed job wakes the relay.
 	outboxInterval, outboxIdle = time.Second, 5 * time.Second
-	// Between plans at least, if nothing happens: a plan of long outboxes sees a part
-	// of them.
+	// outboxPause is the shortest timer between two plans. It applies when one plan could scan only a part of the outboxes.
 	outboxPause = 10 * time.Millisecond
-	// A plan is followed by a rest of so many times what it took: what comes meanwhile
-	// is planned for together.
+	// After each plan the relay pauses for outboxRest times the plan's duration, so that work arriving meanwhile is planned together.
 	outboxRest = 3
-	// The rest after a plan that has sent or held back something, and lacked no room. Queries see what waits, so nobody
-	// misses it, and the results of several jobs share entries and rows.
+	// outboxGather is the pause after a plan that sent or delayed transfers and was not crowded. It lets the results of several jobs
+	// share Raft entries and rows. Clients do not notice the delay, because queries also read the outboxes.
 	outboxGather = 500 * time.Millisecond
-	// A range gets its next batch once gatherTransfers transfers wait for it, or after gatherEach for each
-	// range that the relay sends to. So thin batches come at a rate that does not grow with the number of groups.
+	// A range gets its next batch once it has gatherTransfers new transfers, or after gatherEach times the number of ranges that the
+	// relay sends to. The rate of small batches therefore does not grow with the number of groups.
 	gatherTransfers       = 96
 	gatherEach, gatherMax = outboxGather / 4, 4 * time.Second
-	// Between two lines of the log about failures of one group.
+	// relayLog is the minimum time between two warnings about the failures of one relay.
 	relayLog = 30 * time.Second
 )
 
-// relay delivers what waits in a group's outboxes while this replica leads it.
-// The leader epoch does not matter: any number of relays of a group may work at
-// the same time, since destinations know transfers by their numbers.
+// relay delivers the transfers in a group's outboxes while this replica leads the group. It needs no leader epoch: several relays of
+// one group can safely run at once, because destinations recognize repeats by their numbers.
 type relay struct {
 	node    *Relays
 	group   *raft.Replica
 	metrics *metrics
 	log     *zap.Logger
-	// Filled when a completion was applied here.
+	// kick is signalled when this replica has applied a job completion.
 	kick chan struct{}
-	// Of the tenure; nil while another replica leads.
+	// tenure is the state of the current leadership, or nil while another replica leads.
 	tenure atomic.Pointer[tenure]
 }
 
-// trouble words why transfers wait, as far as this replica knows.
+// waitReason returns the error that delays a pair's transfers, or "" if this replica knows of none.
 func (r *relay) trouble(stream uint32, tenant string) string {
 	t := r.tenure.Load()
 	m := r.node.options.Cluster.Map()
@@ -73,20 +70,21 @@ func (r *relay) trouble(stream uint32, tenant string) string {
 	return ""
 }
 
-// sizes bound the work of a relay. The adds of a group wait while it applies a command, so a command takes some
-// milliseconds at most unless deliveries are overdue.
+// sizes limits the work of a relay. A group's adds wait while it applies a command, so a command should take at most a few
+// milliseconds unless deliveries are overdue.
 type sizes struct {
-	// Bounds of a batch, and the number of acks that one plan makes.
+	// batchTransfers and batchBytes limit a batch. planAcks limits the acks of one plan.
 	batchTransfers, batchBytes, planAcks int
-	// Bounds of a command that accepts transfers: usually, and when the batch is overdue.
+	// part limits a command that accepts transfers. overduePart replaces it when the batch is overdue.
 	part, overduePart partSize
 	partAcks          int
 }
 
 var (
-	// Before data format 9 each pair has an index shard and a queue of its own, and each ack changes four rows.
+	// indexedSizes applies before data format 9, in which each pair has its own index shard and queue, and each ack changes four rows.
 	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, partSize{512, 1 << 20}, 128}
-	// A plan reads whole bundles and an ack rewrites them, so a batch should take all that waits for its range.
+	// bundledSizes is larger because a plan reads whole bundles and an ack rewrites them, so a batch should take all transfers for its
+	// range.
 	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, partSize{2048, 2 << 20}, 2048}
 )
 
@@ -112,7 +110,7 @@ func (r *relay) runWith(ctx context.Context, size sizes) {
 	config.GatherTransfers, config.GatherEach, config.GatherMax = gatherTransfers, gatherEach, gatherMax
 	t := &tenure{
 		relay: r, ctx: ctx, size: size, loop: delivery.New(config), attempts: map[uint64]int{},
-		// There is a place for each that may be under way.
+		// The buffer has room for every batch in flight, plus the acks.
 		ended: make(chan func(), config.Concurrency+1),
 	}
 	r.tenure.Store(t)
@@ -139,7 +137,7 @@ func (r *relay) runWith(ctx context.Context, size sizes) {
 	}
 }
 
-// tenure is a relay at work, for as long as this replica leads:
+// tenure is the state of a relay during one term of leadership:
 //
 //	outboxes ─► plan ─► batches ─► AcceptTransfers at the tenants' groups ─┐
 //	              ▲ └─► acks ─► the group itself                           │
@@ -149,18 +147,18 @@ type tenure struct {
 	ctx     context.Context
 	size    sizes
 	working sync.WaitGroup
-	// What came back, each to be taken by the goroutine that plans.
+	// ended carries callbacks with the results of batches and acks to the planning goroutine.
 	ended chan func()
-	said  time.Time // of the log
+	said  time.Time // time of the last warning
 
 	mu    sync.Mutex
 	loop  *delivery.Loop
 	hints delivery.Hints
-	// Failures by group: another replica is asked next time.
+	// attempts counts the failures by group, so that each retry goes to another replica.
 	attempts map[uint64]int
 }
 
-// take takes what has come back: the first, if it is known, and what follows.
+// take runs the callback back, if it is not nil, and all other callbacks that are waiting in t.ended.
 func (t *tenure) take(back func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -176,8 +174,8 @@ func (t *tenure) take(back func()) {
 	}
 }
 
-// step plans once, and sets going what was planned. It returns how long to wait if
-// nothing happens, and how long whatever happens.
+// step makes one plan, and starts its batches and acks. wait is the time until the next plan if nothing happens. rest is the minimum
+// pause before the next plan.
 func (t *tenure) step() (wait, rest time.Duration) {
 	m := t.node.options.Cluster.Map()
 	if m == nil {
@@ -189,7 +187,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	var acks []ackGroup
 	now := time.Now()
 	err := t.group.Inspect(func(v statemachine.View) (err error) {
-		// Asked once the state is fixed: all that is sent was issued before a hold began.
+		// Check for a backup's hold only after the snapshot is taken, so that every transfer sent was issued before the hold started.
 		if t.node.options.Backups.Held() || len(v.Ranges) == 0 && m.Proto().GetCluster().GetRestoration().Loading() {
 			plan.Again = now.Add(10 * outboxPause)
 			return nil
@@ -204,7 +202,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		t.failed("plan", err)
 		return outboxInterval, 0
 	}
-	withAcks := outboxGather // the next plan has more
+	withAcks := outboxGather // the acks become overdue when the next plan is due
 	for _, batch := range plan.Batches {
 		attempt, patience := t.attempts[batch.Group], patienceWith(batch, t.group.Clock.Now())
 		withAcks = min(withAcks, patience)
@@ -233,7 +231,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	return nextLook(plan, now), rest
 }
 
-// nextLook is how long after a plan the next one is made if nothing happens.
+// nextLook returns the time until the next plan if nothing happens.
 func nextLook(plan delivery.Plan, now time.Time) time.Duration {
 	switch wait := plan.Again.Sub(now); {
 	case plan.Empty:
@@ -241,14 +239,14 @@ func nextLook(plan delivery.Plan, now time.Time) time.Duration {
 	case plan.More && len(plan.Batches) > 0:
 		return outboxPause
 	case plan.More:
-		return 10 * outboxPause // all that was seen waits for sick groups
+		return 10 * outboxPause // all scanned transfers are waiting for failing groups
 	case !plan.Again.IsZero() && wait < outboxInterval:
 		return max(wait, outboxPause)
 	}
 	return outboxInterval
 }
 
-// delivered takes the answer to a batch.
+// delivered handles the response to a batch.
 func (t *tenure) delivered(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOutcome, err error) {
 	now := time.Now()
 	if err == nil {
@@ -270,8 +268,7 @@ func (t *tenure) delivered(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOu
 	t.failed(reason, fmt.Errorf("group %d: %w", batch.Group, err))
 }
 
-// JudgeHandover tells what the failure of a batch means to the loop, and a word
-// for it.
+// JudgeHandover classifies the failure of a batch. It returns the reason label for the metric, and the error for the delivery loop.
 func JudgeHandover(err error) (string, error) {
 	reason := fault.RouteDetail(err).GetReason()
 	switch {
@@ -285,11 +282,11 @@ func JudgeHandover(err error) (string, error) {
 	return "unreachable", err
 }
 
-// moving is the reason if a range takes no writes as it is about to be in another group.
+// moving is the failure reason for a range that refuses writes because it is moving to another group.
 const moving = "moving"
 
-// failed counts a failure, and says so from time to time. The end of a tenure is
-// none, and a move is nothing unusual.
+// failed counts a failure, and logs a rate-limited warning. Errors after the end of the leadership are ignored, and a moving range
+// causes no warning.
 func (t *tenure) failed(reason string, err error) {
 	if t.ctx.Err() != nil {
 		return

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 )
 
-// After a failure, a damaged block makes its batch invalid: so it goes alone, and holds up nobody.
+// On a retry, a damaged block makes its batch invalid, so that the transfer is then sent alone and blocks no others.
 func TestDamagedBlocksAreInvalid(t *testing.T) {
 	transfers := []*raftlogv1.OutgoingTransfer{{Blocks: []*metastorev1.BlockMeta{metastorev1.EncodedBlock([]byte{0x12, 1, 'a'})}}}
 	if err := readable(&raftlogv1.AcceptTransfers{Transfers: transfers}); err != nil {
@@ -79,7 +79,7 @@ func TestTurns(t *testing.T) {
 		want("who follows one that ends", took, turnMax/4)
 		took, _ = waited(t.Context())
 		want("who follows one that does not end", took, turnMax/2)
-		endSick() // it has no turn any more, and must not end another's
+		endSick() // this turn has already expired, and ending it must not end another turn
 		ctx, cancel := context.WithTimeout(t.Context(), turnMax/4)
 		defer cancel()
 		took, _ = waited(ctx)
@@ -87,7 +87,7 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// A slow group gets what is left as one command, and a failure ends all.
+// A slow group gets the remaining items in one command, and a failure stops the sending.
 func TestPartsEndWithPatience(t *testing.T) {
 	failure := errors.New("failure")
 	for _, test := range []struct {

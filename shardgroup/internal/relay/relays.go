@@ -20,13 +20,13 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 )
 
-// Backups are the backups that read the node's state.
+// Backups reports on the backups that read the node's state.
 type Backups interface {
-	// Held reports whether a backup wants transfers to wait.
+	// Held reports whether a backup has paused the delivery of transfers.
 	Held() bool
 }
 
-// Options are what transfers use.
+// Options holds the dependencies of Relays.
 type Options struct {
 	Groups  groups.Groups
 	Peers   peers.Peers
@@ -44,7 +44,7 @@ type Relays struct {
 	metrics *metrics
 	log     *zap.Logger
 	turns   turns
-	// By group id, the *relay of each group that the node leads.
+	// led maps a group id to its *relay, for each group that the node leads.
 	led sync.Map
 }
 
@@ -53,7 +53,7 @@ func New(options Options, log *zap.Logger) *Relays {
 	return &Relays{options: options, metrics: newMetrics(), log: log, turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), turnMax)}
 }
 
-// Lead delivers what waits in a group's outboxes, until the context ends.
+// Lead delivers the transfers in a group's outboxes until the context ends.
 func (r *Relays) Lead(ctx context.Context, g *raft.Replica) {
 	one := &relay{node: r, group: g, metrics: r.metrics, log: r.log.With(zap.Uint64("group", g.GroupID)), kick: make(chan struct{}, 1)}
 	r.led.Store(g.GroupID, one)
@@ -61,7 +61,7 @@ func (r *Relays) Lead(ctx context.Context, g *raft.Replica) {
 	one.run(ctx)
 }
 
-// Wake tells a group's relay that there may be more in the outboxes.
+// Wake notifies a group's relay that its outboxes may have new transfers.
 func (r *Relays) Wake(groupID uint64) {
 	if one := r.of(groupID); one != nil {
 		loops.Wake(one.kick)

@@ -13,11 +13,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 )
 
-// partSize bounds a command that accepts transfers. Its cost depends mostly on its pairs of stream and tenant.
+// partSize limits a command that accepts transfers. The cost of a command depends mostly on its number of (stream, tenant) pairs.
 type partSize struct{ pairs, bytes int }
 
-// send hands a batch over to a replica of its group, another one at each attempt. If a part fails, all
-// are sent again, which does no harm: in few large commands, which are more likely to succeed than many.
+// send delivers a batch to a replica of the destination group, and picks another replica for each attempt. If a part fails, the whole
+// batch is sent again later, which is harmless. A retry uses a few large commands, which are more likely to all succeed than many
+// small ones.
 func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
@@ -40,7 +41,8 @@ func (t *tenure) send(batch *delivery.Batch, attempt int, patience time.Duration
 	return outcomes, err
 }
 
-// first returns as many transfers as a command may have, one at least. Those of a pair are together.
+// first returns the longest prefix of transfers that fits into one command, and at least one transfer. The transfers of a pair must be
+// adjacent.
 func (p partSize) first(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.OutgoingTransfer {
 	pairs, bytes := 0, 0
 	for i, transfer := range transfers {
@@ -54,8 +56,8 @@ func (p partSize) first(transfers []*raftlogv1.OutgoingTransfer) []*raftlogv1.Ou
 	return transfers
 }
 
-// readable calls transfers invalid whose encoded blocks are damaged. Another node would only tell that
-// its call failed.
+// readable returns InvalidArgument if an encoded block in the transfers is damaged. Without this check the receiver would fail the
+// whole call, which would look like a failing group.
 func readable(transfers *raftlogv1.AcceptTransfers) error {
 	encoded, err := transfers.MarshalVT()
 	if err == nil {

@@ -15,15 +15,15 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Bounds of one handover. Results of a job come in one poll, and what it made of a
-// tenant goes as one.
+// These constants limit one AcceptTransfers call. The byte limit follows from the size of a poll, because a job's results arrive in
+// one poll, and its blocks for one tenant form one transfer.
 const (
 	maxTransfers      = 4096
 	maxTransfersBytes = compactor.MaxPollBytes - 1<<20
 )
 
-// AcceptTransfers takes transfers over, through whatever replica. What was accepted
-// before is accepted again, without effect.
+// AcceptTransfers adds transfers to the tenants' group, through any replica. Repeating an accepted transfer succeeds and has no
+// effect.
 func (r *Relays) AcceptTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
 	if err := checkTransferredBlocks(request); err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
@@ -31,7 +31,7 @@ func (r *Relays) AcceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 	return r.AcceptOwnTransfers(ctx, request)
 }
 
-// AcceptOwnTransfers is AcceptTransfers for the node's own relays, whose blocks are checked and encoded.
+// AcceptOwnTransfers is AcceptTransfers for the node's own relays, whose blocks are already validated and encoded.
 func (r *Relays) AcceptOwnTransfers(ctx context.Context, request *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error) {
 	outcomes, err := r.acceptTransfers(ctx, request)
 	if err != nil {
@@ -65,8 +65,7 @@ func (r *Relays) acceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 	return outcomes, nil
 }
 
-// checkTransfers refuses what would only be refused after it was replicated, and
-// what is too large to be replicated.
+// checkTransfers rejects invalid or oversized requests before they are replicated.
 func checkTransfers(request *nodev1.AcceptTransfersRequest) error {
 	transfers := request.GetTransfers().GetTransfers()
 	if len(transfers) == 0 || len(transfers) > maxTransfers {
@@ -81,7 +80,7 @@ func checkTransfers(request *nodev1.AcceptTransfersRequest) error {
 	return nil
 }
 
-// checkTransferredBlocks does the same for their blocks.
+// checkTransferredBlocks validates the blocks of a request before they are replicated.
 func checkTransferredBlocks(request *nodev1.AcceptTransfersRequest) error {
 	for _, transfer := range request.GetTransfers().GetTransfers() {
 		for _, block := range transfer.GetBlocks() {
@@ -101,8 +100,8 @@ func checkTransferredBlocks(request *nodev1.AcceptTransfersRequest) error {
 	return nil
 }
 
-// TransferStatus tells what waits in outboxes, on any replica; why it waits, only
-// the leader knows.
+// TransferStatus lists the transfers waiting in a group's outboxes. Any replica can serve it, but only the leader knows why transfers
+// are waiting.
 func (r *Relays) TransferStatus(ctx context.Context, request *nodev1.TransferStatusRequest) (*nodev1.TransferStatusResponse, error) {
 	if _, err := r.options.Groups.Data(request.GetGroupId()); err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())

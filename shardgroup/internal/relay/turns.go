@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// A turn ends after this time at the latest, so that no command waits long for a sick group.
+	// turnMax limits a turn, so that a slow group cannot delay other commands for long.
 	turnMax = 20 * time.Millisecond
-	// Transfers of this age spare adds no more: deliveries are falling behind.
+	// overdueAfter is the age at which transfers stop yielding to adds, because deliveries are falling behind.
 	overdueAfter = 2 * time.Second
 )
 
-// turns let only some commands of a node's relays be under way. Groups apply at the same time: all at once
-// would take all processors of a small node, and its adds would wait for one.
+// turns limits the concurrent commands of a node's relays. Groups apply commands in parallel, so without a limit they would use all
+// CPUs of a small node and delay its adds.
 type turns struct {
 	taken   chan struct{}
 	longest time.Duration
@@ -27,7 +27,7 @@ func newTurns(atOnce int, longest time.Duration) turns {
 	return turns{make(chan struct{}, atOnce), longest}
 }
 
-// take waits for a turn, unless the context ends, and returns what ends the turn.
+// take waits for a turn or for the end of the context, and returns the function that ends the turn.
 func (t turns) take(ctx context.Context) (end func()) {
 	select {
 	case t.taken <- struct{}{}:
@@ -42,8 +42,8 @@ func (t turns) take(ctx context.Context) (end func()) {
 	}
 }
 
-// inParts sends items in order, until one command fails. For as long as its patience lasts, it sends
-// parts, each in a turn. Then it sends larger parts without waiting, so that slow groups lose little throughput.
+// inParts sends items in order, and stops at the first error. Until gentleFor has passed, it sends small parts and takes a turn for
+// each. After that it sends larger parts without waiting, so that slow groups lose little throughput.
 func inParts[T any](ctx context.Context, turns turns, patience time.Duration, items []T, first, overdue func([]T) []T, send func([]T) error) error {
 	for began := time.Now(); len(items) > 0; {
 		var part []T
@@ -62,8 +62,8 @@ func inParts[T any](ctx context.Context, turns turns, patience time.Duration, it
 	return nil
 }
 
-// patienceWith returns how long it is until a batch's oldest transfer is overdue. The time for which the relay held
-// the batch back does not count.
+// untilOverdue returns the time until a batch's oldest transfer is overdue. The time for which the relay delayed the batch on purpose
+// does not count.
 func patienceWith(batch *delivery.Batch, now time.Time) time.Duration {
 	return overdueAfter + batch.Gathered - max(0, now.Sub(time.Unix(0, slices.Min(batch.MadeAt))))
 }
