@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 )
 
-// TemporaryPrefix begins the names of files that are not complete yet.
+// TemporaryPrefix is the name prefix of files that are still being written.
 const TemporaryPrefix = ".new-"
 
-// Write makes a file appear whole or not at all, also after a crash.
+// Write replaces a file atomically and durably. After a crash, the file has either its old or its new content.
 func Write(dir, name string, content []byte) error {
 	temporary := filepath.Join(dir, TemporaryPrefix+name)
 	file, err := os.Create(temporary)
@@ -39,7 +39,7 @@ func Remove(dir, name string) error {
 	return SyncDir(dir)
 }
 
-// SyncDir makes durable which files a folder has.
+// SyncDir fsyncs a directory, so that the creation, renaming and removal of its files survive a crash.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

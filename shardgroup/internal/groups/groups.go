@@ -1,4 +1,4 @@
-// Package groups gives the features of a node its replicas, and the one way to propose a command to them.
+// Package groups lets the features of a node look up its replicas and propose commands to them.
 package groups
 
 import (
@@ -27,9 +27,9 @@ type Groups interface {
 	Led() []*raft.Replica
 	// WithLeader adds to an error which node leads the group, so that a router can go there.
 	WithLeader(err error, groupID uint64) error
-	// Propose is the function of that name.
+	// Propose calls the package-level function Propose.
 	Propose(ctx context.Context, g *raft.Replica, command Command) (*raftlogv1.Result, error)
-	// StillLeads reports whether no other leader had claimed the group after an epoch when the call started.
+	// StillLeads reports whether epoch was still the group's latest leader epoch when the call started.
 	StillLeads(ctx context.Context, g *raft.Replica, epoch uint64) (bool, error)
 }
 
@@ -41,7 +41,7 @@ type Disk interface {
 
 // Member is what the node knows about its replicas from the cluster's map.
 type Member interface {
-	// Stopped returns why the node's replica of a group has stopped for good, or nil.
+	// Stopped returns why the node's replica of a group has stopped permanently, or nil.
 	Stopped(groupID uint64) error
 	// LeaderNode returns the node that leads a group, or "" if that is not known.
 	LeaderNode(groupID uint64) string

@@ -19,14 +19,14 @@ type Command struct {
 	Payload interface{ MarshalVT() ([]byte, error) }
 	// Outcome receives the result's payload if the command succeeds. It may be nil.
 	Outcome interface{ UnmarshalVT([]byte) error }
-	// RequestID is shared by all attempts of a command. Nil stands for a new one.
+	// RequestID is shared by all attempts of a command. If it is nil, Propose generates one.
 	RequestID []byte
 }
 
 // Propose replicates a command and waits until it is applied. The error is nil if the command took effect, now or earlier.
 //
-// If the state machine refuses the command, Propose returns the result together with the error of Refusal, so that callers
-// can treat a status in their own way. With the errors of raft.Replica.Propose there is no result.
+// If the state machine refuses the command, Propose returns both the result and the error from Refusal, so that callers can
+// handle particular statuses. If raft.Replica.Propose fails, the result is nil.
 func Propose(ctx context.Context, g *raft.Replica, command Command) (*raftlogv1.Result, error) {
 	payload, err := command.Payload.MarshalVT()
 	if err != nil {

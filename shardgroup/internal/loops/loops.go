@@ -1,4 +1,4 @@
-// Package loops has what loops in the background wait with.
+// Package loops has helpers with which background loops sleep and are woken.
 package loops
 
 import (
@@ -14,7 +14,7 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// Wake fills a channel of one, which somebody waits for.
+// Wake signals a channel of capacity 1 without blocking.
 func Wake(channel chan struct{}) {
 	select {
 	case channel <- struct{}{}:

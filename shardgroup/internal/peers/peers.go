@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
-// ProposalTimeout bounds a call that proposes one command: the proposal, and the way there.
+// ProposalTimeout is the timeout of a call that proposes one command. It includes a second for the network.
 const ProposalTimeout = raft.ProposalTimeout + time.Second
 
 // Node is the part of the node API that a node calls both on itself and on others.
@@ -42,7 +42,7 @@ type Peers interface {
 	ForGroup(groupID uint64, attempt int) (Node, error)
 }
 
-// New returns the peers of a node. Calls to the node itself go to own, without gRPC.
+// New returns the peers of a node. Calls to the node itself go directly to the parameter own, without gRPC.
 func New(c *cluster.Cluster, host *raft.Host, own Node) Peers { return known{c, host, own} }
 
 type known struct {

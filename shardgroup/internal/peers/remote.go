@@ -6,7 +6,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// remoteClient is another node. Its methods only leave out gRPC's call options.
+// remoteClient adapts the gRPC client of another node to the Node interface, whose methods take no call options.
 type remoteClient struct{ nodev1.NodeServiceClient }
 
 func (c remoteClient) ChangeMembership(ctx context.Context, in *nodev1.ChangeMembershipRequest) (*nodev1.ChangeMembershipResponse, error) {

@@ -22,19 +22,16 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// The Raft log and the store hold one replica together: the log has what is
-// acknowledged, the store what was applied and may be gone from the log. One
-// without the other, or of another time than the other, must never be started:
-// it would lose acknowledged writes without a word, hang or crash. So each keeps
-// what the other can be held against:
+// A replica consists of its Raft log and its store. The log has the acknowledged entries. The store has the applied entries,
+// which the log may have dropped. A replica must never start if one of the two is missing or older than the other: it would
+// silently lose acknowledged writes, hang or crash. These records are used to check that log and store match:
 //
-//	store, namespace 0, bucket "replicas": group id → replica id (8 bytes each,
-//	    big endian). The replicas of the node, recorded before their logs exist.
-//	store, namespace 0, bucket "removed": group id → the last replica that was
-//	    removed from the node. Ids grow: none up to it is ever started again,
-//	    however old the map is that names it.
-//	raft/synced-GROUP: the last entry (decimal) that the store was known to hold
-//	    when it was synced last. The log may be compacted up to there.
+//	store, namespace 0, bucket "replicas": group id → replica id (8 bytes each, big endian).
+//	    The node's replicas. Each is recorded before its log exists.
+//	store, namespace 0, bucket "removed": group id → the last replica id removed from the node.
+//	    Ids only grow, so no id up to this one starts again, even if an old map names it.
+//	raft/synced-GROUP: the index (decimal) of the last entry that the store held at its last sync.
+//	    The log may be truncated up to that index.
 const nodeNamespace = 0
 
 var (
@@ -42,7 +39,7 @@ var (
 	removedBucket  = []byte("removed")
 )
 
-// inventory is the node's record of its replicas, and what the Raft log and the store say of them.
+// inventory keeps the node's list of replicas, and checks it against the Raft log and the store.
 type inventory struct {
 	dataDir string
 	nodeID  string
@@ -55,26 +52,24 @@ type inventory struct {
 
 func (i *inventory) raftDir() string { return filepath.Join(i.dataDir, "raft") }
 
-// halves is what is known of a replica before it starts.
+// halves is what the log, the store and the map say about a replica before it starts.
 type halves struct {
-	// Replica ids: as the directory says, as the store has recorded (0: none), the last
-	// one that was removed, and the one whose removal has begun.
+	// Replica ids: the one in the map, the one recorded in the store (0 for none), the last one removed, and the one being removed.
 	replicaID, recorded, removed, removing uint64
 	// Whether the Raft log knows the replica.
 	logged bool
-	// The last entry that the store holds, and that it was known to hold.
+	// applied is the index of the last entry in the store now. synced is the index that the store had at its last recorded sync.
 	applied, synced uint64
 }
 
-// ErrReplaced means that the directory holds a replica of the group that is not
-// the one of the map: that one left the group, and is removed first.
+// ErrReplaced means that the data directory holds a different replica of the group than the map names. The old replica has left
+// the group, and must be removed first.
 var ErrReplaced = errors.New("the store holds another replica of the group")
 
-// ErrRemoved means that the replica was removed from the directory: its log and
-// its votes are forgotten.
+// ErrRemoved means that the replica was removed from the data directory, together with its log and its votes.
 var ErrRemoved = errors.New("the replica was removed from this node")
 
-// fault says why the two halves do not belong together, or returns nil.
+// fault returns an error if the log and the store do not belong together.
 func (h halves) fault() error {
 	switch {
 	case h.replicaID <= h.removed || h.replicaID == h.removing:
@@ -137,8 +132,8 @@ func (i *inventory) admit(groupID, replicaID uint64, logged bool) error {
 // DirectoryMap returns the map as the node's replica of the directory has applied it, nil if it has none.
 func (i *inventory) DirectoryMap() (*clusterv1.RangeMap, error) { return StoredMap(i.engine) }
 
-// StoredMap returns the map in a store's replica of the directory, and nil if there is none or it is damaged:
-// the node's copy of the map takes its place then.
+// StoredMap returns the map from the directory replica in a store. It returns nil if that replica is missing or damaged; the
+// caller then uses the node's own copy of the map.
 func StoredMap(engine *kv.Engine) (*clusterv1.RangeMap, error) {
 	var answer any
 	err := catch(func() error {
@@ -157,11 +152,11 @@ func StoredMap(engine *kv.Engine) (*clusterv1.RangeMap, error) {
 	return answer.(*clusterv1.RangeMap), nil
 }
 
-// lostFile, in the Raft log's directory, says that the log lost its end: what it tells.
+// lostFile, in the Raft directory, marks a log that lost acknowledged entries. It holds the error text.
 const lostFile = "lost-end"
 
-// admitLogs demands that no group's store is ahead of its log, before any replica starts: all
-// groups share the log, so what one of them lost tells of the others.
+// admitLogs checks, before any replica starts, that no group's store is ahead of its log. All groups share the log, so if one of
+// them lost entries, the others may have too.
 func (i *inventory) admitLogs(removing map[uint64]uint64) error {
 	recorded, err := i.Recorded()
 	if err != nil {
@@ -169,9 +164,9 @@ func (i *inventory) admitLogs(removing map[uint64]uint64) error {
 	}
 	for _, groupID := range slices.Sorted(maps.Keys(recorded)) {
 		if removing[groupID] != 0 {
-			continue // one of the two may be gone already
+			continue // its log or store may already be deleted
 		}
-		// A damaged replica fails when it starts, and the others run.
+		// Ignore damage here: the damaged replica fails when it starts, and the other replicas can still run.
 		if err := i.admitLog(groupID, recorded[groupID]); err != nil && !paced.IsDamage(err) {
 			return err
 		}
@@ -199,9 +194,9 @@ func (i *inventory) admitLog(groupID, replicaID uint64) (err error) {
 	return nil
 }
 
-// lostEnd notes that the Raft log does not hold what it had acknowledged, and returns the fault that ends the
-// node for good. A disk that forgets what it had synced forgets the last writes of all groups, votes among them, and a replica that
-// forgot them must never vote again under its id. The group that finds out is one of them.
+// lostEnd records that the Raft log has lost acknowledged entries, and returns the error that stops the node permanently. A disk
+// that loses synced data loses the latest writes of all groups, including votes. A replica that forgot a vote must never vote
+// again under its id. So the whole node stops, although only one group noticed the loss.
 func (i *inventory) lostEnd(groupID, last, acknowledged uint64) error {
 	what := fmt.Sprintf("group %d: the Raft log lost its end: it ends at entry %d, the node had acknowledged entry %d", groupID, last, acknowledged)
 	if err := durable.Write(i.raftDir(), lostFile, []byte(what+"\n")); err != nil {
@@ -215,9 +210,8 @@ func (i *inventory) lost(what string) error {
 		"%s: the disk did not keep what it said was synced, and the other groups' replicas may lack votes and entries, too: check the disk", what)
 }
 
-// checkLog demands that there is a Raft log if replicas are recorded: they are
-// recorded once there is one. Without it a replica whose store has not been synced
-// yet would look like one that never began.
+// checkLog checks that the Raft log exists if the store records any replicas. Without this check, a replica that lost its log
+// before its store was synced would look like a new replica.
 func (i *inventory) checkLog() error {
 	recorded, err := i.Recorded()
 	if err != nil || len(recorded) == 0 {
@@ -230,7 +224,7 @@ func (i *inventory) checkLog() error {
 	}
 }
 
-// checkLost refuses a log that lost its end.
+// checkLost returns an error if an earlier run found that the log had lost acknowledged entries.
 func (i *inventory) checkLost() error {
 	what, err := os.ReadFile(filepath.Join(i.raftDir(), lostFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -260,7 +254,7 @@ func readID(local *kv.DB, name []byte, groupID uint64) (uint64, error) {
 	return replicaID, err
 }
 
-// recordReplica is durable when it returns.
+// recordReplica adds a replica to the node's list, and syncs the store.
 func recordReplica(engine *kv.Engine, local *kv.DB, groupID, replicaID uint64) error {
 	err := local.Update(func(tx *kv.Tx) error { return putID(tx, replicasBucket, groupID, replicaID) })
 	if err != nil {

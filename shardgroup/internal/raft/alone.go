@@ -14,21 +14,18 @@ import (
 )
 
 const (
-	// Spaces attempts to lead a group of one replica.
+	// campaignRetry is the pause between attempts to elect the only replica of a group.
 	campaignRetry = 10 * time.Millisecond
-	// After that the group waits for its election's time, as all others do.
+	// campaignPatience limits these attempts. After it, the group waits for the normal election timeout.
 	campaignPatience = 5 * time.Second
 )
 
-// campaign has a replica that is alone in its group become its leader at once:
-// there is nobody whose silence an election would have to wait for. It sends what
-// a leader sends to whom it hands over, which for Raft is the clock moving forward
-// (section 3.10 of Ongaro's thesis), so it is safe whoever else there may be. Others
-// would have to listen, though, even to one that they have removed, and lose their
-// leader each time: so the log must agree with the record, which may be old.
+// campaign makes the only replica of a group its leader at once, without waiting for the election timeout. It delivers a
+// TimeoutNow message, as a leader does for a handover. For Raft that equals the clock moving forward (section 3.10 of Ongaro's
+// thesis), so it is safe even if there are other members. But other members would lose their leader each time, even to a replica
+// that they have removed. The group's record in the map may be stale, so the applied membership must also show a single voter.
 //
-// Dragonboat takes no notice before everything committed is applied; so it is
-// repeated until the group has a leader.
+// Dragonboat ignores the message until all committed entries are applied, so it is repeated until the group has a leader.
 func (h *Host) campaign(ctx context.Context, g *Replica, record *clusterv1.Group) {
 	if h.mailbox == nil || !aloneIn(record, g.ID) {
 		return
@@ -50,7 +47,7 @@ func (h *Host) campaign(ctx context.Context, g *Replica, record *clusterv1.Group
 	}
 }
 
-// appliedAlone reports whether a replica is its group's only voter by what it has applied.
+// appliedAlone reports whether a replica is its group's only voter, according to the membership that it has applied.
 func appliedAlone(shards []dragonboat.ShardInfo, groupID, replicaID uint64) bool {
 	return slices.ContainsFunc(shards, func(shard dragonboat.ShardInfo) bool {
 		_, votes := shard.Replicas[replicaID]

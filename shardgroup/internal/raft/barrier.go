@@ -11,15 +11,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// barrier lets reads that come at the same time share read index rounds. One
-// round runs at a time; what arrives meanwhile waits for the next one:
+// barrier lets concurrent reads share ReadIndex rounds. One round runs at a time, and reads that arrive meanwhile wait for the
+// next round:
 //
 //	reads     a     b c d        e
 //	rounds    |──1──|──2─────────|──3──|      a: 1   b, c, d: 2   e: 3
 //	                ▲ begins after b, c and d came
 //
-// A read may only join a round that begins after it came: a round that runs
-// may have asked for the commit index before a write that the reader knows of.
+// A read may only join a round that starts after the read arrived. A running round may have fetched the commit index before a
+// write that the reader already knows of.
 type barrier struct {
 	// ask runs a round for a number of reads. It returns a request that is ready
 	// for local reads.
@@ -28,21 +28,21 @@ type barrier struct {
 	mu      sync.Mutex
 	running bool
 	closed  bool
-	next    *round // has not begun; nil if nobody waits
+	next    *round // the round that has not started yet; nil if no read waits
 	done    sync.WaitGroup
 }
 
 // round is one confirmation of the leader, for any number of reads.
 type round struct {
-	reads int // that joined; under the barrier's lock until it begins
+	reads int // number of reads that joined; guarded by the barrier's lock until the round starts
 	ended chan struct{}
-	// Set before ended is closed. The request is left to the garbage collector:
-	// readers use it at different times.
+	// request and err are set before ended is closed. The request is never released to dragonboat's pool, because the readers use it
+	// at different times.
 	request *dragonboat.RequestState
 	err     error
 }
 
-// wait returns when a round has ended that began after the call.
+// wait blocks until a round that started after the call has ended.
 func (b *barrier) wait(ctx context.Context) (*dragonboat.RequestState, error) {
 	r := b.join()
 	select {
@@ -73,7 +73,7 @@ func (b *barrier) join() *round {
 	return b.next
 }
 
-// run runs rounds until nobody waits.
+// run runs rounds until no read is waiting.
 func (b *barrier) run() {
 	defer b.done.Done()
 	for {
@@ -86,7 +86,7 @@ func (b *barrier) run() {
 	}
 }
 
-// begin takes the next round: from now on nobody may join it.
+// begin takes the next round. Reads that arrive later cannot join it.
 func (b *barrier) begin() *round {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -96,7 +96,7 @@ func (b *barrier) begin() *round {
 	return r
 }
 
-// state tells whether a round runs, and how many reads wait for the next one.
+// state reports whether a round is running, and how many reads wait for the next one.
 func (b *barrier) state() (runs bool, waiting int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -106,36 +106,35 @@ func (b *barrier) state() (runs bool, waiting int) {
 	return b.running, waiting
 }
 
-// close refuses new reads. Those that wait still get their round.
+// close refuses new reads. Reads that are already waiting still get their round.
 func (b *barrier) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
 }
 
-// drain waits until no round runs, after close. The replica must be stopped: then
-// rounds fail, nearly all of them at once.
+// drain waits until no round is running. Call it after close and after stopping the replica, which makes nearly all remaining
+// rounds fail at once.
 func (b *barrier) drain() { b.done.Wait() }
 
-// readIndexTimeout bounds a round. It exceeds an election: a lost round costs
-// its reads that long, and then they are better off on another replica.
+// readIndexTimeout returns the timeout of a ReadIndex round. It is longer than an election. If a round is lost, its reads wait
+// this long and are then retried on another replica.
 func readIndexTimeout(rtt time.Duration) time.Duration { return max(time.Second, 40*rtt) }
 
-// indexer is asked for rounds: dragonboat's node host.
+// indexer is the part of dragonboat's node host that runs ReadIndex rounds.
 type indexer interface {
 	ReadIndex(shardID uint64, timeout time.Duration) (*dragonboat.RequestState, error)
 }
 
-// readIndex runs a read index round for a number of reads. It keeps its own time:
-// dragonboat's stands still while a disk does, and what it is asked while the replica
-// stops it may forget.
+// readIndex runs one ReadIndex round for a number of reads. It uses its own timer, because dragonboat's clock stops while the
+// disk hangs, and because dragonboat may drop requests while the replica stops.
 func (g *Replica) readIndex(reads int) (*dragonboat.RequestState, error) {
 	g.metrics.round(reads)
 	over := time.NewTimer(g.roundTimeout)
 	defer over.Stop()
 	for deadline := time.Now().Add(g.roundTimeout); ; {
 		left := time.Until(deadline)
-		if left < g.roundTimeout/10 { // a tick at least
+		if left < g.roundTimeout/10 { // dragonboat needs a timeout of at least one tick
 			return nil, fmt.Errorf("group %d: leaders change too fast to confirm the read: %w", g.GroupID, fault.ErrNotReady)
 		}
 		another := g.leader.another()
@@ -147,7 +146,7 @@ func (g *Replica) readIndex(reads int) (*dragonboat.RequestState, error) {
 		case outcome := <-request.ResultC():
 			return request, g.roundError(outcome)
 		case <-another:
-			// What the old leader was asked may be lost. Asking again is as good.
+			// The request to the old leader may be lost, so send a new one.
 		case <-over.C:
 			return nil, g.unconfirmed()
 		}

@@ -14,25 +14,24 @@ import (
 
 // Bounds of a group's proposals.
 const (
-	// Commands waiting; more are refused as overload.
+	// maxWaitingCommands limits the queue. Further commands are refused with ErrOverloaded.
 	maxWaitingCommands = 8192
-	// Bytes of commands waiting.
+	// maxWaitingBytes limits the total size of the queued commands.
 	maxWaitingBytes = 64 << 20
-	// Commands and bytes of one Raft entry. A single larger command travels alone.
+	// Limits of one Raft entry. A command larger than maxEntryBytes gets an entry of its own.
 	maxEntryCommands = 1024
 	maxEntryBytes    = 1 << 20
-	// Entries in flight. The cost of an entry, not of a byte, limits a group, and
-	// one in flight fills the entries best: with 16 callers it carries 7 blocks
-	// an entry and half again as many blocks a second as two, which carry 4.
+	// maxEntriesInFlight is 1 because a group's throughput is limited by the number of entries, not by their size. With 16 callers,
+	// one entry in flight carries 7 blocks, and two carry 4 each. One in flight adds 50% more blocks per second. Waiting 0.2 to 1 ms
+	// for more commands did not raise the throughput either.
 	maxEntriesInFlight = 1
 )
 
 // sendEntry proposes one entry and waits until it is applied.
 type sendEntry func(entry *raftlogv1.Entry) (*raftlogv1.Results, error)
 
-// batcher coalesces the commands that wait while an entry is in flight into
-// one entry. It adds no delay: what arrives when nothing is in flight is sent
-// at once.
+// batcher combines the commands that arrive while an entry is in flight into the next entry. It adds no delay: if no entry is in
+// flight, a command is sent at once.
 type batcher struct {
 	send    sendEntry
 	now     func() time.Time
@@ -51,8 +50,8 @@ type proposal struct {
 	ctx     context.Context
 	command *raftlogv1.Command
 	size    int
-	// Told the result, whether the caller still waits or not; may be nil. It must
-	// not wait: it holds up the group's proposals.
+	// applied, if not nil, is called with the result, even if the caller has given up. It must not block, because that would delay
+	// the group's other proposals.
 	applied func(*raftlogv1.Result)
 	done    chan outcome // capacity 1
 }
@@ -68,8 +67,7 @@ func newBatcher(send sendEntry, now func() time.Time, metrics *groupMetrics, tra
 	return b
 }
 
-// propose waits for the command's result, or until the context ends: then the
-// command may still take effect.
+// propose waits for the command's result. If the context ends first, the command may still take effect.
 func (b *batcher) propose(ctx context.Context, command *raftlogv1.Command, applied func(*raftlogv1.Result)) (*raftlogv1.Result, error) {
 	p := &proposal{ctx: ctx, command: command, size: command.SizeVT(), applied: applied, done: make(chan outcome, 1)}
 	if err := b.enqueue(p); err != nil {
@@ -103,7 +101,7 @@ func (b *batcher) enqueue(p *proposal) error {
 	return nil
 }
 
-// drain sends entries until nothing waits. At most maxEntriesInFlight run.
+// drain sends entries until the queue is empty. At most maxEntriesInFlight goroutines run it.
 func (b *batcher) drain() {
 	for {
 		batch := b.take()
@@ -114,9 +112,8 @@ func (b *batcher) drain() {
 	}
 }
 
-// take removes the next entry's proposals from the queue, leaving out those
-// whose callers have gone: nobody waits for their effect. With nothing left it
-// ends the caller's turn and returns nil.
+// take removes the proposals for the next entry from the queue. It drops those whose callers have given up, because such work
+// would prolong an overload. If none are left, it decrements inFlight and returns nil.
 func (b *batcher) take() []*proposal {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -136,7 +133,7 @@ func (b *batcher) take() []*proposal {
 	}
 	b.metrics.queued.Sub(float64(taken))
 	if b.waiting = b.waiting[taken:]; len(b.waiting) == 0 {
-		b.waiting = nil // lets go of the array
+		b.waiting = nil // release the backing array
 	}
 	if batch == nil {
 		if b.inFlight--; b.inFlight == 0 {
@@ -175,8 +172,8 @@ func (b *batcher) sendBatch(batch []*proposal) {
 
 var errClosing = fmt.Errorf("%w: it is shutting down", fault.ErrNotReady)
 
-// close refuses new commands and those that wait, and waits until none is in flight: a
-// queue may be long, and the disk be full.
+// close refuses new commands, fails the queued ones, and waits until no entry is in flight. Queued commands are not sent,
+// because the queue may be long and the disk may be full.
 func (b *batcher) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -17,16 +17,15 @@ import (
 )
 
 const (
-	// Spaces attempts while a group elects a leader; doubled each time.
+	// catchUpRetry is the first pause between attempts while a group elects a leader. It doubles with each attempt.
 	catchUpRetry    = 20 * time.Millisecond
 	catchUpRetryMax = time.Second
-	// Elections take less: a replica that has not settled by then is worth a line.
+	// catchUpPatience is how long a replica may take to catch up before a warning is logged. Elections take less.
 	catchUpPatience = 10 * time.Second
 )
 
-// catchUp does what a replica needs once after each start: the group gets its
-// identity if it has none yet, and the replica catches up. It goes on until that
-// is done or the replica stops; a repeat, also by other replicas, is harmless.
+// catchUp runs once after each start of a replica. It initializes the group's identity if necessary, and waits until the replica
+// has caught up. It retries until it succeeds or the replica stops. Repeating it, also on other replicas, is harmless.
 func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group) {
 	began, told := time.Now(), false
 	for wait := catchUpRetry; ctx.Err() == nil; wait = min(2*wait, catchUpRetryMax) {
@@ -57,7 +56,7 @@ func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group)
 	}
 }
 
-// Behind tells whether the replica has not caught up since its start, and why, if that is known.
+// Behind reports whether the replica has yet to catch up since its start, and the reason, if known.
 func (g *Replica) Behind() (reason error, behind bool) {
 	if g.caughtUp.Load() {
 		return nil, false
@@ -68,7 +67,7 @@ func (g *Replica) Behind() (reason error, behind bool) {
 	return reason, true
 }
 
-// identify reads the group's identity, linearizably, or gives it.
+// identify checks the group's identity with a linearizable read. If the group has none yet, it proposes one.
 func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group) error {
 	answer, err := g.Read(ctx, statemachine.ReadStatus{})
 	if err != nil {
@@ -85,11 +84,11 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 	case g.GroupID == clusterv1.DirectoryGroup:
 		return h.bootstrapDirectory(ctx, g)
 	case !slices.ContainsFunc(record.FoundersOrReplicas(), func(r *clusterv1.Replica) bool { return r.GetReplicaId() == g.ID }):
-		// A replica that joins knows less of the group than those that made it.
+		// Only the group's initial members may initialize it; a replica that joined later lacks the information.
 		return fmt.Errorf("%w: group %d has no identity yet", fault.ErrNotReady, g.GroupID)
 	}
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}
-	// A group that was made later begins without ranges, and one that is restored gets them after its data.
+	// Only groups in the cluster's first map start with ranges. A restored group gets its ranges after its data is loaded.
 	founding := h.options.Cluster.FirstMap()
 	if slices.ContainsFunc(founding.GetGroups(), func(f *clusterv1.Group) bool { return f.GetGroupId() == g.GroupID }) {
 		g.Clock.Found()

@@ -42,8 +42,8 @@ func (h *Host) prepare(groupID, replicaID uint64) (db *kv.DB, err error) {
 	return nil, damage
 }
 
-// isPassing reports whether an error is about the state of the machine, and says nothing of the data. The start of the
-// replica is then tried again. Texts are compared, because dragonboat's panics keep nothing else of an error.
+// isPassing reports whether an error is a transient condition of the machine, such as a full disk, and not a sign of damaged
+// data. The replica's start is then retried. It compares error texts, because dragonboat's panics keep only the text.
 func isPassing(err error) bool {
 	passing := []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EACCES, syscall.EPERM}
 	return err != nil && slices.ContainsFunc(passing, func(errno syscall.Errno) bool { return strings.Contains(err.Error(), errno.Error()) })
@@ -70,7 +70,7 @@ func find(dir string, patterns ...string) (found []string, err error) {
 	return found, nil
 }
 
-// checkLogOf reads all that dragonboat reads when it starts a replica, since dragonboat would panic over any damage.
+// checkLogOf reads everything that dragonboat reads when it starts a replica, because dragonboat would panic on any damage.
 func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) error {
 	record, err := log.GetSnapshot(groupID, replicaID)
 	if err != nil {
@@ -80,7 +80,7 @@ func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) err
 		return err
 	}
 	if record.Index == 0 || record.Dummy {
-		return nil // the replica has made the record itself, so there is no data
+		return nil // a snapshot record that the replica made itself has no data file
 	}
 	name := fmt.Sprintf("snapshot-%016X", record.Index)
 	found, err := find(raftDir, "*", "*", "snapshot-part-*", fmt.Sprintf("snapshot-%d-%d", groupID, replicaID), name, name+".gbsnap")
@@ -153,7 +153,7 @@ func endsInChecksum(block []byte) bool {
 // LogState is what the Raft log of a stopped node holds of one replica.
 type LogState struct {
 	GroupID uint64
-	// The last entry; 0 if that is not known.
+	// Last is the index of the last entry, or 0 if it is unknown.
 	Last uint64
 	// The first damage that was found.
 	Err error
@@ -178,9 +178,9 @@ func CheckLog(dataDir string) (states []LogState, err error) {
 	for _, of := range replicas {
 		state := LogState{GroupID: of.ShardID, Err: checkLogOf(log, raftDir, of.ShardID, of.ReplicaID)}
 		if state.Err == nil {
-			state.Err = log.Check(of.ShardID, of.ReplicaID, 0) // also the entries that are only kept for followers
+			state.Err = log.Check(of.ShardID, of.ReplicaID, 0) // also check the entries that are kept only for followers
 		}
-		state.Last, _ = log.Last(of.ShardID, of.ReplicaID) // the check has met the same error
+		state.Last, _ = log.Last(of.ShardID, of.ReplicaID) // any error is already in state.Err
 		states = append(states, state)
 	}
 	return states, err

@@ -7,8 +7,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// commandLabel is the number that Pyroscope has for the costliest command among entries: 1 for adds, 3 for compaction,
-// 4 for retention, and 0 for what it does not have. An entry counts as its first command.
+// commandLabel returns Pyroscope's number for the most expensive command among the entries: 1 for adds, 3 for compaction, 4 for
+// retention, and 0 for commands that Pyroscope does not have. Only the first command of each entry is considered.
 func commandLabel(entries []dbsm.Entry) string {
 	const entryCommands, commandKind = 3, 1
 	label := "0"
@@ -28,7 +28,8 @@ func commandLabel(entries []dbsm.Entry) string {
 	return label
 }
 
-// firstField returns an encoded message from the value of a field on; nil without that field.
+// firstField returns the rest of an encoded message, starting at the value of the given field. It returns nil if the field is
+// absent.
 func firstField(message []byte, field protowire.Number) []byte {
 	for {
 		number, _, size := protowire.ConsumeField(message)

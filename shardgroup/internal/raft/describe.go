@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Describe tells what the node's replicas are like, as reports do. Members are asked for until the context ends.
+// Describe returns the status of the node's replicas, for a report. It waits for membership reads until the context ends.
 func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 	groups := h.Replicas()
 	h.mu.RLock()
@@ -32,7 +32,7 @@ func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 			answers[i].State, answers[i].Error = nodev1.ReplicaState_REPLICA_STATE_FAILED, fault.Error()
 		}
 		h.DescribeFailure(answers[i])
-		// The leader tells who is a member: what a follower knows may be old.
+		// Only the leader reports the membership, because a follower's view may be stale.
 		if shard := shards[g.GroupID]; answers[i].GetLeaderReplicaId() == g.ID && !shard.Pending {
 			asking.Go(func() {
 				members := h.recentMembership(ctx, g, shard.ConfigChangeIndex)
@@ -60,7 +60,7 @@ func (h *Host) LeaderOf(groupID uint64) uint64 {
 	return leader
 }
 
-// Describe reads the local replica, however far it is.
+// Describe returns the local replica's status, without waiting for it to catch up.
 func (g *Replica) Describe() *nodev1.GroupReplica {
 	replica := &nodev1.GroupReplica{
 		GroupId: g.GroupID, ReplicaId: g.ID, State: nodev1.ReplicaState_REPLICA_STATE_RUNNING,
@@ -75,7 +75,7 @@ func (g *Replica) Describe() *nodev1.GroupReplica {
 	replica.Initialised, replica.Moves, replica.Strays = status.GroupID != 0, status.Moves, status.Strays
 	leader, term, known, err := g.host.GetLeaderID(g.GroupID)
 	switch {
-	case err != nil: // dragonboat has stopped it
+	case err != nil: // dragonboat has stopped the replica
 		replica.Error = err.Error()
 	case known:
 		replica.LeaderReplicaId, replica.Term = leader, term
@@ -83,17 +83,17 @@ func (g *Replica) Describe() *nodev1.GroupReplica {
 	return replica
 }
 
-// Cached keeps what a replica answered until its state changes: reports and plans
-// look again and again, and most replicas do nothing.
+// Cached caches the result of a query until the replica's state changes. Reports and plans repeat the same queries, and most
+// replicas are idle.
 type Cached[T any] struct {
 	mu    sync.Mutex
 	known bool
-	at    uint64 // changes before the answer was read
+	at    uint64 // value of Replica.changes before the result was read
 	value T
 }
 
-// Get returns the answer to a query, always the same one, from the replica's own
-// state. It must not be changed.
+// Get returns the result of a query on the replica's local state. Every call must pass the same query, and the caller must not
+// modify the result.
 func (c *Cached[T]) Get(g *Replica, query statemachine.Query) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

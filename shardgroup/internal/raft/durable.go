@@ -11,7 +11,7 @@ import (
 // durableWait is how long messages wait for the leader's disk. Then they are dropped, and Raft sends them again.
 const durableWait = time.Second
 
-// durableIndexes knows up to which index each group's log is on disk, so that no message calls a later entry committed.
+// durableIndexes tracks how far each group's log is on disk, so that no message announces a later entry as committed.
 //
 // Dragonboat sends entries before it saves them, and the only voter of a group commits them at once. If that voter
 // crashed before the sync, its learners would have applied entries that it has lost. Their logs would differ from its
@@ -27,7 +27,7 @@ type durableIndexes struct {
 
 type durableIndex struct{ replica, index uint64 }
 
-// saved takes note of updates that the log has saved.
+// saved records the updates that the log has saved.
 func (d *durableIndexes) saved(updates []raftpb.Update) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -53,7 +53,7 @@ func (d *durableIndexes) saved(updates []raftpb.Update) {
 	}
 }
 
-// await reports whether all entries that the messages call committed are on disk. It waits for durableWait at most.
+// await waits until all entries that the messages announce as committed are on disk. It returns false after durableWait.
 func (d *durableIndexes) await(ctx context.Context, messages []raftpb.Message) bool {
 	changed := d.pending(messages)
 	if changed == nil {

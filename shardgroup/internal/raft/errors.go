@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// fromRaft names dragonboat's errors after what they mean for the caller.
+// fromRaft maps dragonboat's errors to those of package fault.
 func fromRaft(err error) error {
 	switch {
 	case err == nil:

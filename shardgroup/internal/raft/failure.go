@@ -18,30 +18,31 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// Dragonboat ends the process over any error of a state machine or of the log. So errors are kept from it:
+// Dragonboat panics on any error of a state machine or of the log. So the host handles these errors itself:
 //
 //	an entry cannot be applied                       the replica stops
-//	its log, store or snapshot is damaged at a start the replica does not start
-//	a start meets a full disk or a lack of files     the start is tried again
-//	a query, backup, move or snapshot meets damage   that read fails; the replica runs on, and is reported as damaged
-//	the log fails under a running replica            the process ends with a message, see Host.fatal
+//	log, store or snapshot is damaged at startup     the replica does not start
+//	the disk is full or files run out at startup     the start is retried
+//	a query, backup, move or snapshot finds damage   that read fails; the replica keeps running, and is reported as damaged
+//	the log fails under a running replica            the process exits with a message, see Host.fatal
 //
-// A replica that has stopped stays so until the process ends, or the controller replaces it. Nothing is written down:
-// the next start meets the same entry or damage again, unless the cause is gone.
+// A stopped replica stays stopped until the process exits or the controller replaces it. The failure is not persisted: the next
+// start hits the same entry or damage again, unless the cause is gone.
 
-// ErrStopped means that a replica has stopped for good.
+// ErrStopped means that a replica has stopped permanently.
 var ErrStopped = errors.New("the replica has stopped")
 
-// failure is why a replica must be replaced. It does not change once it is recorded.
+// failure describes why a replica must be replaced. It is immutable once it is recorded.
 type failure struct {
 	groupID, replicaID uint64
 	cause              error
-	// The entry that failed, unless this node's data is to blame, and the block that its failing command adds.
+	// entry is the index of the entry that failed, or 0 if this node's data is at fault. block is the block that the failing command
+	// adds, if any.
 	entry uint64
 	block *metastorev1.BlockMeta
-	// The replica runs on: only some reads fail.
+	// running is true if the replica keeps running, and only some reads fail.
 	running bool
-	// An earlier replica of the group has failed in this process.
+	// repeated is true if an earlier replica of the group has also failed in this process.
 	repeated bool
 }
 
@@ -85,7 +86,8 @@ func (all *failures) stopped(groupID, replicaID uint64) *failure {
 	return nil
 }
 
-// record reports whether the failure is news. A replica keeps its first failure, but a damaged one may still stop.
+// record stores a failure and reports whether it is new. A replica keeps its first failure, unless it was only damaged and has
+// now stopped.
 func (all *failures) record(f *failure) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -105,7 +107,7 @@ func (all *failures) record(f *failure) bool {
 	return true
 }
 
-// Stopped returns why a replica has stopped for good, and nil if it has not.
+// Stopped returns why a replica has stopped permanently, or nil if it has not.
 func (h *Host) Stopped(groupID, replicaID uint64) error {
 	if f := h.failures.stopped(groupID, replicaID); f != nil {
 		return f.err()
@@ -113,14 +115,14 @@ func (h *Host) Stopped(groupID, replicaID uint64) error {
 	return nil
 }
 
-// DescribeFailure adds to a report on a replica how the replica has failed, if it has.
+// DescribeFailure adds the replica's failure, if any, to its report.
 func (h *Host) DescribeFailure(replica *nodev1.GroupReplica) {
 	if f := h.failures.of(replica.GetGroupId(), replica.GetReplicaId()); f != nil {
 		f.describe(replica)
 	}
 }
 
-// fail stops a replica for good, or keeps it from starting. It does not wait, so dragonboat's workers may call it.
+// fail stops a replica permanently, or keeps it from starting. It does not block, so dragonboat's workers may call it.
 func (h *Host) fail(f *failure, details ...zap.Field) {
 	if h.failures.record(f) {
 		entry := ""
@@ -140,13 +142,13 @@ func (h *Host) fail(f *failure, details ...zap.Field) {
 	h.options.Listener.Changed()
 }
 
-// forgetFailure ends the alert on a replica that was removed.
+// forgetFailure deletes the "stopped" metric series of a removed replica, which ends the alert.
 func (h *Host) forgetFailure(groupID uint64) {
 	h.metrics.stopped.DeletePartialMatch(prometheus.Labels{"group": strconv.FormatUint(groupID, 10)})
 }
 
-// CheckRead takes the error of a read of the replica's state. If the data is damaged, the replica is reported from now on,
-// and the returned error sends the caller to another replica.
+// CheckRead inspects the error of a read of the replica's state. If the data is damaged, it marks the replica as damaged, and
+// returns an error that makes the caller try another replica.
 func (g *Replica) CheckRead(err error) error {
 	if !paced.IsDamage(err) {
 		return err
@@ -158,7 +160,8 @@ func (g *Replica) CheckRead(err error) error {
 	return fmt.Errorf("%w: the replica's state cannot be read: %w", fault.ErrNotReady, err)
 }
 
-// noteDamage records that a read has met damage. The replica runs on: it may be the only one, and most of its data is whole.
+// noteDamage records that a read has found damage. The replica keeps running, because it may be the only one and most of its
+// data is intact.
 func (h *Host) noteDamage(g *Replica, cause error) {
 	if h.failures.record(&failure{groupID: g.GroupID, replicaID: g.ID, cause: cause, running: true}) {
 		h.log.Error("a replica's data is damaged, so other replicas serve the reads that meet the damage: skerry doctor says what to do",
@@ -166,12 +169,12 @@ func (h *Host) noteDamage(g *Replica, cause error) {
 	}
 }
 
-// wayOut ends the messages about a node that cannot run on its data.
+// wayOut returns the advice that is appended to errors about unusable data.
 func wayOut(dataDir, nodeID string) string {
 	return "check the disk, and " + fault.WayOut(dataDir, nodeID)
 }
 
-// Unusable adds the way out to an error of the start that damaged data has caused.
+// Unusable appends recovery advice to a startup error that damaged data has caused.
 func Unusable(err error, dataDir, nodeID string) error {
 	if !paced.IsDamage(err) && !errors.Is(err, raftlog.ErrDamaged) {
 		return err
@@ -191,7 +194,7 @@ func (h *Host) DiskDamage() string {
 	return ""
 }
 
-// WritesBlocked returns an error that says what to do if a damaged file makes all writes wait for ever.
+// WritesBlocked returns an error with advice if a damaged file blocks all writes forever.
 func (h *Host) WritesBlocked() error {
 	blocksWrites, err := h.damage()
 	if !blocksWrites {
@@ -209,8 +212,8 @@ func (h *Host) damage() (blocksWrites bool, err error) {
 	return blocksWrites, err
 }
 
-// beforeFormat ends the process if the node cannot enter a data format. Neither the entry nor the replica's data is to
-// blame for that, so no block must be put in quarantine, and the replica must not be replaced.
+// beforeFormat makes the process exit if the node cannot switch to a data format. Neither the entry nor the replica's data is at
+// fault then, so no block may be quarantined, and the replica must not be replaced.
 func (h *Host) beforeFormat(format uint32) error {
 	if err := h.options.Cluster.EnterFormat(format); err != nil {
 		return h.fatal(fmt.Errorf("%w: %w", errFormat, err))
@@ -220,11 +223,11 @@ func (h *Host) beforeFormat(format uint32) error {
 
 var errFormat = errors.New("the node cannot enter a later data format")
 
-// fatalTimeout is how long the process has to end with its message.
+// fatalTimeout is how long fatal waits for the process to exit.
 const fatalTimeout = 30 * time.Second
 
-// fatal takes an error that dragonboat would panic over, and that no single replica can contain. It fails the node, and holds
-// the calling worker so that the process ends with a message first. It returns the error only if the process does not end.
+// fatal handles an error on which dragonboat would panic, and which is not limited to one replica. It fails the node and blocks
+// the calling worker, so that the process can exit with a clear message. It returns the error only if the process does not exit.
 func (h *Host) fatal(err error) error {
 	if err == nil || h.life.Err() != nil {
 		return err

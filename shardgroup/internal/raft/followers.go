@@ -9,25 +9,25 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// followers records when the other members last answered this replica as their leader. Only an answer proves that Raft's
-// messages get through in both directions: a node may run and report while they do not. Dragonboat knows this too, but
-// does not expose it.
+// followers records when the other members last responded to this replica as their leader. Only a response proves that Raft
+// messages get through in both directions; a node may send heartbeats to the directory even if they do not. Dragonboat tracks
+// this too, but does not expose it.
 type followers struct {
-	// Dragonboat's own transport does not pass messages through the intake. Then no follower counts as silent.
+	// unobserved is true with dragonboat's own transport, whose messages bypass the intake. No follower counts as silent then.
 	unobserved bool
 
 	mu       sync.Mutex
 	term     uint64
-	contacts map[uint64]contact // by replica id, in that term
+	contacts map[uint64]contact // by replica id, for the current term
 }
 
 type contact struct {
 	answered bool
-	// The time of the last answer, or else the time at which an answer was first expected.
+	// at is the time of the last response or, if there was none, the time when a response was first expected.
 	at time.Time
 }
 
-// followerTimeout is how long a follower may go without an answer before it counts as silent.
+// followerTimeout returns how long a follower may fail to respond before it counts as silent.
 func followerTimeout(rtt time.Duration) time.Duration { return max(time.Second, 2*ElectionRTT*rtt) }
 
 // answersLeader reports whether a message is a member's response to its leader, or to the candidate that is about to lead.
@@ -51,8 +51,8 @@ func (f *followers) answered(replicaID, term uint64, now time.Time) {
 	}
 }
 
-// silent returns the members that have not answered in the term, or not within the timeout, and for how many nanoseconds.
-// One answer is enough for a learner, because dragonboat sends learners no heartbeats while reads are being confirmed.
+// silent returns the members that have not responded in this term or within the timeout, with the nanoseconds of their silence.
+// The timeout does not apply to learners, because dragonboat sends them no heartbeats while reads are being confirmed.
 func (f *followers) silent(leaderID, term uint64, members *nodev1.Membership, timeout time.Duration, now time.Time) map[uint64]int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -76,7 +76,7 @@ func (f *followers) silent(leaderID, term uint64, members *nodev1.Membership, ti
 	return silent
 }
 
-// Misses reports whether this replica leads, and has had no recent answer from a voter.
+// Misses reports whether this replica is the leader and has had no recent response from the given voter.
 func (g *Replica) Misses(replicaID uint64) bool {
 	if g.followers.unobserved || !g.Leads() {
 		return false

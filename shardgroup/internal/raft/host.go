@@ -30,7 +30,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Options are what a node's replicas need to know, and whom they tell.
+// Options are the settings, dependencies and callbacks of a Host.
 type Options struct {
 	DataDir string
 	NodeID  string
@@ -39,10 +39,10 @@ type Options struct {
 	RaftAddress, ListenAddress string
 	// Raft's unit of time.
 	RTT time.Duration
-	// Dragonboat's own if nil.
+	// Transport carries Raft's messages. If it is nil, dragonboat's own transport is used.
 	Transport config.TransportFactory
 	Tracing   trace.TracerProvider
-	// What all groups apply from one round of snapshot records to the next.
+	// RecordWork is the amount of applied work, over all groups, that triggers a round of snapshot records. See DefaultRecordWork.
 	RecordWork int64
 	Engine     *kv.Engine
 	// Shared by the groups.
@@ -68,12 +68,12 @@ type Host struct {
 	refusals *refusals
 	failures failures
 	records  *records
-	// Ends when the node closes.
+	// life ends when the node closes.
 	life       context.Context
 	background sync.WaitGroup
-	// Replicas are stopped until the disk has space.
+	// suspended is true while the replicas are stopped because the disk is full.
 	suspended atomic.Bool
-	// Held while replicas are started, or suspended.
+	// placing is held while replicas are started or suspended.
 	placing sync.Mutex
 
 	mu        sync.RWMutex
@@ -83,7 +83,7 @@ type Host struct {
 	gone      map[uint64]uint64 // group → replica that dragonboat has stopped by itself
 	closed    bool
 
-	// Why removals do not end, as it was told last. Of whoever finishes them.
+	// unremoved has the last logged error of each pending removal. Only FinishRemovals uses it.
 	unremoved map[uint64]string
 }
 
@@ -104,12 +104,12 @@ func NewHost(life context.Context, options Options, log *zap.Logger) *Host {
 	return h
 }
 
-// DeploymentID is what Raft's connections of a cluster name themselves by, so
-// that clusters do not talk to each other by accident.
+// DeploymentID returns the id that a cluster's Raft connections carry, so that two clusters cannot talk to each other by
+// accident.
 func DeploymentID(clusterID string) uint64 { return max(xxhash.Sum64String(clusterID), 1) }
 
-// Open starts Raft, once, when the node has a cluster. What a crash interrupted is completed; no replica
-// starts yet.
+// Open starts Raft. It is called once, when the node has a cluster. It completes removals that a crash interrupted, but starts
+// no replica.
 func (h *Host) Open(clusterID string) error {
 	if err := errors.Join(h.checkLog(), h.checkLost()); err != nil {
 		return err
@@ -138,9 +138,8 @@ func (h *Host) Open(clusterID string) error {
 	return h.admitLogs(removing)
 }
 
-// openRaft starts dragonboat. Over a log that cannot be read or written it may
-// panic, or swallow a panic and return nothing; the node cannot start, but its end
-// is to be one that an operator understands.
+// openRaft starts dragonboat. If the log cannot be read or written, dragonboat may panic, or swallow the panic and return nil.
+// openRaft turns both into an error that an operator can understand.
 func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error) {
 	broken := fmt.Sprintf("start Raft on %s: the log in %s cannot be opened, see the lines before: check the disk and start the node again; if that fails, %s",
 		h.options.RaftAddress, h.raftDir(), fault.WayOut(h.dataDir, h.nodeID))
@@ -159,18 +158,17 @@ func (h *Host) openRaft(deployment uint64) (raft *dragonboat.NodeHost, err error
 	return raft, nil
 }
 
-// CompactAfter is how long a start has the processors for itself: what its stores were
-// left to compact comes after it has applied its log.
+// CompactAfter delays the compactions of the stores after startup, so that replaying the log gets all the CPU. A store compacts
+// earlier if a write waits for it or L0 is half full.
 const CompactAfter = 3 * time.Second
 
-// CompactPace is that of the store of states. Each merge rewrites the level below, and a busy node makes a round of
-// records every few seconds, so the tables of several rounds are merged together.
+// CompactPace paces the compactions of the state store. Each compaction rewrites the level below, and a busy node flushes every
+// few seconds for snapshot records. So the tables of several flushes are compacted together.
 var CompactPace = compactions.Pace{Gather: 15 * time.Second, Rest: 20}
 
-// raftQueueBytes bounds the entries that wait in one connection's queue, and in
-// that of a replica for what it receives; one message may exceed it. It must hold
-// the largest, of 64 MiB of entries or one entry. Beyond, dragonboat drops what
-// comes, and Raft asks again.
+// raftQueueBytes limits the entries in each connection's send queue and in each replica's receive queue. One message may exceed
+// it. It must fit the largest message, which has 64 MiB of entries or a single entry. When a queue is full, dragonboat drops
+// messages and Raft resends them.
 const raftQueueBytes = 80 << 20
 
 // applyWorkers is the number of goroutines that apply entries: one for each CPU. Groups that share a worker wait for each
@@ -180,9 +178,8 @@ func applyWorkers() uint64 { return uint64(max(4, runtime.GOMAXPROCS(0))) }
 
 func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	logDB := config.GetSmallMemLogDBConfig()
-	// One worker steps all groups and syncs what they wrote at once, so a group
-	// that shares the node costs an entry, not a sync. Both numbers belong to the
-	// format of the data directory.
+	// One worker steps all groups and syncs their writes together, so an additional group costs no additional sync. Shards and
+	// ExecShards are part of the data directory's format.
 	logDB.Shards = 1
 	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).
 		Telling(h.options.Disk.Synced).Journaling(h.options.Cluster.Journaling)
@@ -234,10 +231,10 @@ func (h *Host) NodeHost() *dragonboat.NodeHost {
 // Log returns the Raft log, nil before the node has a cluster.
 func (h *Host) Log() *raftlog.Log { return h.raftLog.log.Load() }
 
-// GivenUp says why a running replica does without its group's state; nil if it does not.
+// GivenUp returns the error with which a running replica recently refused a snapshot, or nil.
 func (h *Host) GivenUp(groupID uint64) error { return h.refusals.givenUp(groupID) }
 
-// ShortDisk words a report on the disk so that a node whose disk is too small for a group gets no more of them.
+// ShortDisk marks the disk as low in a report if a group's snapshot did not fit, so that the node is given no more groups.
 func (h *Host) ShortDisk(report *nodev1.DiskReport) *nodev1.DiskReport {
 	return h.refusals.shortDisk(report)
 }
@@ -245,7 +242,7 @@ func (h *Host) ShortDisk(report *nodev1.DiskReport) *nodev1.DiskReport {
 // NodeID returns the node's identity.
 func (h *Host) NodeID() string { return h.nodeID }
 
-// SetAddress says where a node's Raft is; empty: nobody knows.
+// SetAddress records a node's Raft address. An empty address means that it is unknown.
 func (h *Host) SetAddress(nodeID, address string) { h.registry.setAddress(nodeID, address) }
 
 // Groups returns the groups with a replica on the node, sorted.
@@ -278,7 +275,7 @@ func (h *Host) Replicas() []*Replica {
 	return groups
 }
 
-// add reports false if the node is closed.
+// add registers a replica as running. It returns false if the node is closed.
 func (h *Host) add(g *Replica) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -289,7 +286,8 @@ func (h *Host) add(g *Replica) bool {
 	return true
 }
 
-// runs tells whether the node runs a replica of a group. Dragonboat stops those that left their group by itself.
+// runs reports whether the node runs a replica of the group. If dragonboat has stopped the replica because it left its group,
+// runs cleans up after it.
 func (h *Host) runs(groupID uint64) bool {
 	g := h.Replica(groupID)
 	if g == nil {
@@ -305,7 +303,7 @@ func (h *Host) runs(groupID uint64) bool {
 	return false
 }
 
-// halt stops a replica for now.
+// halt stops a replica, which may be started again later.
 func (h *Host) halt(g *Replica) {
 	g.stop(h.log)
 	h.mu.Lock()
@@ -319,7 +317,7 @@ func (h *Host) halt(g *Replica) {
 // ErrSuspended means that replicas are stopped until the disk has space.
 var ErrSuspended = fmt.Errorf("%w: the disk is full: replicas are stopped until there is space", fault.ErrNotReady)
 
-// Place makes the replica run that a group has on this node, and reports whether it was started for that.
+// Place ensures that this node's replica of a group is running, and reports whether it had to be started.
 func (h *Host) Place(record *clusterv1.Group) (started bool, err error) {
 	h.placing.Lock()
 	defer h.placing.Unlock()
@@ -334,7 +332,7 @@ func (h *Host) Place(record *clusterv1.Group) (started bool, err error) {
 	gone := h.gone[id]
 	h.mu.RUnlock()
 	if own.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_LEAVING && gone == own.GetReplicaId() {
-		return false, nil // it has left, and only its record is still there
+		return false, nil // the replica has left the group, but the map still lists it
 	}
 	if err := cmp.Or(h.Stopped(id, own.GetReplicaId()), h.refusals.waits(id)); err != nil {
 		return false, err
@@ -343,11 +341,11 @@ func (h *Host) Place(record *clusterv1.Group) (started bool, err error) {
 	return true, cmp.Or(h.Stopped(id, own.GetReplicaId()), err)
 }
 
-// Suspended tells whether replicas are stopped until the disk has space.
+// Suspended reports whether the replicas are stopped because the disk is full.
 func (h *Host) Suspended() bool { return h.suspended.Load() }
 
-// Suspend stops all replicas, or lets them start again, and reports whether that is a change. It does not
-// wait for them.
+// Suspend stops all replicas if full is true, and otherwise allows them to start again. It reports whether that is a change, and
+// does not wait for the replicas.
 func (h *Host) Suspend(full bool) bool {
 	if h.suspended.Swap(full) == full {
 		return false
@@ -362,7 +360,7 @@ func (h *Host) Suspend(full bool) bool {
 	return true
 }
 
-// Close stops what runs, in order: what is in flight, replicas, Raft. Nothing starts any more.
+// Close waits for work in flight, stops the replicas, and then stops Raft. No replica can start afterwards.
 func (h *Host) Close() {
 	h.mu.Lock()
 	h.closed = true

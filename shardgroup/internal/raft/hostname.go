@@ -15,18 +15,16 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Dragonboat keeps its files in a folder named after the host, and refuses a
-// folder that another host wrote. A node's identity is in its data directory,
-// not in its host: containers get a new host name at each start. So before the
-// Raft log is opened it is made to follow the host name.
+// Dragonboat keeps its files in a folder named after the host, and refuses a folder that another host wrote. But a node's
+// identity is in its data directory, and containers get a new host name at each start. So followHostname adapts the files to the
+// current host name before the Raft log is opened.
 //
 //	raft/dragonboat.ds      which host wrote this: 8 bytes of MD5, then a
 //	                        raftpb.RaftDataStatus
 //	raft/HOST/DEPLOYMENT/   the log
 //
-// Without this, a changed name would silently begin an empty log under a store
-// that holds data. The folder is renamed first, then the file rewritten; a
-// crash between is repaired by the next start.
+// Otherwise a new host name would silently start an empty log under a store that holds data. The folder is renamed first, and
+// then the file is rewritten. The next start repairs a crash between the two steps.
 const raftStatusFile = "dragonboat.ds"
 
 func followHostname(raftDir, hostname string, deployment uint64) error {
@@ -57,7 +55,7 @@ func followHostname(raftDir, hostname string, deployment uint64) error {
 	return rewriteRaftStatus(raftDir, hostname, deployment)
 }
 
-// rewriteRaftStatus also refuses the log of another cluster.
+// rewriteRaftStatus writes the host name into dragonboat's status file. It refuses a log that belongs to another cluster.
 func rewriteRaftStatus(raftDir, hostname string, deployment uint64) error {
 	content, err := os.ReadFile(filepath.Join(raftDir, raftStatusFile))
 	if errors.Is(err, fs.ErrNotExist) {

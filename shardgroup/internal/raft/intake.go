@@ -11,42 +11,42 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// intake looks at what comes for the node's replicas before dragonboat does, which would end the
-// process over it:
+// intake filters incoming Raft traffic that would make dragonboat panic:
 //
-//	chunks of a snapshot   are taken for replicas that run, as long as they fit on the disk
-//	heartbeats             tell whether the log still has what the leader was told it has
+//	snapshot chunks   are accepted only for running replicas, and only while they fit on the disk
+//	heartbeats        are checked against the log, to detect the loss of acknowledged entries
 //
-// It also repeats calls to take over the lead, see remind, and records which followers answer, see followers.
+// It also repeats TimeoutNow messages (see remind), and records which followers respond (see followers).
 type intake struct {
 	host *Host
-	// The log lost its end: the node must not vote any more, see lostEnd.
+	// deaf is set once the log is known to have lost entries. All messages are then dropped, so that the node cannot vote; see
+	// lostEnd.
 	deaf atomic.Bool
 
 	mu sync.Mutex
-	// By group: what is being received of a snapshot.
+	// received tracks the snapshot that each group is receiving.
 	received map[uint64]*received
 }
 
 type received struct {
-	snapshot    uint64 // its index
-	bytes, next uint64 // so far, and when the space is looked at again
+	snapshot    uint64 // Raft index of the snapshot
+	bytes, next uint64 // bytes received so far, and the count at which free space is checked next
 }
 
-// doubtsMax heartbeats in a row are no accident.
+// doubtsMax is the number of consecutive heartbeats with a commit index past the log's end that proves the loss of entries.
 const doubtsMax = 3
 
 func newIntake(h *Host) *intake {
 	return &intake{host: h, received: map[uint64]*received{}}
 }
 
-// chunks hands on the chunks that are wanted. The sender of others hears that it failed, and sends
-// the snapshot again.
+// chunks wraps a chunk handler, and refuses unwanted snapshot chunks. The sender then sees a failure, and sends the snapshot
+// again.
 func (i *intake) chunks(next raftio.ChunkHandler) raftio.ChunkHandler {
 	return func(chunk raftpb.Chunk) (taken bool) {
 		g := i.host.Replica(chunk.ShardID)
 		if i.deaf.Load() || g == nil || g.ID != chunk.ReplicaID || i.host.Suspended() {
-			return false // nobody would use it, and it would stay on the disk
+			return false // no replica would use the snapshot, and it would stay on the disk
 		}
 		if chunk.ChunkId == 0 && i.host.refusals.waits(g.GroupID) != nil {
 			return false
@@ -70,8 +70,8 @@ func (i *intake) chunks(next raftio.ChunkHandler) raftio.ChunkHandler {
 	}
 }
 
-// fits tells whether there is room for what was received, and for what becomes of it: the two are on
-// the disk together.
+// fits checks that the disk has room for both the snapshot file and the data restored from it, since both exist at the same
+// time.
 func (i *intake) fits(chunk raftpb.Chunk) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -96,7 +96,8 @@ func (i *intake) fits(chunk raftpb.Chunk) error {
 	return nil
 }
 
-// messages hands on what does not show that the log lost its end. Dragonboat panics over the rest.
+// messages wraps a message handler. It drops heartbeats whose commit index is past the end of our log, on which dragonboat would
+// panic.
 func (i *intake) messages(next raftio.MessageHandler) raftio.MessageHandler {
 	return func(batch raftpb.MessageBatch) {
 		if i.deaf.Load() {
@@ -127,10 +128,10 @@ func (i *intake) noteAnswer(message *raftpb.Message, now time.Time) {
 	}
 }
 
-// remind repeats a leader's call to take over, until the group has another leader or the old one gives up.
-// Dragonboat sends it once, and ignores it while committed entries are not applied, which is the rule under
-// load: the group would take no writes for an election's time, and keep its leader. Raft allows any message
-// to come twice, and repeats are of a past term once the replica campaigns.
+// remind repeats a TimeoutNow message, with which a leader hands over to this replica, until the group has another leader or the
+// handover times out. Dragonboat sends the message once, and ignores it while committed entries are not yet applied, which is
+// normal under load. The group would then refuse writes for an election timeout, and keep its old leader. Repeating is safe:
+// Raft tolerates duplicate messages, and once the replica campaigns, the repeats have a stale term.
 func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, call raftpb.Message) {
 	g := i.host.Replica(call.ShardID)
 	if g == nil || g.ID != call.To {
@@ -156,9 +157,9 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 	}()
 }
 
-// agrees tells whether the log has what a leader counts on. A heartbeat's commit index is one that
-// this replica has acknowledged: after it was synced. No lock is taken here under which anybody waits for
-// a sync: other groups' messages wait behind this one.
+// agrees reports whether the log reaches a heartbeat's commit index. It should, because a leader only sends an index that this
+// replica has synced and acknowledged. The method must not take a lock that is held during a sync, because the messages of other
+// groups queue up after this one.
 func (i *intake) agrees(message raftpb.Message) bool {
 	g := i.host.Replica(message.ShardID)
 	if g == nil || g.ID != message.To {

@@ -13,7 +13,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/raftlog"
 )
 
-// raftLogKeeper keeps the log that it opens for dragonboat, which shows it only once a replica runs.
+// raftLogKeeper opens the Raft log for dragonboat and keeps a reference to it. Dragonboat itself exposes the log only once a
+// replica runs.
 type raftLogKeeper struct {
 	raftlog.Factory
 	host  *Host
@@ -33,15 +34,15 @@ func (k *raftLogKeeper) Create(host config.NodeHostConfig, told config.LogDBCall
 	return log, err
 }
 
-// guardedLog is the log as dragonboat gets it. It saves no snapshot record before its data, and turns the errors that
-// dragonboat would panic over into an orderly end of the process.
+// guardedLog wraps the log for dragonboat. It saves a snapshot record only after the store has flushed the data. It also turns
+// errors on which dragonboat would panic into an orderly exit of the process.
 type guardedLog struct {
 	*raftlog.Log
 	host *Host
 }
 
-// SaveSnapshots is called for the records that a replica makes itself. A replica that has stopped gets none: the record
-// could stand after an entry that was not applied, and the log would be truncated up to it.
+// SaveSnapshots saves the snapshot records that replicas make themselves. It refuses those of a stopped replica: such a record
+// could cover an entry that was not applied, and the log would be truncated up to it.
 func (l guardedLog) SaveSnapshots(updates []raftpb.Update) error {
 	for i := range updates {
 		u := &updates[i]
@@ -87,13 +88,13 @@ func (k *raftLogKeeper) record(groupID, replicaID uint64) (raftpb.Snapshot, erro
 	return log.GetSnapshot(groupID, replicaID)
 }
 
-// snapshot returns its index.
+// snapshot returns the index of a replica's last snapshot record.
 func (k *raftLogKeeper) snapshot(groupID, replicaID uint64) (uint64, error) {
 	record, err := k.record(groupID, replicaID)
 	return record.Index, err
 }
 
-// last returns where a replica's log ends.
+// last returns the index of the last entry in a replica's log.
 func (k *raftLogKeeper) last(groupID, replicaID uint64) (uint64, error) {
 	log := k.log.Load()
 	if log == nil {
@@ -102,7 +103,7 @@ func (k *raftLogKeeper) last(groupID, replicaID uint64) (uint64, error) {
 	return log.Last(groupID, replicaID)
 }
 
-// unrecorded is the work that a replica's log holds since its last snapshot record: what a start reads.
+// unrecorded returns the work (see workOf) in a replica's log since its last snapshot record. A restart must read these entries.
 func (k *raftLogKeeper) unrecorded(groupID, replicaID uint64) (int64, error) {
 	log := k.log.Load()
 	if log == nil {

@@ -15,15 +15,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// leadership follows who leads a group. When it is this replica, it claims a
-// new leader epoch through the log before anything may be planned under it.
+// leadership tracks the leader of a group. When this replica becomes the leader, it claims a new leader epoch through the log
+// before it starts any leader task. A tenure is the time for which it leads in one term.
 type leadership struct {
 	replicaID uint64
 	// claimTerm proposes the claim of a term and returns the epoch it got.
 	claimTerm func(ctx context.Context, term uint64) (uint64, error)
-	// duties run under an epoch that was claimed, until the tenure ends; may be nil.
+	// duties runs the leader's tasks under the claimed epoch, until leadership is lost. It may be nil.
 	duties func(ctx context.Context, epoch uint64)
-	// led is called with whether the group has a leader; may be nil.
+	// led, if not nil, is called to report whether the group has a leader.
 	led     func(bool)
 	metrics *groupMetrics
 	log     *zap.Logger
@@ -34,14 +34,14 @@ type leadership struct {
 
 	mu     sync.Mutex
 	info   raftio.LeaderInfo
-	heard  chan struct{}      // closed when the next leader is known; nil if nobody asked
-	cancel context.CancelFunc // of the running tenure
+	heard  chan struct{}      // closed when the next leader is known; nil if no caller is waiting for that
+	cancel context.CancelFunc // cancels the current tenure
 	closed bool
 	done   sync.WaitGroup
 }
 
-// observe takes a leader event. Events of all groups of the node come from one
-// goroutine, so it must not wait: the claim runs in a goroutine of the tenure.
+// observe handles a leader change. It must not block, because one goroutine delivers the events of all groups. The epoch is
+// therefore claimed in a separate goroutine.
 func (l *leadership) observe(info raftio.LeaderInfo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,8 +72,8 @@ func (l *leadership) reportLed() {
 	}
 }
 
-// another returns a channel that is closed when a leader of another term is
-// known: what was sent to the one of now may be lost without a word.
+// another returns a channel that is closed when the leader of another term is known. Requests that were sent to the current
+// leader may then be lost without an error.
 func (l *leadership) another() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,9 +104,9 @@ func (l *leadership) endTenure() {
 
 const claimRetry = 100 * time.Millisecond
 
-// tenure claims the leader epoch, tries again until it has it or the tenure
-// ends, and then does the leader's duties. A claim that is refused is not repeated: a leader of a later
-// term has claimed, and this one is about to hear of it.
+// tenure claims the leader epoch, and then runs the leader's tasks. It retries the claim until it succeeds or leadership is
+// lost. A refused claim is not retried: the leader of a later term has claimed the group, and this replica is about to learn
+// that.
 func (l *leadership) tenure(ctx context.Context, term uint64) {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, ProposalTimeout)
@@ -155,7 +155,7 @@ func (l *leadership) stop() {
 	l.done.Wait()
 }
 
-// claim proposes the claim of a term for a node.
+// claim returns a function that proposes the node's leadership claim for a term, and returns the new epoch.
 func (g *Replica) claim(nodeID string) func(context.Context, uint64) (uint64, error) {
 	return func(ctx context.Context, term uint64) (uint64, error) {
 		payload, err := (&raftlogv1.ClaimLeadership{NodeId: nodeID, Term: term}).MarshalVT()

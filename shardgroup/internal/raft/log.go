@@ -9,9 +9,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Dragonboat logs through one factory per process. The sink behind it can be
-// set at any time; before that, and for everything below warnings, it is
-// silent: dragonboat's informational lines are a developer's, not an operator's.
+// Dragonboat has one logger factory per process, whose destination can be changed at any time. Messages below the warning level
+// are hidden by default, because they are meant for developers and not for operators.
 var (
 	installRaftLog sync.Once
 	raftLogSink    atomic.Pointer[zap.Logger]
@@ -24,7 +23,7 @@ func LogTo(log *zap.Logger) {
 	})
 }
 
-// raftLogger is one of dragonboat's packages.
+// raftLogger is the logger of one dragonboat package, and holds that package's name.
 type raftLogger string
 
 func (l raftLogger) sugar() *zap.SugaredLogger {
@@ -37,12 +36,12 @@ func (l raftLogger) Debugf(string, ...any) {}
 
 func (l raftLogger) Infof(format string, args ...any) { l.sugar().Debugf(format, args...) }
 
-// Warningf demotes what is no warning to an operator: each step of an ordinary
-// election ("raft"), changes of members that came too late, which are met again at each
-// start ("rsm"), the reminder at each start that traffic is not encrypted
-// ("config"), that a stale read is stale: only the status is read so, and that two
-// ticks came together, half an election's time by dragonboat's count: what holds up a
-// group for so long, the disk's watchdog tells better.
+// Warningf logs a warning, but demotes those that need no operator's attention to debug level:
+// - the steps of a normal election ("raft")
+// - outdated membership changes, which are replayed at each start ("rsm")
+// - the reminder at each start that traffic is not encrypted ("config")
+// - the use of stale reads, which is intended
+// - two ticks arriving together, half an election timeout; the disk watchdog reports such stalls better
 func (l raftLogger) Warningf(format string, args ...any) {
 	if l == "config" || l == "raft" || strings.Contains(format, "rej out-of-order ConfChange") || strings.HasPrefix(format, "StaleRead called") || strings.Contains(format, "LocalTick msgs in one batch") {
 		l.sugar().Debugf(format, args...)

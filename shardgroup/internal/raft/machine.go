@@ -18,10 +18,10 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// machine is the state machine as dragonboat drives it. It measures, and keeps errors and panics from dragonboat.
+// machine wraps the state machine for dragonboat. It records metrics, and hides errors and panics from dragonboat.
 //
-// Update can only report success, so after a failure dragonboat counts entries as applied that are not. From then on the
-// machine refuses all that would rely on that: lookups, snapshots, and (in guardedLog) snapshot records.
+// Update always reports success, so after a failure dragonboat counts entries as applied that are not. From then on the machine
+// refuses everything that would rely on these entries: lookups, snapshots, and (in guardedLog) snapshot records.
 type machine struct {
 	*statemachine.Machine
 	host    *Host
@@ -38,7 +38,8 @@ type panicError struct {
 
 func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }
 
-// catch runs a function, and returns its panic as an error. The store's panic over a failed read becomes the read's error.
+// catch runs a function, and returns its panic as an error. If the store panicked because a read failed, it returns the read's
+// error.
 func catch(do func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
@@ -49,10 +50,10 @@ func catch(do func() error) (err error) {
 	return do()
 }
 
-// stopped returns why the replica has stopped for good, or nil.
+// stopped returns why the replica has stopped permanently, or nil.
 func (r *machine) stopped() error { return r.host.Stopped(r.replica.GroupID, r.replica.ID) }
 
-// stop stops the replica for good.
+// stop stops the replica permanently.
 func (r *machine) stop(f failure) {
 	f.groupID, f.replicaID = r.replica.GroupID, r.replica.ID
 	var details []zap.Field
@@ -63,7 +64,8 @@ func (r *machine) stop(f failure) {
 	r.host.fail(&f, details...)
 }
 
-// Open tells log time before anything is proposed: the wall clock may be wrong.
+// Open returns the last applied index. It passes the stored log time to the clock before anything is proposed, because the wall
+// clock may be wrong.
 func (r *machine) Open(<-chan struct{}) (uint64, error) {
 	applied, err := r.lastApplied()
 	if err == nil {
@@ -94,7 +96,7 @@ func (r *machine) tellTime() error {
 // Update never fails. An entry that was not applied has no result, which makes its proposal ambiguous.
 func (r *machine) Update(entries []dbsm.Entry) ([]dbsm.Entry, error) {
 	if err := r.stopped(); err != nil {
-		r.stop(failure{cause: err}) // startReplica may have started it a second time
+		r.stop(failure{cause: err}) // startReplica may have restarted the stopped replica
 		return entries, nil
 	}
 	bytes := 0
@@ -128,7 +130,7 @@ func (r *machine) applySingly(entries []dbsm.Entry, batchErr error) {
 	for i := range entries {
 		entries[i].Result = dbsm.Result{}
 	}
-	committed, err := r.lastApplied() // a batch with a mark takes two transactions
+	committed, err := r.lastApplied() // part of the batch may be committed: a batch with a mark takes two transactions
 	if err != nil {
 		r.stop(failure{cause: err})
 		return
@@ -162,7 +164,7 @@ func (r *machine) blame(entry dbsm.Entry, err error) failure {
 		}
 	}
 	if inner := errors.Unwrap(err); inner != nil && strings.HasPrefix(err.Error(), "entry ") {
-		err = inner // the entry is named below
+		err = inner // drop the prefix, because the message below names the entry
 	}
 	f.cause = fmt.Errorf("entry %d%s cannot be applied: %w", entry.Index, what, err)
 	return f
@@ -178,7 +180,7 @@ func addedBlock(command *raftlogv1.Command) *metastorev1.BlockMeta {
 	return block
 }
 
-// applied counts a change of the state.
+// applied updates the counters and notifies the listener after the state has changed.
 func (r *machine) applied(entries, bytes int) {
 	g, work := r.replica, workOf(entries, bytes)
 	g.metrics.bytes.Add(float64(bytes))
@@ -196,7 +198,7 @@ func (r *machine) Lookup(query any) (any, error) {
 	return r.Machine.Lookup(query)
 }
 
-// Sync makes durable what the log relies on; see writeOuts.
+// Sync makes the data of a received snapshot durable. For other snapshot records see writeOuts.
 func (r *machine) Sync() error {
 	applied, err := r.lastApplied()
 	if err != nil {
@@ -206,8 +208,8 @@ func (r *machine) Sync() error {
 	return r.host.fatal(r.host.raftLog.store.afterReceipt(r.replica.GroupID, r.replica.ID, applied))
 }
 
-// SaveSnapshot sends the state to another replica. If the state cannot be read, the snapshot is aborted: the controller
-// then has another voter lead, and send its own.
+// SaveSnapshot streams the state to another replica. If the state cannot be read, the snapshot is aborted. The controller then
+// moves leadership to another voter, which sends its own state.
 func (r *machine) SaveSnapshot(prepared any, w io.Writer, stop <-chan struct{}) error {
 	if r.stopped() != nil {
 		w = refusingWriter{}
@@ -220,13 +222,13 @@ func (r *machine) SaveSnapshot(prepared any, w io.Writer, stop <-chan struct{}) 
 	return dbsm.ErrSnapshotAborted
 }
 
-// refusingWriter ends a snapshot before its first byte.
+// refusingWriter aborts a snapshot at its first write.
 type refusingWriter struct{}
 
 func (refusingWriter) Write([]byte) (int, error) { return 0, dbsm.ErrSnapshotStopped }
 
-// RecoverFromSnapshot replaces the state, if the snapshot fits on the disk and is whole. Dragonboat's reader panics over a
-// wrong checksum.
+// RecoverFromSnapshot replaces the state with a snapshot, provided that it is intact and fits on the disk. It catches the panic
+// with which dragonboat's reader reports a wrong checksum.
 func (r *machine) RecoverFromSnapshot(reader io.Reader, stop <-chan struct{}) error {
 	if r.stopped() != nil {
 		return dbsm.ErrSnapshotStopped

@@ -13,19 +13,17 @@ import (
 	"go.uber.org/zap"
 )
 
-// redialAfter is how long a connection for messages leaves a node alone that it did not
-// reach. Less than the shortest election: a node that comes back hears of its leaders
-// before it asks for votes.
+// redialAfter is the pause before an unreachable node is dialed again. It is shorter than the minimum election timeout, so that
+// a returning node hears from its leaders before it asks for votes.
 const redialAfter = 250 * time.Millisecond
 
-// mailbox stands between dragonboat and the transport. It
+// mailbox sits between dragonboat and the transport. It
 //
-//   - keeps the way to the node's own replicas;
-//   - takes the groups' names off addresses, see registry;
-//   - keeps from dragonboat that a node cannot be reached: it would try with the name of
-//     one group after the other;
-//   - holds back commits that are not on disk yet, see durableIndexes;
-//   - has what comes looked at, see intake.
+// - can deliver messages to the node's own replicas (see campaign);
+// - strips the group suffix from addresses (see registry);
+// - hides connection failures from dragonboat, which would otherwise redial once for each group;
+// - delays messages that announce commits which are not on disk yet (see durableIndexes);
+// - passes incoming traffic through the intake.
 type mailbox struct {
 	config.TransportFactory
 	intake  *intake
@@ -36,14 +34,13 @@ type mailbox struct {
 	durable durableIndexes
 }
 
-// outages counts the connections to each address that fail: there are several, and one
-// line of the log is enough.
+// outages counts the failing connections to each address, so that an outage is logged once and not for each connection.
 type outages struct {
 	mu      sync.Mutex
 	failing map[string]int
 }
 
-// begin tells whether it is the first one.
+// begin counts a failing connection, and reports whether it is the first one to the address.
 func (o *outages) begin(address string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -54,7 +51,7 @@ func (o *outages) begin(address string) bool {
 	return o.failing[address] == 1
 }
 
-// end tells whether it was the last one.
+// end uncounts a failing connection, and reports whether it was the last one to the address.
 func (o *outages) end(address string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -71,7 +68,7 @@ func (m *mailbox) Create(c config.NodeHostConfig, messages raftio.MessageHandler
 	return &mailTransport{ITransport: m.TransportFactory.Create(c, m.intake.messages(messages), m.intake.chunks(chunks)), mailbox: m}
 }
 
-// mailTransport is a transport that is told groups' names for addresses.
+// mailTransport wraps a transport, and strips the group suffix from the addresses that dragonboat dials.
 type mailTransport struct {
 	raftio.ITransport
 	mailbox *mailbox
@@ -90,16 +87,16 @@ func (t *mailTransport) GetSnapshotConnection(ctx context.Context, target string
 	return t.ITransport.GetSnapshotConnection(ctx, addressOf(target))
 }
 
-// mailConnection carries messages while its node can be reached, and drops them while it
-// cannot, as Raft expects of a network. It belongs to one goroutine.
+// mailConnection sends messages while its node is reachable, and otherwise drops them, which Raft tolerates. Only one goroutine
+// uses it.
 type mailConnection struct {
 	mailbox *mailbox
 	address string
 	ctx     context.Context
 	connect func(address string) (raftio.IConnection, error)
 
-	conn raftio.IConnection // nil while there is none
-	// When to try again after a failure, and whether it is one of the outages.
+	conn raftio.IConnection // nil while disconnected
+	// again is the earliest time to redial. failing is true while the connection is counted in outages.
 	again   time.Time
 	failing bool
 }

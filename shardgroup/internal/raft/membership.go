@@ -14,21 +14,21 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Changes of membership wait for one commit; reads of it for one round.
+// Timeouts for membership: a change needs one commit, and a read needs one ReadIndex round.
 const (
 	membershipTimeout     = 4 * time.Second
 	membershipReadTimeout = 2 * time.Second
 )
 
-// membershipCache spares a round for each report: members change seldom.
+// membershipCache saves a ReadIndex round for each report, since the membership rarely changes.
 type membershipCache struct {
 	mu    sync.Mutex
 	known *nodev1.Membership
-	// Closed when the read that is under way ends; nil if there is none.
+	// reading is closed when the read in flight ends. It is nil if there is none.
 	reading chan struct{}
 }
 
-// Membership reads who is a member of the group, linearizably.
+// Membership returns the group's members, with a linearizable read.
 func (g *Replica) Membership(ctx context.Context) (*nodev1.Membership, error) {
 	ctx, cancel := context.WithTimeout(ctx, membershipTimeout)
 	defer cancel()
@@ -43,9 +43,9 @@ func (g *Replica) Membership(ctx context.Context) (*nodev1.Membership, error) {
 	return answer, nil
 }
 
-// recentMembership is membership as it was read last. If there was a change since
-// it is read again, beside the report, which waits for that only until the context
-// ends: a group that cannot answer must not make its node look dead.
+// recentMembership returns the cached membership. If configID shows that it has changed, it is read again in the background. The
+// caller waits for that read only until the context ends, so that an unresponsive group cannot delay the node's heartbeat and
+// make the node look dead.
 func (h *Host) recentMembership(ctx context.Context, g *Replica, configID uint64) *nodev1.Membership {
 	c := &g.members
 	c.mu.Lock()
@@ -80,9 +80,8 @@ func (h *Host) recentMembership(ctx context.Context, g *Replica, configID uint64
 	return c.known
 }
 
-// ChangeMembership proposes one change, decided on a certain membership. An error
-// leaves open whether it takes effect: the membership is read again before the
-// next one.
+// ChangeMembership proposes one change, which applies only if the membership still has the request's config id. After an error
+// the change may still take effect, so the caller must read the membership again before the next change.
 func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMembershipRequest) error {
 	var state *dragonboat.RequestState
 	var err error
@@ -112,7 +111,7 @@ func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMe
 			return fmt.Errorf("group %d has no leader: %w", g.GroupID, fault.ErrNotReady)
 		}
 		return fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
-	case <-time.After(membershipTimeout): // dragonboat's own time stands still while a disk does
+	case <-time.After(membershipTimeout): // dragonboat's own timeout does not fire while the disk hangs
 		return fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
 	case <-ctx.Done():
 		return ctx.Err()

@@ -12,23 +12,21 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Metrics are those of a node's replicas. Names with the prefix pyroscope_metastore_ are those
-// that Pyroscope's dashboards query; per-group detail has names of its own.
+// Metrics are the metrics of a node's replicas. Names with the prefix pyroscope_metastore_ exist for Pyroscope's dashboards.
+// Per-group metrics have Skerry's own names.
 type Metrics struct {
 	raftState    *prometheus.GaugeVec
 	groupLeading *prometheus.GaugeVec
 	elections    *prometheus.CounterVec
 	fsmApply     *prometheus.HistogramVec
 	fsmEntries   prometheus.Histogram
-	// Of rounds of snapshot records.
+	// recording is the duration of a round of snapshot records, and recorded is the store's size after it.
 	recording prometheus.Histogram
 	recorded  prometheus.Gauge
 	writeMetrics
 	readMetrics
-	// See refusals.go.
 	refusedSnapshots prometheus.Counter
-	// See failure.go.
-	stopped *prometheus.GaugeVec
+	stopped          *prometheus.GaugeVec
 	// Raft messages that were dropped.
 	undelivered prometheus.Counter
 
@@ -36,7 +34,7 @@ type Metrics struct {
 	ledGroups int
 }
 
-// writeMetrics are about what is proposed.
+// writeMetrics are the metrics of proposals.
 type writeMetrics struct {
 	applyCommand  prometheus.Histogram
 	commitTimes   *prometheus.HistogramVec
@@ -148,7 +146,7 @@ func (m *Metrics) Collectors() []prometheus.Collector {
 		m.raftState, m.groupLeading, m.elections, m.fsmApply, m.fsmEntries, m.recording, m.recorded,
 		m.applyCommand, m.commitTimes, m.batchCommands, m.waiting, m.refused, m.AppliedBytes,
 		m.readIndexWait, m.readRounds, m.groupReads, m.lookupTimes, m.refusedSnapshots, m.undelivered,
-		struct{ prometheus.Collector }{m.stopped}, // hidden from the node, which deletes a group's series when its replica ends
+		struct{ prometheus.Collector }{m.stopped}, // wrapped to hide DeletePartialMatch: the series must outlive the stopped replica
 	}
 	for _, counter := range m.queryCost {
 		all = append(all, counter)
@@ -156,7 +154,7 @@ func (m *Metrics) Collectors() []prometheus.Collector {
 	return append(all, m.proposals.collectors()...)
 }
 
-// leads publishes exactly one series: dashboards join others on it by process.
+// leads sets the Raft state metric. It must have exactly one series per process, because dashboards join other metrics on it.
 func (m *Metrics) leads(any bool) {
 	state, other := "Follower", "Leader"
 	if any {
@@ -194,7 +192,7 @@ type groupMetrics struct {
 	rounds    prometheus.Counter
 	reads     prometheus.Counter
 	cost      []prometheus.Counter
-	led       bool // under leaderMu
+	led       bool // guarded by leaderMu
 }
 
 func (g *groupMetrics) applied(elapsed time.Duration) {
@@ -240,10 +238,10 @@ func (g *groupMetrics) leading(yes bool) {
 	g.leads(g.ledGroups > 0)
 }
 
-// proposalMetrics tell what a node's Raft entries consist of.
+// proposalMetrics count the commands, bytes and entries that a node proposes, by kind of command.
 type proposalMetrics struct {
 	commands, bytes, entries *prometheus.CounterVec
-	// Of each kind, found without a look-up of labels.
+	// kinds holds the counters of each kind, to avoid a label lookup for each command.
 	kinds map[raftlogv1.Kind]proposedKind
 }
 
@@ -276,7 +274,7 @@ func (m *proposalMetrics) collectors() []prometheus.Collector {
 func (g *groupMetrics) batch(batch []*proposal) {
 	g.commands.Observe(float64(len(batch)))
 	for _, p := range batch {
-		// Kinds that nobody knows are nobody's; an entry of them is refused.
+		// Unknown kinds are not counted. The state machine refuses them anyway.
 		kind, known := g.proposals.kinds[p.command.GetKind()]
 		if !known {
 			continue

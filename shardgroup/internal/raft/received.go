@@ -13,15 +13,14 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// Where dragonboat keeps snapshots that a replica was sent:
+// Dragonboat keeps the snapshots that a replica receives in these folders:
 //
 //	raft/HOST/DEPLOYMENT/snapshot-part-PART/snapshot-GROUP-REPLICA/
-//	    snapshot-INDEX-FROM.receiving/      until it is complete
-//	    snapshot-INDEX/snapshot-INDEX.gbsnap   one that the log's snapshot record does not name is of no use
+//	    snapshot-INDEX-FROM.receiving/          while it is being received
+//	    snapshot-INDEX/snapshot-INDEX.gbsnap    when complete; unused unless the log's snapshot record names it
 const receivingSuffix = ".receiving"
 
-// removeReceived removes what was received of a snapshot that is given up. Dragonboat does it minutes
-// later.
+// removeReceived deletes the partial files of a refused snapshot. Dragonboat would do that only minutes later.
 func (h *Host) removeReceived(g *Replica, chunk raftpb.Chunk) {
 	pattern := filepath.Join(snapshotDirs(h.raftDir(), fmt.Sprint(g.GroupID), fmt.Sprint(g.ID)), fmt.Sprintf("snapshot-%016X-*"+receivingSuffix, chunk.Index))
 	if err := removeAll(pattern); err != nil {
@@ -29,10 +28,10 @@ func (h *Host) removeReceived(g *Replica, chunk raftpb.Chunk) {
 	}
 }
 
-// globEscaper makes a pattern that matches just one path.
+// globEscaper escapes a path, so that it matches only itself in a glob pattern.
 var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
 
-// snapshotDirs matches the folder in which dragonboat keeps a replica's snapshots.
+// snapshotDirs returns a glob pattern for the folder in which dragonboat keeps a replica's snapshots.
 func snapshotDirs(raftDir, groupID, replicaID string) string {
 	return filepath.Join(globEscaper.Replace(raftDir), "*", "*", "snapshot-part-*", "snapshot-"+groupID+"-"+replicaID)
 }
@@ -56,7 +55,7 @@ func newestSnapshot(raftDir string, groupID, replicaID uint64) uint64 {
 	if err != nil || len(found) == 0 {
 		return 0
 	}
-	// Names are in the order of their indexes.
+	// The names sort by index, so the last one is the newest.
 	info, err := os.Stat(found[len(found)-1])
 	if err != nil {
 		return 0
@@ -64,8 +63,8 @@ func newestSnapshot(raftDir string, groupID, replicaID uint64) uint64 {
 	return uint64(info.Size())
 }
 
-// removeUnused removes what was received of snapshots and is of no use, of all replicas: dragonboat does it
-// only for those that it starts. Nothing is received yet.
+// removeUnused deletes the partial and unused snapshots of all replicas. Dragonboat does that only for the replicas that it
+// starts. It must be called before any snapshot can arrive.
 func (h *Host) removeUnused() error {
 	replicas := snapshotDirs(h.raftDir(), "*", "*")
 	if err := removeAll(filepath.Join(replicas, "*"+receivingSuffix)); err != nil {
@@ -86,7 +85,7 @@ func (h *Host) removeUnused() error {
 		}
 		recorded, err := h.raftLog.snapshot(groupID, replicaID)
 		if paced.IsDamage(err) {
-			continue // the replica will not start
+			continue // skip the damaged replica, which will not start
 		}
 		if err != nil {
 			return err

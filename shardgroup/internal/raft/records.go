@@ -15,34 +15,33 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// A snapshot record says up to where the store has written out what a group applied:
-// a start reads the log from there on. It holds no data, and costs a flush of the store,
-// which all groups share. So records are made in rounds, of all groups that applied
-// enough, and what a start reads is bounded however many groups there are.
+// A snapshot record marks the index up to which the store has flushed a group's entries. A restart reads the log from that
+// index. The record holds no data, but costs a flush of the store, which all groups share. So records are made in rounds, for
+// all groups that have applied enough. That bounds the log that a restart reads, regardless of the number of groups.
+// Dragonboat's automatic records would count each group's entries separately.
 const (
-	// Work that the node's groups apply from one round to the next, in bytes of entries.
-	// An entry is as much work as that many more bytes, whatever is in it.
+	// DefaultRecordWork is the work that the node's groups apply between two rounds. Work is measured in bytes of entries, plus
+	// entryWork for each entry.
 	DefaultRecordWork = 64 << 20
 	entryWork         = 4 << 10
-	// A group that applied less than this part of it since its record waits for a later
-	// round.
+	// A group skips a round if it has applied less than 1/recordPart of a round's work since its last record.
 	recordPart = 64
-	// Rounds whose entries a group's log keeps for followers that were away: they get
-	// older ones as a snapshot of all data. As much work groups wait for a member that is
-	// away, since dragonboat forgets at a start that there is a log before the record.
+	// roundsKept is the number of rounds whose entries stay in the log for lagging followers. A follower that needs older entries
+	// gets a full snapshot. A group with an unavailable member also skips up to this many rounds, because after a restart dragonboat
+	// does not serve the entries before the last record.
 	roundsKept = 4
-	// How long a record may take, and those that are being made at a stop.
+	// recordTimeout limits the making of one record. lastRecordTimeout is how long a round in progress may continue at shutdown.
 	recordTimeout     = time.Minute
 	lastRecordTimeout = 5 * time.Second
-	// The store is written out so often without a round, too: it is what tells of a log that lost its
-	// end, and what is inspected after a crash.
+	// writeOutInterval is how often the store is flushed when there are no rounds. A recent store is needed to detect a log that
+	// lost entries, and for inspection after a crash.
 	writeOutInterval = 3 * time.Minute
 )
 
-// records decides when the node makes a round.
+// records decides when the next round of snapshot records is due.
 type records struct {
 	every int64
-	// Applied since the last round.
+	// work is the work applied since the last round.
 	work atomic.Int64
 	due  chan struct{}
 }
@@ -51,28 +50,27 @@ func newRecords(every int64) *records {
 	return &records{every: every, due: make(chan struct{}, 1)}
 }
 
-// workOf is what it takes to read and apply entries.
+// workOf estimates the cost of reading and applying entries, in bytes.
 func workOf(entries, bytes int) int64 { return int64(entries)*entryWork + int64(bytes) }
 
-// applied must not wait: it is called while entries are applied.
+// applied counts applied work, and signals when a round is due. It must not block, because it runs in the apply path.
 func (r *records) applied(work int64) {
 	if r.work.Add(work) >= r.every {
 		loops.Wake(r.due)
 	}
 }
 
-// lastRecords is what a group knows of its records.
+// lastRecords tracks a group's recent snapshot records. Only the running round uses impatient and indexes.
 type lastRecords struct {
-	// Applied since the last one.
+	// work is the work applied since the group's last record.
 	work atomic.Int64
-	// It waited for a member that is away as long as it may. Of one round at a time.
+	// impatient is true once the group has skipped as many rounds as it may for an unavailable member.
 	impatient bool
-	// Of one round at a time: where the last rounds' records stand, the newest last.
+	// indexes has the Raft indexes of the last records, oldest first.
 	indexes []uint64
 }
 
-// KeepRecords makes rounds until the node closes, when the one that it is at gets a little
-// time to end.
+// KeepRecords makes rounds of snapshot records until the node closes. A round in progress then gets lastRecordTimeout to finish.
 func (h *Host) KeepRecords(life context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(life))
 	defer cancel()
@@ -88,12 +86,12 @@ func (h *Host) KeepRecords(life context.Context) {
 			h.RecordRound(ctx)
 			quiet.Reset(writeOutInterval)
 		case <-quiet.C:
-			_ = h.engine.Sync() // the store tells of failures, and tries again
+			_ = h.engine.Sync() // the store logs failures and retries by itself
 		}
 	}
 }
 
-// RecordRound makes one round.
+// RecordRound makes one round of snapshot records.
 func (h *Host) RecordRound(ctx context.Context) {
 	h.records.work.Store(0)
 	incomplete := h.options.Cluster.Incomplete(ctx)
@@ -122,7 +120,8 @@ func (h *Host) RecordRound(ctx context.Context) {
 	h.metrics.recording.Observe(time.Since(began).Seconds())
 }
 
-// recall counts what the log held at a start: the store had applied it, so nobody told.
+// recall counts the work that the log already held at startup. The store had applied those entries before, so the apply path did
+// not count them.
 func (h *Host) recall(g *Replica) {
 	work, err := h.raftLog.unrecorded(g.GroupID, g.ID)
 	if err != nil {
@@ -135,16 +134,16 @@ func (h *Host) recall(g *Replica) {
 	}
 }
 
-// waits tells whether the group is left out of a round for a member that is away. Once it was not,
-// it does not wait before all members are back: the log would be kept for as many longer rounds.
+// waits reports whether the group skips a round because a member is unavailable. Once the group has stopped skipping, it does
+// not skip again until all members are back. Otherwise the log would be kept for roundsKept of these longer intervals.
 func (r *lastRecords) waits(away, patient bool) bool {
 	r.impatient = away && (r.impatient || !patient)
 	return away && !r.impatient
 }
 
-// record makes a record, and lets the log go that is older than the last rounds.
+// record makes a snapshot record, and truncates the entries that are older than the last roundsKept rounds.
 func (g *Replica) record(ctx context.Context) error {
-	option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: math.MaxUint64} // keeps all
+	option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: math.MaxUint64} // keeps all entries
 	if known := g.records.indexes; len(known) >= roundsKept {
 		option.CompactionIndex, option.CompactionOverhead = known[len(known)-roundsKept], 0
 	}
@@ -159,14 +158,14 @@ func (g *Replica) record(ctx context.Context) error {
 	return nil
 }
 
-// RequestRecord returns where the record stands, 0 if there is nothing to record.
+// RequestRecord makes a snapshot record and returns its index, or 0 if there is nothing to record.
 func (g *Replica) RequestRecord(ctx context.Context, option dragonboat.SnapshotOption) (uint64, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
 	request, err := g.host.RequestSnapshot(g.GroupID, option, recordTimeout)
 	if errors.Is(err, dragonboat.ErrShardNotFound) || errors.Is(err, dragonboat.ErrShardNotReady) {
-		return 0, nil // the replica stops, or has not begun
+		return 0, nil // the replica is stopping or has not started
 	}
 	if err != nil {
 		return 0, err
@@ -181,7 +180,7 @@ func (g *Replica) RequestRecord(ctx context.Context, option dragonboat.SnapshotO
 			return 0, nil
 		}
 		return 0, fault.ErrAmbiguous
-	case <-time.After(recordTimeout): // dragonboat's own time stands still while a disk does
+	case <-time.After(recordTimeout): // dragonboat's own timeout does not fire while the disk hangs
 		return 0, fault.ErrAmbiguous
 	case <-ctx.Done():
 		return 0, ctx.Err()

@@ -15,18 +15,17 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// A replica that cannot take in the state that its group sent must not take the node down, as
-// dragonboat would have it, and each start after that. It is given up for the moment:
+// refusal records that a replica could not accept a snapshot. Dragonboat would crash the node in that case, and again at each
+// restart. Instead the snapshot is refused for a while:
 //
-//	does not fit while it is received    the replica goes on with what it has, behind the others
-//	does not fit when it is restored     the replica stops; what was received stays, since its log
-//	                                     begins there
+//	no room while receiving   the replica keeps running with its old state, and lags
+//	no room while restoring   the replica stops; the snapshot file stays, because the log starts at it
 //
-// Reports tell of it as failed, so that another node takes its place if there is one. It is tried
-// again when the disk has the space that was missing, and after pauses. For a damaged snapshot see failure.go.
+// The replica is reported as failed, so that another node can take its place. The snapshot is retried after a pause, or as soon
+// as the disk has enough space. For a damaged snapshot see failure.go.
 type refusal struct {
 	fault error
-	// Free bytes of the disk with which it may fit.
+	// needs is the number of free bytes with which the snapshot may fit.
 	needs uint64
 	until time.Time
 	tries int
@@ -36,17 +35,18 @@ const (
 	refusalPause    = 10 * time.Second // doubled with each attempt
 	refusalPauseMax = 10 * time.Minute
 
-	// How often the space is looked at, in bytes of a snapshot.
+	// roomStep is the number of snapshot bytes between two checks of the free space.
 	roomStep = 16 << 20
-	// So much of a snapshot tells what the rest of it takes.
+	// Once tableStep bytes of a snapshot are restored, their disk usage is extrapolated to the rest.
 	tableStep = 8 * roomStep
-	// Before, this part of it: it is compressed.
+	// Before the restore, the data is assumed to need 1/restoredPart of the snapshot's size, because the store compresses it.
 	restoredPart = 2
 )
 
 // noRoomError means that a group's data does not fit on the node's disk.
 type noRoomError struct {
-	// Free bytes that it takes, as far as is known; those that there were, and those that must stay.
+	// needs is the estimated number of free bytes required, free is the number available, and kept is the number that must stay
+	// free.
 	needs, free, kept uint64
 }
 
@@ -55,9 +55,8 @@ func (e *noRoomError) Error() string {
 		(e.needs-e.kept)>>20, e.free>>20, e.kept>>20)
 }
 
-// refusals are the groups whose state was given up for the moment.
+// refusals tracks the groups whose snapshots are currently refused.
 type refusals struct {
-	// What the disk has free, and what of it must stay free.
 	disk    Disk
 	refused prometheus.Counter
 	log     *zap.Logger
@@ -66,7 +65,7 @@ type refusals struct {
 	groups map[uint64]refusal
 }
 
-// refuse gives a group's state up for the moment.
+// refuse records that a group's snapshot was refused, and when to retry.
 func (r *refusals) refuse(groupID uint64, fault error) {
 	given := refusal{fault: fault, needs: math.MaxUint64}
 	if full := (*noRoomError)(nil); errors.As(fault, &full) {
@@ -82,15 +81,15 @@ func (r *refusals) refuse(groupID uint64, fault error) {
 		zap.Uint64("group", groupID), zap.Time("again_at", given.until), zap.Error(given.fault))
 }
 
-// taken ends a refusal.
+// taken clears a group's refusal after a snapshot was accepted.
 func (r *refusals) taken(groupID uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.groups, groupID)
 }
 
-// givenUp says why a running replica does without its group's state; nil if it does not. One that is not sent
-// it again once it may be has caught up by other means.
+// givenUp returns the error with which the group recently refused a snapshot, or nil. If no new snapshot arrives soon after the
+// pause, the replica has caught up in another way, and the refusal expires.
 func (r *refusals) givenUp(groupID uint64) error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -101,8 +100,8 @@ func (r *refusals) givenUp(groupID uint64) error {
 	return given.fault
 }
 
-// shortDisk tells of a disk that is too small for a group as of one with little space: else the group would be
-// given to the node again and again.
+// shortDisk reports the disk as low if a group's snapshot did not fit. Otherwise the controller would assign the group to this
+// node again and again.
 func (r *refusals) shortDisk(report *nodev1.DiskReport) *nodev1.DiskReport {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -115,7 +114,7 @@ func (r *refusals) shortDisk(report *nodev1.DiskReport) *nodev1.DiskReport {
 	return report
 }
 
-// waits says why it is too early to try again; nil if it is not.
+// waits returns the refusal's error if it is too early to retry the group's snapshot, and otherwise nil.
 func (r *refusals) waits(groupID uint64) error {
 	r.mu.RLock()
 	given, some := r.groups[groupID]
@@ -129,8 +128,8 @@ func (r *refusals) waits(groupID uint64) error {
 	return given.fault
 }
 
-// recovered is what became of a snapshot that a replica was to restore. Dragonboat ends the process
-// over any error but one: that the replica was stopped. So it is.
+// recovered handles the result of restoring a snapshot. Dragonboat panics on every error except ErrSnapshotStopped, so after a
+// failure the replica is stopped and that error is returned.
 func (h *Host) recovered(g *Replica, err error) error {
 	if err == nil {
 		h.refusals.taken(g.GroupID)
@@ -140,7 +139,7 @@ func (h *Host) recovered(g *Replica, err error) error {
 		return err
 	}
 	h.refusals.refuse(g.GroupID, err)
-	// Does not wait for the replica. The reconciler finds it stopped.
+	// StopReplica does not block. The reconciler later finds the replica stopped.
 	if err := g.host.StopReplica(g.GroupID, g.ID); err != nil {
 		h.log.Debug("the replica was stopped already", zap.Uint64("group", g.GroupID), zap.Error(err))
 	}
@@ -148,13 +147,13 @@ func (h *Host) recovered(g *Replica, err error) error {
 	return dbsm.ErrSnapshotStopped
 }
 
-// fitting reads a snapshot that is restored, as long as what becomes of it will fit. What that takes
-// is known from what it took so far.
+// fitting reads a snapshot during its restore, and fails as soon as the restored data is not going to fit on the disk. It
+// estimates the space for the rest from the space used so far.
 type fitting struct {
 	io.Reader
 	room func() (free, kept uint64)
-	size uint64 // of the snapshot, 0 if unknown
-	// Read, and when the space is looked at next; free bytes when it began.
+	size uint64 // size of the snapshot; 0 if unknown
+	// read counts the bytes read, next is the count at which space is checked again, and before is the free space at the start.
 	read, next, before uint64
 }
 
@@ -177,7 +176,7 @@ func (f *fitting) check() error {
 	if f.read < tableStep {
 		rest = min(rest, roomStep)
 	} else {
-		// Not more than it is itself, whatever else grows on the disk.
+		// Cap the estimate at the snapshot's own size, because other files may be growing too.
 		rest = uint64(float64(rest) * min(1, float64(took)/float64(f.read)))
 	}
 	if free >= kept && free-kept >= rest {

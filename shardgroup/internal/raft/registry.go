@@ -9,25 +9,22 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// raftConnections is the number of connections that the groups share to a peer.
-// Few make for large batches, which are cheaper to send; but a large message
-// holds up the heartbeats of the groups that it shares its connection with.
+// raftConnections is the number of connections to each peer, which the groups share. Fewer connections give larger and cheaper
+// batches, but a large message delays the heartbeats of all groups on its connection.
 const raftConnections = 2
 
-// groupNames bounds the names of an address. Dragonboat keeps some memory for each, for
-// ever; groups whose ids are that far apart have one in common.
+// groupNames limits the number of per-group aliases of an address, because dragonboat never frees the memory for an alias.
+// Groups whose ids differ by a multiple of it share an alias.
 const groupNames = 1024
 
-// registry tells dragonboat where replicas are. Members of groups are named by
-// node id, not by address, so that addresses may change between restarts. It
-// must be in place from a cluster's first start on.
+// registry resolves replicas to addresses for dragonboat. Group members are identified by node id and not by address, so that
+// addresses may change between restarts. A cluster must use the registry from its first start.
 //
-// Dragonboat asks for each message that it sends, and tells of each that it gets.
+// Dragonboat calls Resolve for each message that it sends, and Add for each message that it receives.
 type registry struct {
-	// Each group has a name of its own for an address, ADDRESS/NUMBER. After a snapshot
-	// that could not be sent dragonboat sends nothing to the same name for up to 1.5 s:
-	// other groups would lose their leaders. Who connects must take the names off, see
-	// addressOf. Set before use.
+	// If named is true, each group uses its own alias of an address, ADDRESS/NUMBER. After a failed snapshot, dragonboat sends
+	// nothing to the same alias for up to 1.5 s, which would otherwise cost other groups their leaders. The transport must strip the
+	// suffix with addressOf. The field must be set before use.
 	named bool
 
 	mu        sync.RWMutex
@@ -35,11 +32,11 @@ type registry struct {
 	addresses map[string]string // node id → address
 }
 
-// member is where a replica is.
+// member is the location of a replica.
 type member struct {
 	nodeID string
-	target string // its address, by the group's name for it; empty: nobody knows
-	key    string // of the connection to it
+	target string // the group's alias of the node's address; empty if unknown
+	key    string // selects the connection to the node
 }
 
 var _ raftio.INodeRegistry = (*registry)(nil)
@@ -53,7 +50,7 @@ func (r *registry) Create(_ string, _ uint64, _ config.TargetValidator) (raftio.
 	return r, nil
 }
 
-// setAddress records where a node is; empty: nobody knows.
+// setAddress records a node's address. An empty address means that it is unknown.
 func (r *registry) setAddress(nodeID, address string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,7 +66,7 @@ func (r *registry) setAddress(nodeID, address string) {
 	}
 }
 
-// member is called with the lock held.
+// member returns the location of a group's replica on a node. The caller must hold the lock.
 func (r *registry) member(groupID uint64, nodeID string) member {
 	address := r.addresses[nodeID]
 	if address == "" {
@@ -82,7 +79,7 @@ func (r *registry) member(groupID uint64, nodeID string) member {
 	return m
 }
 
-// addressOf takes the group's name off a target.
+// addressOf strips the group suffix from an alias, and returns the plain address.
 func addressOf(target string) string {
 	address, _, _ := strings.Cut(target, "/")
 	return address
@@ -119,8 +116,8 @@ func (r *registry) RemoveShard(shardID uint64) {
 	}
 }
 
-// Resolve returns a replica's address by its group's name, and a key that spreads the groups over
-// the connections to it.
+// Resolve returns the group's alias of a replica's address, and a key that spreads the groups over the connections to that
+// address.
 func (r *registry) Resolve(shardID, replicaID uint64) (string, string, error) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

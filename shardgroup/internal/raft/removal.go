@@ -17,18 +17,18 @@ import (
 //
 //	confirmed ─► marked ─► stopped ─► log removed ─► store emptied ─► forgotten
 //
-// Once marked it is never started again: a crash is followed by the rest.
+// A marked replica never starts again. After a crash, the remaining steps are completed. The mark is stored here:
 //
 //	store, namespace 0, bucket "removing": group id → replica id.
 //
-// What is forgotten leaves its id in the bucket "removed", see admission.go.
+// The last step moves the replica's id to the bucket "removed"; see admission.go.
 var removingBucket = []byte("removing")
 
 const (
 	removeTimeout = 30 * time.Second
 )
 
-// RemoveReplica removes a replica that left its group for certain.
+// RemoveReplica deletes a replica. The caller must have confirmed that the replica has left its group.
 func (h *Host) RemoveReplica(groupID, replicaID uint64) error {
 	local, err := h.engine.DB(nodeNamespace)
 	if err != nil {
@@ -41,9 +41,9 @@ func (h *Host) RemoveReplica(groupID, replicaID uint64) error {
 	return h.finishRemoval(groupID, replicaID)
 }
 
-// FinishRemovals goes on with removals that a crash or a fault interrupted, and
-// returns all of them, and how many still wait. One that cannot go on holds up nobody else; its
-// replica is not started. It is called by one goroutine at a time.
+// FinishRemovals continues the removals that a crash or an error interrupted. It returns all marked replicas, and the number of
+// removals that are still pending. A failing removal does not block the others, and its replica is not started. Calls must not
+// be concurrent.
 func (h *Host) FinishRemovals() (marked map[uint64]uint64, waiting int, err error) {
 	if marked, err = h.readIDs(removingBucket); err != nil {
 		return nil, 0, err
@@ -64,7 +64,7 @@ func (h *Host) FinishRemovals() (marked map[uint64]uint64, waiting int, err erro
 	return marked, waiting, nil
 }
 
-// finishRemoval goes on with the removal of a replica that is marked.
+// finishRemoval completes the removal of a marked replica.
 func (h *Host) finishRemoval(groupID, replicaID uint64) error {
 	if g := h.Replica(groupID); g != nil && g.ID == replicaID {
 		h.halt(g)

@@ -1,5 +1,6 @@
-// Package raft runs replicas of Raft groups: it proposes, reads, follows leaders, changes members, makes
-// snapshot records, and keeps log and store together. It has most of the workarounds that docs/dragonboat.md lists.
+// Package raft runs the replicas of Raft groups on dragonboat. It proposes commands, serves linearizable reads, tracks leaders,
+// changes membership, makes snapshot records, and keeps log and store consistent. It has most of the workarounds that
+// docs/dragonboat.md lists.
 package raft
 
 import (
@@ -29,19 +30,17 @@ import (
 )
 
 const (
-	// An entry that is not applied after this time has an unknown outcome.
+	// ProposalTimeout is how long a proposal waits to be applied. After that, its outcome is unknown.
 	ProposalTimeout = 5 * time.Second
-	// Round trips (Options.RTT) in a tick: dragonboat's clock, at which it visits
-	// each group. A leader sends a heartbeat at each tick, and idle groups do nothing
-	// else. Neither commits nor reads wait for ticks.
+	// tickRTT is the length of dragonboat's tick, in units of Options.RTT. Each tick visits every group and makes leaders send a
+	// heartbeat, which is all that idle groups do. Commits and reads do not wait for ticks.
 	tickRTT = 4
-	// Elections start after that many round trips without a leader, or up to twice as
-	// many.
+	// ElectionRTT is the minimum election timeout, in units of Options.RTT. The actual timeout is up to twice as long.
 	ElectionRTT = 3 * tickRTT
-	// Bytes of entries not yet applied that a replica keeps in memory. Must
-	// exceed the largest entry: one block of metastorev1.MaxBlockBytes.
+	// maxInMemoryLog limits the bytes of unapplied entries that a replica keeps in memory. It must exceed the largest entry, which
+	// is one block of metastorev1.MaxBlockBytes.
 	maxInMemoryLog = 128 << 20
-	// Entries kept behind a snapshot of all data that a replica was sent.
+	// compactionOverhead is the number of entries that the log keeps before a snapshot that the replica has received.
 	compactionOverhead = 4096
 )
 
@@ -50,7 +49,7 @@ type Replica struct {
 	GroupID uint64
 	ID      uint64
 	host    *dragonboat.NodeHost
-	indexer indexer // host, but in tests
+	indexer indexer // the same as host, except in tests
 	session *client.Session
 	Clock   *clock.Group
 	batcher *batcher
@@ -58,44 +57,43 @@ type Replica struct {
 	leader  *leadership
 	metrics *groupMetrics
 	tracing tracing
-	// Ends with the replica.
+	// life ends when the replica stops.
 	life   context.Context
 	cancel context.CancelFunc
-	// Of what is done once after each start, see catchUp.
+	// starting tracks the goroutines that run once after each start; see catchUp.
 	starting sync.WaitGroup
-	// The replica has held, since its start, all that was acknowledged before, and the group has its
-	// identity.
+	// caughtUp is set once the group has its identity and the replica has applied everything that was acknowledged before its start.
 	caughtUp atomic.Bool
-	// Why it does not yet; nil once it does.
+	// unsettled is the reason why the replica has not caught up yet. It is nil afterwards.
 	unsettled atomic.Pointer[error]
 	members   membershipCache
 	status    Cached[statemachine.Status]
-	// Raised after each change of the replica's state.
+	// changes is incremented after each change of the replica's state.
 	changes atomic.Uint64
 	records lastRecords
-	// The log as Raft knows it; nil before the replica runs. Dragonboat gives it out under a lock that it
-	// holds while it starts any replica.
+	// log is dragonboat's view of the log, or nil before the replica runs. It is cached here because getting it from dragonboat
+	// takes a lock that is held while any replica starts.
 	log atomic.Pointer[dragonboat.ReadonlyLogReader]
-	// What it applies; nil before it runs.
+	// machine is the state machine, or nil before the replica runs.
 	machine atomic.Pointer[statemachine.Machine]
-	// The last entry of the last update that has ended; 0 before the first.
+	// updated is the index of the last entry of the last completed update, or 0 before the first update.
 	updated atomic.Uint64
-	// Heartbeats in a row that counted on entries that are not in the log, see intake.
+	// doubts counts the consecutive heartbeats whose commit index was past the end of the log; see intake.
 	doubts atomic.Int32
-	// Who answers this replica while it leads, and the silence after which a voter no longer counts as answering.
+	// followers tracks which members respond while this replica leads. A voter counts as silent after followerTimeout.
 	followers       followers
 	followerTimeout time.Duration
-	// Bounds a read index round.
+	// roundTimeout is the timeout of a ReadIndex round.
 	roundTimeout time.Duration
-	// What an entry may take once there is another leader than it was sent to.
+	// lostAfter is how long an entry in flight is still awaited after the leader has changed.
 	lostAfter time.Duration
-	// stopped returns why the replica has stopped for good, or nil. damaged is given reads that met damage. See failure.go.
+	// stopped returns why the replica has stopped permanently, or nil. damaged is called when a read finds damage. See failure.go.
 	stopped func() error
 	damaged func(error)
 }
 
-// start starts (or restarts) the node's replica. The replica is there when
-// it returns; it may take a while to catch up, see catchUp.
+// start starts or restarts the node's replica of a group. The replica is running when start returns, but may still have to catch
+// up; see catchUp.
 func (h *Host) start(record *clusterv1.Group) error {
 	own := record.ReplicaOn(h.nodeID)
 	if own == nil {
@@ -140,17 +138,15 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	return g
 }
 
-// errGivenUp means that a replica stopped while it was started: see Host.recovered.
+// errGivenUp means that a replica stopped during its start, because it could not restore a snapshot; see Host.recovered.
 var errGivenUp = fmt.Errorf("%w: the replica stopped, since it cannot take in its group's data", fault.ErrNotReady)
 
-// startReplica hands the replica to dragonboat. Founders begin with the members
-// that the group was made with, all others join and learn them from the log. A
-// replica that was started before knows them from its own log.
+// startReplica starts the replica in dragonboat. The group's initial members start with the initial membership. All other
+// replicas join, and learn the membership from the log. A restarted replica reads it from its own log.
 //
-// One that joined did so as a learner. Dragonboat wants to be told what a replica
-// was when its log begins, and panics over the log of a learner that is started
-// as a voter: so it is started as a learner, and again as a voter if the
-// beginning of the log says so.
+// A replica that joined did so as a learner. Dragonboat must be given the role that the replica had at the start of its log, and
+// panics if a learner's log is started as a voter. So the replica is started as a learner first, and restarted as a voter if the
+// start of its log shows that role.
 func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) error {
 	members := map[uint64]dragonboat.Target{}
 	for _, founder := range record.FoundersOrReplicas() {
@@ -162,7 +158,7 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 		members = nil
 	}
 	if restart {
-		// Dragonboat gives it to nobody any more, nor would it remove it.
+		// After a restart, dragonboat neither serves nor removes the entries before the last snapshot record, so remove them here.
 		if err := h.raftLog.trim(g.GroupID, g.ID); err != nil {
 			return err
 		}
@@ -170,11 +166,11 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 	config := h.raftConfig(g)
 	config.IsNonVoting = !founder
 	start := func() error {
-		g.log.Store(nil) // the one that was stopped does not grow any more
+		g.log.Store(nil) // the log reader of a stopped instance is no longer updated
 		err := catch(func() error {
 			return h.raft.StartOnDiskReplica(members, !founder && !restart, h.machineFactory(g, db), config)
 		})
-		var panicked *panicError // over one of the small files beside a snapshot, for example
+		var panicked *panicError // for example, on a damaged metadata file of a snapshot
 		if errors.As(err, &panicked) && !isPassing(err) {
 			h.fail(&failure{groupID: g.GroupID, replicaID: g.ID, cause: fmt.Errorf("its Raft files cannot be loaded: %w", err)})
 		}
@@ -206,13 +202,11 @@ func (h *Host) startReplica(g *Replica, record *clusterv1.Group, db *kv.DB) erro
 	return untilUnloaded(h.life, start)
 }
 
-// loadTimeout bounds what dragonboat's workers take to take a replica in, and to let
-// go of it.
+// loadTimeout limits the wait for dragonboat's workers to load or unload a replica.
 const loadTimeout = 10 * time.Second
 
-// awaitLoaded waits until a replica has begun to work. Dragonboat panics over one
-// that is stopped and started again while its workers are taking it in: only
-// after that it knows that they have not let go of it yet.
+// awaitLoaded waits until dragonboat has initialized a replica. Dragonboat panics if a replica is stopped and restarted while
+// its workers are still loading it, because it does not yet track that they hold the replica.
 func (h *Host) awaitLoaded(ctx context.Context, g *Replica) error {
 	for deadline := time.Now().Add(loadTimeout); ; loops.Pause(ctx, time.Millisecond) {
 		if _, err := h.raft.StaleRead(g.GroupID, statemachine.ReadStatus{}); !errors.Is(err, dragonboat.ErrShardNotInitialized) {
@@ -224,8 +218,7 @@ func (h *Host) awaitLoaded(ctx context.Context, g *Replica) error {
 	}
 }
 
-// untilUnloaded starts a replica that was stopped a moment ago: dragonboat needs
-// a while to let go of it.
+// untilUnloaded starts a replica that was just stopped, and retries until dragonboat has unloaded the old instance.
 func untilUnloaded(ctx context.Context, start func() error) error {
 	for deadline := time.Now().Add(loadTimeout); ; loops.Pause(ctx, 5*time.Millisecond) {
 		err := start()
@@ -253,8 +246,7 @@ func (h *Host) machineFactory(g *Replica, db *kv.DB) dbsm.CreateOnDiskStateMachi
 func (h *Host) raftConfig(g *Replica) config.Config {
 	return config.Config{
 		ShardID: g.GroupID, ReplicaID: g.ID,
-		// A leader that cannot reach a majority steps down; a candidate asks
-		// before it disturbs a working group.
+		// CheckQuorum makes a leader step down if it cannot reach a majority. PreVote keeps a candidate from disrupting a working group.
 		CheckQuorum: true, PreVote: true,
 		ElectionRTT: ElectionRTT / tickRTT, HeartbeatRTT: 1,
 		// The node makes snapshot records itself, see records.
@@ -272,8 +264,7 @@ func (g *Replica) Propose(ctx context.Context, command *raftlogv1.Command) (*raf
 	return g.ProposeAnd(ctx, command, nil)
 }
 
-// ProposeAnd is Propose; what is known to be applied is told, whether the caller
-// still waits or not.
+// ProposeAnd is like Propose, and also calls applied with the result, even if the caller has given up.
 func (g *Replica) ProposeAnd(ctx context.Context, command *raftlogv1.Command, applied func(*raftlogv1.Result)) (*raftlogv1.Result, error) {
 	ctx, span := g.tracing.start(ctx, "raft propose")
 	result, err := g.batcher.propose(ctx, command, applied)
@@ -290,7 +281,7 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 		return nil, err
 	}
 	defer request.Release()
-	// Dragonboat's own time stands still while a disk does.
+	// Use our own timer, because dragonboat's timeout does not fire while the disk hangs.
 	over := time.NewTimer(ProposalTimeout)
 	defer over.Stop()
 	var outcome dragonboat.RequestResult
@@ -299,8 +290,8 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 	case <-over.C:
 		return nil, fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
 	case <-another:
-		// The entry was lost on its way to the old leader, or the new one has it
-		// and applies it soon. Nothing tells; the queue must not wait for ever.
+		// Either the entry was lost on its way to the old leader, or the new leader has it and will apply it soon. Dragonboat does not
+		// report a loss, so wait only briefly: the queue is blocked meanwhile.
 		over.Reset(g.lostAfter)
 		select {
 		case outcome = <-request.ResultC():
@@ -345,8 +336,8 @@ func (g *Replica) submit(entry *raftlogv1.Entry) (*dragonboat.RequestState, erro
 
 var entryBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Read answers a query of package statemachine from a state that holds
-// everything that was acknowledged before the call, on whatever replica.
+// Read runs a query of package statemachine linearizably. It sees everything that was acknowledged before the call, and works on
+// any replica.
 func (g *Replica) Read(ctx context.Context, query statemachine.Query) (any, error) {
 	ready, err := g.Await(ctx)
 	if err != nil {
@@ -355,8 +346,8 @@ func (g *Replica) Read(ctx context.Context, query statemachine.Query) (any, erro
 	return g.Lookup(ctx, ready, query)
 }
 
-// Await returns when the local replica holds everything that was acknowledged
-// before the call. Reads at the same time share the work.
+// Await returns when the local replica has applied everything that was acknowledged before the call. Concurrent calls share a
+// ReadIndex round.
 func (g *Replica) Await(ctx context.Context) (*dragonboat.RequestState, error) {
 	start := time.Now()
 	ctx, span := g.tracing.start(ctx, "raft read index")
@@ -381,7 +372,7 @@ func (g *Replica) Lookup(ctx context.Context, ready *dragonboat.RequestState, qu
 	return answer, fromRaft(err)
 }
 
-// ReadStale answers a query from whatever the replica has applied.
+// ReadStale runs a query on the replica's local state, which may be stale.
 func (g *Replica) ReadStale(query statemachine.Query) (_ any, fault error) {
 	defer func() { fault = g.CheckRead(fault) }()
 	defer unreadable(&fault)
@@ -389,8 +380,8 @@ func (g *Replica) ReadStale(query statemachine.Query) (_ any, fault error) {
 	return answer, fromRaft(err)
 }
 
-// unreadable makes an error of the store's panic over a disk that cannot be read: other
-// replicas can answer. It must be deferred itself.
+// unreadable converts the store's panic on a failed disk read into ErrNotReady, so that the caller tries another replica. It
+// must be deferred directly, because it calls recover.
 func unreadable(outcome *error) {
 	switch r := recover().(type) {
 	case nil:
@@ -404,11 +395,11 @@ func unreadable(outcome *error) {
 	}
 }
 
-// Rounds tells whether a read index round is in progress, and how many reads wait for the next one.
+// Rounds reports whether a ReadIndex round is in progress, and how many reads wait for the next one.
 func (g *Replica) Rounds() (runs bool, waiting int) { return g.reads.state() }
 
-// HoldRounds makes each read index round wait until release, until stop. For tests; there must be no reads in
-// progress.
+// HoldRounds blocks ReadIndex rounds, for tests. Each call of release lets one round run, and stop lets all of them run. No
+// reads may be in progress when it is called.
 func (g *Replica) HoldRounds() (release func(), stop func()) {
 	ask, gate := g.reads.ask, make(chan struct{})
 	g.reads.ask = func(reads int) (*dragonboat.RequestState, error) {
@@ -418,7 +409,7 @@ func (g *Replica) HoldRounds() (release func(), stop func()) {
 	return func() { gate <- struct{}{} }, sync.OnceFunc(func() { close(gate) })
 }
 
-// Watch notes what changes in a range that an operation moves, as it is applied here.
+// Watch tracks the changes that this replica applies to a range while an operation moves that range.
 func (g *Replica) Watch(of *clusterv1.Range, operation uint64) (*statemachine.Watch, error) {
 	machine := g.machine.Load()
 	if machine == nil {
@@ -427,7 +418,7 @@ func (g *Replica) Watch(of *clusterv1.Range, operation uint64) (*statemachine.Wa
 	return machine.Watch(of, operation), nil
 }
 
-// AwaitMark is that of the replica's state machine.
+// AwaitMark calls AwaitMark on the replica's state machine.
 func (g *Replica) AwaitMark(mark []byte, reached func(index uint64, state *kv.Tx)) error {
 	machine := g.machine.Load()
 	if machine == nil {
@@ -444,19 +435,19 @@ func (g *Replica) Queried(cost *nodev1.QueryCost) { g.metrics.queried(cost) }
 // lead or has not claimed it yet.
 func (g *Replica) Epoch() uint64 { return g.leader.epoch.Load() }
 
-// Leads tells whether this replica leads its group, as far as it knows.
+// Leads reports whether this replica believes that it leads its group.
 func (g *Replica) Leads() bool {
 	leader, _, known, err := g.host.GetLeaderID(g.GroupID)
 	return err == nil && known && leader == g.ID
 }
 
-// HasLeader tells whether some replica leads the group, as far as this one knows.
+// HasLeader reports whether this replica knows of a leader of its group.
 func (g *Replica) HasLeader() bool {
 	_, _, known, err := g.host.GetLeaderID(g.GroupID)
 	return err == nil && known
 }
 
-// LogTime is log time as the next entry would make it.
+// LogTime returns the log time that the group would have if an entry were applied now.
 func (g *Replica) LogTime(v statemachine.View) planner.Time {
 	return planner.Time(max(v.LogTime, g.Clock.Now().UnixNano()))
 }

@@ -42,7 +42,7 @@ func (t tracing) end(span trace.Span, err error) {
 	span.End()
 }
 
-// event notes that something happened to the command of a proposal.
+// event adds an event to a proposal's span, with the number of commands in its entry.
 func (t tracing) event(ctx context.Context, name string, commands int) {
 	if t.tracer != nil {
 		trace.SpanFromContext(ctx).AddEvent(name, trace.WithAttributes(attribute.Int("skerry.entry_commands", commands)))

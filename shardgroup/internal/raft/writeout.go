@@ -8,27 +8,27 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// writeOuts keeps the rule "no record before its data": the log relies on a snapshot record only once
-// the store has written out all that the record stands for.
+// writeOuts enforces the rule "no record before its data": the log may rely on a snapshot record only after the store has
+// flushed all entries that the record covers.
 //
-// Dragonboat would see to that by Sync, for each record and every three minutes. But it lets a group
-// neither apply nor read meanwhile, and a write-out takes up to 0.6 s. So the store is written out
-// when the record is about to be saved, while the group goes on, and Sync does only what is left.
+// Dragonboat would ensure that by calling Sync, for each record and every three minutes. But the group can neither apply nor
+// read during Sync, and a flush takes up to 0.6 s. So the store is flushed just before the record is saved, while the group
+// keeps working. Sync flushes only after a snapshot was received.
 type writeOuts struct {
 	engine  *kv.Engine
 	raftDir string
 	log     *raftLogKeeper
-	// Tells of each replica an entry up to which the store holds all.
+	// applied returns, for each replica, an index up to which the store holds all entries.
 	applied func() map[raftio.NodeInfo]uint64
 
 	writing sync.Mutex
-	// What was applied when the last write-out began.
+	// written is the result of applied at the start of the last flush.
 	written map[raftio.NodeInfo]uint64
 
 	noting sync.Mutex
 }
 
-// upTo makes the store durable, which holds a group's entries up to one, and notes that (see admission.go).
+// upTo makes a group's entries up to the index applied durable in the store, and records that index (see admission.go).
 func (w *writeOuts) upTo(groupID, replicaID, applied uint64) error {
 	if synced, err := readSynced(w.raftDir, groupID); err != nil || synced >= applied {
 		return err
@@ -44,8 +44,8 @@ func (w *writeOuts) upTo(groupID, replicaID, applied uint64) error {
 	return writeSynced(w.raftDir, groupID, applied)
 }
 
-// writeOut does nothing if the last one had the entry. The records of a round come here one after the
-// other, and each write-out is a table more to merge, however small.
+// writeOut flushes the store, unless the last flush already covered the entry. The records of one round arrive here one after
+// another, and each needless flush would add a table to compact.
 func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
 	w.writing.Lock()
 	defer w.writing.Unlock()
@@ -60,7 +60,8 @@ func (w *writeOuts) writeOut(of raftio.NodeInfo, entry uint64) error {
 	return nil
 }
 
-// applied goes by updates that have ended: the store shows a commit before Sync knows of it.
+// applied returns each replica's index as of its last completed update. The store's own index is not used, because a commit is
+// visible there before Sync is guaranteed to cover it.
 func (h *Host) applied() map[raftio.NodeInfo]uint64 {
 	all := map[raftio.NodeInfo]uint64{}
 	for _, g := range h.Replicas() {
@@ -69,8 +70,8 @@ func (h *Host) applied() map[raftio.NodeInfo]uint64 {
 	return all
 }
 
-// afterReceipt is upTo for the record of a snapshot that came from another node: dragonboat saves that
-// first, and drops the snapshot's data after Sync.
+// afterReceipt calls upTo for a snapshot that came from another node. Dragonboat saves the record of such a snapshot first, and
+// deletes the snapshot's file after Sync.
 func (w *writeOuts) afterReceipt(groupID, replicaID, applied uint64) error {
 	record, err := w.log.record(groupID, replicaID)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// maxTenantStats bounds the tenants of one call: so many take some tens of milliseconds.
+// maxTenantStats limits the number of tenants in one call. Reading this many takes tens of milliseconds.
 const maxTenantStats = 1000
 
 func (r *Reads) ListTenantStats(ctx context.Context, request *nodev1.ListTenantStatsRequest) (*nodev1.ListTenantStatsResponse, error) {

@@ -16,14 +16,13 @@ import (
 
 const (
 	usagePeriod = time.Minute
-	// Tenants and kinds that are told apart in a period; the time of others counts for
-	// nobody.
+	// usageMost is the number of (tenant, query kind) pairs that are tracked per period. Further pairs count only towards the total.
 	usageMost = 10_000
-	// Of them so many have a metric.
+	// usageShown is the number of busiest pairs that are exported as metric series.
 	usageShown = 3
 )
 
-// readKind is a tenant's questions of one kind.
+// readKind identifies one tenant's queries of one kind.
 type readKind struct{ tenant, kind string }
 
 const (
@@ -31,7 +30,7 @@ const (
 	questionLabels = "labels"
 )
 
-// readUsage tells who takes the time of a node's reads, by the last period that is over.
+// readUsage tracks which tenants use the CPU time of a node's reads. It reports on the last completed period.
 type readUsage struct {
 	log *zap.Logger
 	now func() time.Time
@@ -51,9 +50,9 @@ func newReadUsage(log *zap.Logger) *readUsage {
 	return &readUsage{log: log, now: time.Now, begun: time.Now()}
 }
 
-// took counts what a read had of the processors.
+// took records the CPU time that a read used.
 func (u *readUsage) took(k readKind, had time.Duration) {
-	k.tenant = strings.ToValidUTF8(k.tenant, "?") // for metrics and reports
+	k.tenant = strings.ToValidUTF8(k.tenant, "?") // metric labels and reports need valid UTF-8
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.turn()
@@ -66,7 +65,7 @@ func (u *readUsage) took(k readKind, had time.Duration) {
 	u.this.all += had
 }
 
-// refused counts a read that others left no room for.
+// refused counts a read that was refused because other reads had used up the capacity.
 func (u *readUsage) refused() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -74,7 +73,7 @@ func (u *readUsage) refused() {
 	u.this.refused++
 }
 
-// turn begins a new period when it is time. It requires the lock.
+// turn starts a new period if the current one is over. The caller must hold the lock.
 func (u *readUsage) turn() {
 	passed := u.now().Sub(u.begun)
 	if passed < usagePeriod {
@@ -91,7 +90,7 @@ func (u *readUsage) turn() {
 	}
 }
 
-// most are those who took the most, first.
+// most returns the usageShown pairs that used the most time, busiest first.
 func (s *usagePeriodSums) most() []readKind {
 	var most []readKind
 	for k := range s.of {
@@ -119,7 +118,7 @@ func millicores(d time.Duration) uint32 { return uint32(1000 * d / usagePeriod) 
 var busiestReads = prometheus.NewDesc("skerry_node_busiest_reads_processors",
 	"Processors that the reads of a tenant kept busy in the last minute, of the three kinds of questions that took the most.", []string{"tenant", "kind"}, nil)
 
-// Describe and Collect make it a metric with at most three series.
+// Describe and Collect implement prometheus.Collector. The metric has at most three series.
 func (u *readUsage) Describe(to chan<- *prometheus.Desc) { to <- busiestReads }
 
 func (u *readUsage) Collect(to chan<- prometheus.Metric) {

@@ -24,7 +24,7 @@ type Placement interface {
 	Counting(*metastorev1.BlockMeta) func(*raftlogv1.Result)
 }
 
-// Options are what adds use.
+// Options are the dependencies of Writes.
 type Options struct {
 	Groups    groups.Groups
 	Cluster   *cluster.Cluster
@@ -65,7 +65,7 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 	}
 	w.options.Meter.Added(block.TenantName(), block.GetShard(), 1, len(request.GetBlock()))
 	if request.GetFromClient() {
-		if !w.serving.Load() { // a store on each add would make CPUs contend
+		if !w.serving.Load() { // load first: an atomic store on every add would cause contention between CPUs
 			w.serving.Store(true)
 		}
 		w.options.Brake.Took(load.Add, began, time.Now())
@@ -73,8 +73,8 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 	return &nodev1.AddBlockResponse{Added: added}, nil
 }
 
-// ProposeBlock adds a block that was checked, and reports whether it is new. It calls applied, which may be nil, with the
-// result, even if the caller has gone.
+// ProposeBlock adds a validated block, and reports whether it is new. If applied is not nil, it is called with the result, even
+// if the caller has given up.
 func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockRequest, applied func(*raftlogv1.Result)) (bool, error) {
 	if err := w.options.Disk.RoomForBlocks(); err != nil {
 		return false, err
@@ -100,8 +100,8 @@ func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockReque
 	return result.GetStatus() == raftlogv1.Result_STATUS_OK, groups.Refusal(result)
 }
 
-// checkAddBlock refuses what would only be refused after it was replicated, and
-// what is too large to be replicated. Nothing but this bounds the log.
+// checkAddBlock rejects invalid and oversized blocks before they are replicated. Nothing else limits the size of a block in the
+// Raft log.
 func checkAddBlock(request *nodev1.AddBlockRequest) (*metastorev1.BlockMeta, error) {
 	if len(request.GetBlock()) > metastorev1.MaxBlockBytes {
 		return nil, fmt.Errorf("%w: the block's metadata has %d bytes, at most %d are allowed",
