@@ -7,8 +7,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// S3 says which bucket it is and how to reach it. It means nothing to another
-// backend.
+// S3 holds the settings of the S3 backend. Other backends ignore them.
 type S3 struct {
 	Endpoint, Bucket, Region string
 	Insecure, ForcePathStyle bool
@@ -20,7 +19,7 @@ type S3 struct {
 	Encryption               objects.S3Encryption
 }
 
-// Cloud is a bucket of another service than S3.
+// Cloud holds the settings of a bucket in a cloud service other than S3.
 type Cloud[C objects.Connector] struct {
 	Bucket     string
 	SkipVerify bool
@@ -31,7 +30,7 @@ func (c Cloud[C]) options() *objects.RemoteOptions {
 	return &objects.RemoteOptions{Connector: c.Service, Bucket: c.Bucket, InsecureSkipVerify: c.SkipVerify}
 }
 
-// Pyroscope's name of objects.S3LookupVirtualHost.
+// virtualHostedStyle is Pyroscope's name for objects.S3LookupVirtualHost.
 const virtualHostedStyle = "virtual-hosted-style"
 
 const skipVerifyDoc = "accept any certificate of the store: anyone on the way can read and change what is sent"

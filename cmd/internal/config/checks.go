@@ -32,7 +32,7 @@ func between[T cmp.Ordered](v *T, low, high T) func() error {
 	}
 }
 
-// noneOrBetween also accepts 0, which switches off.
+// noneOrBetween is like between, but also accepts 0, which turns the feature off.
 func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
@@ -42,7 +42,7 @@ func noneOrBetween(v *time.Duration, low, high time.Duration) func() error {
 	}
 }
 
-// automaticOrBetween also accepts 0, which leaves the choice to the process.
+// automaticOrBetween is like between, but also accepts 0, which selects an automatic size.
 func automaticOrBetween(v *int64, low, high int64) func() error {
 	return func() error {
 		if *v != 0 && between(v, low, high)() != nil {
@@ -52,7 +52,7 @@ func automaticOrBetween(v *int64, low, high int64) func() error {
 	}
 }
 
-// readable writes a bound as its setting would be written.
+// readable formats a limit in the notation of its setting.
 func readable(bound any) string {
 	if n, ok := bound.(int64); ok {
 		return flags.FormatBytes(n)
@@ -69,8 +69,7 @@ func wholeMilliseconds(v *time.Duration, high time.Duration) func() error {
 	}
 }
 
-// listenAddress checks an address that only this process uses: the host may be
-// missing (all interfaces), the port may be 0 (any free one).
+// listenAddress checks an address to listen on. The host may be empty (all interfaces), and the port may be 0 (any free port).
 func listenAddress(v *string) func() error {
 	return func() error {
 		_, _, err := splitAddress(*v)
@@ -78,7 +77,7 @@ func listenAddress(v *string) func() error {
 	}
 }
 
-// fixedPort checks an address to listen on whose port others must know beforehand.
+// fixedPort checks a listen address whose port must not be 0, because other nodes need to know it in advance.
 func fixedPort(v *string) func() error {
 	return func() error {
 		_, port, err := splitAddress(*v)
@@ -89,7 +88,7 @@ func fixedPort(v *string) func() error {
 	}
 }
 
-// optional accepts what is empty without a look.
+// optional skips the check if the value is empty.
 func optional(v *string, check func(*string) func() error) func() error {
 	return func() error {
 		if *v == "" {
@@ -99,7 +98,7 @@ func optional(v *string, check func(*string) func() error) func() error {
 	}
 }
 
-// both demands two things, the first one first.
+// both runs two checks in order, and returns the first error.
 func both(first, second func() error) func() error {
 	return func() error {
 		if err := first(); err != nil {
@@ -109,8 +108,7 @@ func both(first, second func() error) func() error {
 	}
 }
 
-// reachable demands that others can dial an address that is listened on, unless
-// they are told another one.
+// reachable rejects a listen address on all interfaces unless an advertised address is set, because other nodes could not dial it.
 func reachable(v, advertised *string, instead string) func() error {
 	return func() error {
 		host, _, err := splitAddress(*v)
@@ -141,7 +139,7 @@ func dialled(address string) error {
 	return nil
 }
 
-// addressesMax bounds a list of nodes to begin with.
+// addressesMax limits the number of addresses in -join.
 const addressesMax = 1000
 
 func eachDialled(v *[]string) func() error {
@@ -170,7 +168,7 @@ func filledList(v *[]string) func() error {
 	}
 }
 
-// zoneName keeps names short and printable: they are in every map.
+// zoneName requires a short, printable name, because zone names are stored in the range map.
 func zoneName(v *string) func() error {
 	return func() error {
 		if len(*v) > 64 || strings.ContainsFunc(*v, func(r rune) bool { return r <= ' ' || r > '~' }) {
@@ -180,7 +178,7 @@ func zoneName(v *string) func() error {
 	}
 }
 
-// dialAddress checks an address that others are told.
+// dialAddress checks an advertised address, which needs both a host and a port.
 func dialAddress(v *string) func() error {
 	return func() error {
 		host, port, err := splitAddress(*v)
@@ -212,15 +210,14 @@ func splitAddress(address string) (host string, port uint64, err error) {
 	return host, port, nil
 }
 
-// OnLoopback tells whether an address leads to the machine that dials it.
+// OnLoopback reports whether an address has a loopback host.
 func OnLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }
 
-// distinctAddresses refuses two settings that would listen on the same port of the same interface.
-// Any free port never clashes.
+// distinctAddresses rejects two settings that would listen on the same port of the same interface. Port 0 never conflicts.
 func distinctAddresses(addresses map[string]string) []error {
 	owners := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
@@ -252,7 +249,7 @@ func overlap(a, b string) bool {
 	return hostA == hostB || hostA == "" || hostB == ""
 }
 
-// listenHost returns one spelling of a host, which is empty for all interfaces.
+// listenHost returns the canonical form of a host, which is "" for all interfaces.
 func listenHost(host string) string {
 	ip := net.ParseIP(host)
 	switch {

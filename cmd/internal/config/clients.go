@@ -6,13 +6,13 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// Clients holds what the public API grants to its clients' connections and messages.
+// Clients holds the limits on the connections and messages of the public API.
 type Clients struct {
-	// When connections are closed in order; 0 for never.
+	// ConnectionAgeMax is the age at which connections are closed gracefully; 0 means never.
 	ConnectionAgeMax time.Duration
-	// What calls may still take then.
+	// ConnectionAgeGrace is how long calls may continue on a connection that has reached that age.
 	ConnectionAgeGrace time.Duration
-	// Encoded, and not compressed.
+	// These limits apply to the encoded, uncompressed size.
 	RequestBytesMax, AnswerBytesMax int64
 }
 
@@ -26,7 +26,7 @@ func (c *Clients) settings() settings {
 			(*duration)(&c.ConnectionAgeMax), noneOrBetween(&c.ConnectionAgeMax, time.Second, 720*time.Hour)},
 		{"grpc.max-connection-age-grace", "DURATION", "how long calls may continue on a connection that has reached its age, 1s to 1h; then they fail with UNAVAILABLE; a query may take 18s",
 			(*duration)(&c.ConnectionAgeGrace), between(&c.ConnectionAgeGrace, time.Second, time.Hour)},
-		// An import sends up to 4 MiB at a time.
+		// The minimum of 8 MiB leaves room for imports, which send up to 4 MiB in one request.
 		{"grpc.max-request-bytes", "BYTES", "largest request to -grpc.address, after decompression, 8MiB to 100MiB; larger ones fail with RESOURCE_EXHAUSTED",
 			(*byteCount)(&c.RequestBytesMax), between(&c.RequestBytesMax, 8<<20, router.MaxMessageBytes)},
 		{"grpc.max-answer-bytes", "BYTES", "largest answer, 1MiB to 100MiB; larger ones fail with INVALID_ARGUMENT; set it no higher than what clients accept: they retry a query 50 times if they cannot accept its answer",

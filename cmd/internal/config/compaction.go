@@ -14,11 +14,11 @@ import (
 // Compaction holds the settings of compaction jobs. The flags have Pyroscope's
 // names.
 type Compaction struct {
-	// How long an assignment of a job, or its renewal, lasts.
+	// JobLease is how long a worker holds a job after an assignment or renewal.
 	JobLease time.Duration
-	// A job with as many failures is not assigned again; 0 for no limit.
+	// FailuresMax is the number of failures after which a job is not assigned again; 0 means no limit.
 	FailuresMax int
-	// Jobs that a group may have at a time; 0 for no limit.
+	// JobsMax limits the jobs in one group; 0 means no limit.
 	JobsMax int
 }
 
@@ -27,7 +27,7 @@ func defaultCompaction() Compaction {
 	return Compaction{JobLease: c.Lease, FailuresMax: int(c.FailuresMax), JobsMax: c.Compaction.JobsMax}
 }
 
-// Schedule is what the groups' leaders plan by. The settings must be valid.
+// Schedule returns the scheduler configuration for group leaders. The settings must be valid.
 func (c Compaction) Schedule() schedule.Config {
 	config := schedule.Defaults()
 	config.Lease, config.FailuresMax, config.Compaction.JobsMax = c.JobLease, uint32(c.FailuresMax), c.JobsMax
@@ -47,15 +47,15 @@ func (c *Compaction) settings() settings {
 
 // Retention holds the settings of retention. The flags have Pyroscope's names.
 type Retention struct {
-	// For tenants without an override; 0 is for ever.
+	// Period applies to tenants without an override; 0 keeps data forever.
 	Period time.Duration
-	// Time between two sweeps; 0 for none.
+	// Interval is the time between two sweeps; 0 turns sweeps off.
 	Interval time.Duration
-	// How long a partition stays after its end and its period.
+	// Grace is the extra time for which a partition is kept after its retention period has expired.
 	Grace time.Duration
-	// YAML files with overrides of tenants, with commas between them; empty for none.
+	// OverridesFile is a comma-separated list of YAML files with per-tenant overrides. It may be empty.
 	OverridesFile string
-	// How often that file is looked at.
+	// OverridesReload is how often those files are checked for changes.
 	OverridesReload time.Duration
 }
 
@@ -64,15 +64,14 @@ func defaultRetention() Retention {
 	return Retention{Period: c.Periods.Default, Interval: 15 * time.Minute, Grace: c.Grace, OverridesReload: 10 * time.Second}
 }
 
-// Plan is what sweeps follow, without overrides. The settings must be valid.
+// Plan returns the retention configuration, without overrides. The settings must be valid.
 func (r Retention) Plan() retention.Config {
 	config := retention.Defaults()
 	config.Periods.Default, config.Grace = r.Period, r.Grace
 	return config
 }
 
-// Doubt warns of a period that is shorter than a partition, since 12m may be meant as twelve months. It is empty for
-// other periods.
+// Doubt returns a warning if the period is shorter than a partition, because 12m may have been meant as twelve months. Otherwise it returns "".
 func (r Retention) Doubt() string {
 	if r.Period <= 0 || r.Period >= retention.PartitionDuration || r.Interval == 0 {
 		return ""

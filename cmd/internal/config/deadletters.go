@@ -2,9 +2,9 @@ package config
 
 import "time"
 
-// DeadLetters holds the settings of the recovery of what writers could not add.
+// DeadLetters holds the settings for recovering blocks that segment-writers failed to add.
 type DeadLetters struct {
-	// Time between two sweeps; 0 for none. The flag has Pyroscope's name.
+	// Interval is the time between two sweeps; 0 turns sweeps off. The flag has Pyroscope's name.
 	Interval time.Duration
 }
 

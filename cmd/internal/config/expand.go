@@ -7,11 +7,9 @@ import (
 	"strings"
 )
 
-// expand replaces ${NAME}, ${NAME:default}, ${NAME:-default}, ${NAME:=default} and ${NAME:?message}
-// by what env knows. A default may hold such references itself. $${ stands for
-// a literal ${; any other dollar is literal. What is inserted is not expanded
-// again, and it cannot change the structure of the YAML around it: values are
-// expanded after parsing.
+// expand replaces ${NAME}, ${NAME:default}, ${NAME:-default}, ${NAME:=default} and ${NAME:?message} with values from env. A default
+// may contain further references. $${ is a literal ${, and any other dollar sign is literal. Inserted values are not expanded again.
+// They cannot change the YAML structure, because expansion happens after parsing.
 func expand(text string, env func(string) (string, bool)) (string, error) {
 	var out strings.Builder
 	for {
@@ -44,7 +42,7 @@ func expand(text string, env func(string) (string, bool)) (string, error) {
 	}
 }
 
-// cutReference cuts a text at the } that ends its first reference, passing over the references in a default.
+// cutReference splits a text at the } that closes its first reference, skipping references nested in a default.
 func cutReference(text string) (reference, rest string, closed bool) {
 	depth := 0
 	for i := range len(text) {
@@ -75,7 +73,7 @@ func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 	if operator == "+" {
 		return "", fmt.Errorf("${%s}: the form with :+ is not supported: %w", reference, errReference)
 	}
-	// As in a shell, and in Pyroscope, an empty value counts as none after an operator.
+	// As in a shell and in Pyroscope, the forms with an operator (such as :-) treat an empty variable as unset.
 	if set, ok := env(name); ok && (set != "" || operator == "") {
 		return set, nil
 	}

@@ -8,25 +8,25 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// Unused is something that was set and changes nothing.
+// Unused describes a setting that was given but has no effect.
 type Unused struct {
 	Key string `json:"key"`
 	Why string `json:"why"`
 }
 
-// InForce is a setting with its value, or what stands for a secret.
+// InForce is a setting with its effective value. Secrets are replaced by a placeholder.
 type InForce struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// FromDefault, "flag", or a line of the file with its key and variables.
+	// From is the value's origin: FromDefault, "flag", or a line of the file with its key and variables.
 	From string `json:"from"`
 }
 
-// FromDefault is the origin of what nobody has set.
+// FromDefault is the origin of a setting that has its default value.
 const FromDefault = "default"
 
-// Explain reads a file and flags as a command would, and tells what is in force. If no
-// command is named it is serve, or node if the file has settings that only that one knows.
+// Explain reads a file and flags as a command would, and returns the effective settings. If command is empty it assumes serve, or node
+// if the file has settings that only node accepts.
 func Explain(command Command, file string, args []string, env func(string) (string, bool)) (Server, []InForce, error) {
 	if command == "" {
 		command = likelyCommand(file, env)
@@ -50,7 +50,7 @@ func inForce(server Server, from map[string]string) (all []InForce) {
 func likelyCommand(file string, env func(string) (string, bool)) Command {
 	node, serve := Default(CommandNode), Default(CommandServe)
 	reader := newYAMLReader(node.settings(), env)
-	_ = reader.file(file) // it is read again, and fails then
+	_ = reader.file(file) // load reads the file again and reports any error
 	for name := range reader.given {
 		if serve.settings().find(name) == nil {
 			return CommandNode
@@ -59,7 +59,7 @@ func likelyCommand(file string, env func(string) (string, bool)) Command {
 	return CommandServe
 }
 
-// load puts flags over a file over the defaults, and tells where each setting comes from.
+// load applies the file and then the flags to the defaults. It also returns the origin of each setting.
 func load(command Command, file string, args []string, env func(string) (string, bool)) (Server, map[string]string, error) {
 	server, defaults := Default(command), Default(command)
 	reader := newYAMLReader(server.settings(), env)

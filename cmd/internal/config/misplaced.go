@@ -10,8 +10,8 @@ import (
 // misplacedDepthMax is deeper than Pyroscope nests any key.
 const misplacedDepthMax = 8
 
-// findMisplaced reports settings that stand below a section without effect. Such a section is not read key by key, so a
-// wrong indentation would silently leave them at their defaults.
+// findMisplaced reports settings that are indented below an ignored section. The keys of such a section are not checked, so a wrong
+// indentation would otherwise silently leave the settings at their defaults.
 func (r *yamlReader) findMisplaced(section string, node *yaml.Node) {
 	if node.Kind != yaml.MappingNode || strings.Count(section, ".") > misplacedDepthMax {
 		return
@@ -19,7 +19,7 @@ func (r *yamlReader) findMisplaced(section string, node *yaml.Node) {
 	for i := 0; i+1 < len(node.Content) && r.keys <= keysMax; i += 2 {
 		r.keys++
 		key, child := node.Content[i], node.Content[i+1]
-		// An alias or an anchor here is meant: it shares values with another section.
+		// An alias or anchor is deliberate: it shares values with another section.
 		if child.Kind == yaml.AliasNode || child.Anchor != "" {
 			continue
 		}
@@ -33,7 +33,7 @@ func (r *yamlReader) findMisplaced(section string, node *yaml.Node) {
 	}
 }
 
-// rightPlace says where a key of a section would set something if it were indented less. It is empty if there is no such place.
+// rightPlace describes where a key would be a valid setting if it were indented less. It returns "" if there is no such place.
 func (r *yamlReader) rightPlace(section, key string, value *yaml.Node) string {
 	parents := strings.Split(section, ".")
 	for depth := len(parents) - 1; depth >= 0; depth-- {
@@ -49,7 +49,7 @@ func (r *yamlReader) rightPlace(section, key string, value *yaml.Node) string {
 	return ""
 }
 
-// setsSomething reports whether a key with this name is a setting, or a section with one.
+// setsSomething reports whether a key is a setting, or a section that contains one.
 func (r *yamlReader) setsSomething(name string, value *yaml.Node) bool {
 	if value.Kind != yaml.MappingNode {
 		return r.all.find(settingOf(name)) != nil

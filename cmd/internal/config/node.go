@@ -5,68 +5,63 @@ import (
 	"time"
 )
 
-// Node holds the settings of a process that keeps data.
+// Node holds the settings of a process that stores data.
 type Node struct {
-	// Folder of the Raft log and the database.
+	// DataDir is the folder of the Raft log and the database.
 	DataDir string
-	// Node and admin API. Port 0 picks a free one.
+	// NodeAddress is where the node API and the admin API listen. Port 0 picks a free port.
 	NodeAddress string
-	// How others reach that; empty for NodeAddress itself.
+	// NodeAdvertiseAddress is the address that other processes dial; empty means NodeAddress.
 	NodeAdvertiseAddress string
-	// Raft transport.
+	// RaftAddress is where the Raft transport listens.
 	RaftAddress string
-	// How others reach that; empty for RaftAddress itself. See RaftAdvertised.
+	// RaftAdvertiseAddress is the Raft address that other nodes dial; empty means RaftAddress. See RaftAdvertised.
 	RaftAdvertiseAddress string
-	// The IP address that the advertised host names stand for; may be empty.
+	// AdvertiseIP is the IP address that the advertised host names resolve to. It may be empty.
 	AdvertiseIP string
-	// Failure domain; empty for none.
+	// Zone is the node's failure domain. It may be empty.
 	Zone string
-	// A node that was removed joins as a new one if it is started this long afterwards; 0 for never.
+	// RejoinAfter makes a removed node join as a new node if it starts at least this long after its removal; 0 means never.
 	RejoinAfter time.Duration
-	// A node that was removed joins as a new one if this file does not exist. The process creates it once it is ready.
+	// RejoinUnless makes a removed node join as a new node if this file does not exist. The process creates the file once it is ready.
 	RejoinUnless string
-	// How long a node that is told to stop waits for that to be safe.
+	// QuorumWait is how long a stopping node waits until no group would lose its quorum.
 	QuorumWait time.Duration
-	// Where the object store is.
 	Objects
-	// Pebble's block cache, shared by all groups of the node; 0 means automatic, here and
-	// for the other bytes of memory: see package memory.
+	// CacheBytes is the size of Pebble's block cache, which all groups share. For this and the next two sizes, 0 means automatic; see
+	// package memory.
 	CacheBytes int64
-	// Size of one Pebble memtable.
+	// MemtableBytes is the size of one Pebble memtable.
 	MemtableBytes int64
-	// Strings and label sets of index shards, shared by all groups of the node.
+	// IndexCacheBytes is the size of the cache for the index's strings and label sets, which all groups share.
 	IndexCacheBytes int64
-	// A multiple of a millisecond: it is Raft's tick.
+	// RaftRTT is the length of a Raft tick, in whole milliseconds.
 	RaftRTT time.Duration
-	// Reads that work in the node's store at a time.
+	// ReadsMax limits concurrent reads in the node's store.
 	ReadsMax int
-	// Time that one read may work in a group's store.
+	// QueryTimeout limits the time that one read may spend in a group's store.
 	QueryTimeout time.Duration
-	// What the node does as its disk fills up or fails.
-	Disk Disk
-	// What compaction and retention follow.
-	Compaction Compaction
-	Retention  Retention
-	// What the node does about dead letters.
-	DeadLetters DeadLetters
-	// Over how many shards datasets are spread.
+	Disk         Disk
+	Compaction   Compaction
+	Retention    Retention
+	DeadLetters  DeadLetters
+	// Spread configures adaptive placement, which decides how many shards each dataset uses.
 	Spread Spread
 }
 
 // Disk holds the limits of the data folder's disk.
 type Disk struct {
-	// Free bytes below which the node refuses new blocks, and below which it
-	// suspends its replicas; 0 means automatic.
+	// Below LowBytes of free space the node refuses new blocks, and below FullBytes it suspends its replicas. 0 means automatic.
 	LowBytes, FullBytes int64
-	// A write that takes longer ends the process.
+	// StallTimeout is how long a write may take before the process exits.
 	StallTimeout time.Duration
 }
 
-// Founding holds what a cluster begins with. It means nothing to one that exists.
+// Founding holds the settings for creating a cluster. An existing cluster ignores them.
 type Founding struct {
-	// Data groups.
+	// Groups is the number of data groups.
 	Groups int
-	// Groups that share the streams; 0 means automatic. See StreamGroupCount.
+	// StreamGroups is the number of groups that share the streams; 0 means automatic. See StreamGroupCount.
 	StreamGroups int
 }
 
@@ -89,7 +84,7 @@ func defaultNode() Node {
 
 func defaultFounding() Founding { return Founding{Groups: 4} }
 
-// RaftAdvertised is the address at which others reach the node's Raft transport.
+// RaftAdvertised returns the address at which other nodes reach this node's Raft transport.
 func (n Node) RaftAdvertised() string {
 	if n.RaftAdvertiseAddress != "" {
 		return n.RaftAdvertiseAddress
@@ -97,10 +92,8 @@ func (n Node) RaftAdvertised() string {
 	return n.RaftAddress
 }
 
-// StreamGroupCount is the number of groups that share the streams of a new
-// cluster of one process. Two are read at the same time, and an entry of one
-// process costs little; the nodes of a cluster do more with longer entries
-// (clusterv1.CapacityOf).
+// StreamGroupCount returns the number of stream groups for a new single-process cluster. The default is two, because queries read them
+// in parallel, and Raft entries are cheap without replication. Larger clusters gain more from batching; see clusterv1.CapacityOf.
 func (f Founding) StreamGroupCount() int {
 	if f.StreamGroups > 0 {
 		return f.StreamGroups
@@ -115,7 +108,7 @@ func (n *Node) storage() settings {
 	}
 }
 
-// cluster is where and what a node is to others.
+// cluster returns the settings for the node's listen and advertised addresses.
 func (n *Node) cluster() settings {
 	return settings{
 		{"node.address", "HOST:PORT", "where to serve the APIs for routers, other nodes and operators; port 0 picks a free one",
@@ -131,7 +124,7 @@ func (n *Node) cluster() settings {
 	}
 }
 
-// leaving is how a node stops, and how it comes back after it was removed.
+// leaving returns the settings for stopping, and for rejoining after a removal.
 func (n *Node) leaving() settings {
 	return settings{
 		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; 0: end the process",
@@ -150,7 +143,7 @@ func (n *Node) zone() settings {
 	}
 }
 
-// raftAddress demands a port that is known beforehand, and an address to dial.
+// raftAddress checks that Raft has a fixed port, and an address that other nodes can dial.
 func raftAddress(n *Node) func() error {
 	if n.RaftAdvertiseAddress != "" {
 		return fixedPort(&n.RaftAddress)

@@ -10,9 +10,9 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// ObjectFlags declares the settings as flags of a command that keeps no data
-// itself, and -config.file. The function returns what they say, or a flags.UsageError.
-// The folder must exist: one that is made for the purpose holds nothing to look at.
+// ObjectFlags registers the storage flags and -config.file for a command that only accesses the object store. The returned function
+// gives the resulting options, or a flags.UsageError. A folder must already exist, because a new, empty one would only hide a wrong
+// path.
 func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 	o := defaultObjects()
 	all := o.settings()

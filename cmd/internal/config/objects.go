@@ -32,20 +32,19 @@ const (
 
 var backends = []string{BackendFolder, BackendS3, BackendGCS, BackendAzure, BackendSwift, BackendCOS}
 
-// Objects says where the object store is. Pyroscope's names, where it has them:
-// both use the same bucket.
+// Objects holds the settings of the object store. They have Pyroscope's names where possible, because both programs use the same bucket.
 type Objects struct {
 	Backend string
-	// Put before all names; empty for none.
+	// Prefix is prepended to all object names. It may be empty.
 	Prefix string
-	// Folder used as object store; empty means inside DataDir. See ObjectsPath.
+	// ObjectsDir is the folder used as object store; empty means a folder inside DataDir. See ObjectsPath.
 	ObjectsDir string
 	S3         S3
 	GCS        Cloud[gcs.Options]
 	Azure      Cloud[azure.Options]
 	Swift      Cloud[swift.Options]
 	COS        Cloud[cos.Options]
-	// How long one attempt may take, and how many there are.
+	// These are the timeout of one attempt, and the maximum number of attempts.
 	ObjectsTimeout  time.Duration
 	ObjectsAttempts int
 }
@@ -62,11 +61,11 @@ func (n Node) ObjectsPath() string {
 	return filepath.Join(n.DataDir, "objects")
 }
 
-// ObjectsChosen tells whether the settings name an object store. If not, it is a folder
-// inside the data folder, which no writer and no distributor knows.
+// ObjectsChosen reports whether an object store is configured. If not, the node uses a folder inside its data folder, which
+// Pyroscope's components cannot see.
 func (o Objects) ObjectsChosen() bool { return o.Backend != BackendFolder || o.ObjectsDir != "" }
 
-// ObjectStore says the same to the object store.
+// ObjectStore returns the options for opening the object store.
 func (n Node) ObjectStore() objects.Options {
 	if n.Backend == BackendFolder {
 		return objects.Options{Folder: n.ObjectsPath(), Prefix: n.Prefix}
@@ -74,7 +73,7 @@ func (n Node) ObjectStore() objects.Options {
 	return n.remoteStore()
 }
 
-// remoteStore is any store but a folder.
+// remoteStore returns the options for any backend other than a folder.
 func (o Objects) remoteStore() objects.Options {
 	options := objects.Options{Prefix: o.Prefix, Retry: objects.RetryOptions{Timeout: o.ObjectsTimeout, Attempts: o.ObjectsAttempts}}
 	switch o.Backend {
@@ -87,7 +86,7 @@ func (o Objects) remoteStore() objects.Options {
 	case BackendSwift:
 		options.Remote = o.Swift.options()
 	case BackendCOS:
-		// A name beside the address of that very bucket says nothing more. Another is refused.
+		// Drop the bucket name if the endpoint already names the same bucket. The backend rejects any other name given with an endpoint.
 		same, _ := regexp.MatchString("://"+regexp.QuoteMeta(o.COS.Bucket)+`(-\d+)?\.`, o.COS.Service.Endpoint)
 		if options.Remote = o.COS.options(); same {
 			options.Remote.Bucket = ""
@@ -96,7 +95,7 @@ func (o Objects) remoteStore() objects.Options {
 	return options
 }
 
-// validate lets the backend judge settings that are right one by one. Opening it makes no request.
+// validate lets the backend check the combination of settings, if each is valid by itself. Opening a backend makes no network request.
 func (o Objects) validate() []error {
 	if o.Backend == BackendFolder || len(o.settings().validate()) > 0 {
 		return nil
@@ -107,7 +106,7 @@ func (o Objects) validate() []error {
 	return nil
 }
 
-// whyIdle says why a setting changes nothing beside the others; it is empty if it does.
+// whyIdle explains why other settings make a setting ineffective. It returns "" if the setting has an effect.
 func (o Objects) whyIdle(name string) string {
 	for _, backend := range backends {
 		if backend != o.Backend && within(name, "storage."+backend) {
@@ -135,7 +134,7 @@ func (o *Objects) settings() settings {
 	}, o.s3Settings(), o.gcsSettings(), o.azureSettings(), o.swiftSettings(), o.cosSettings())
 }
 
-// meantFor refuses the name of a bucket beside the default backend: who set it wants another.
+// meantFor rejects a bucket name while the backend is still the default, because the user has probably forgotten storage.backend.
 func (o *Objects) meantFor(backend string, v *string) func() error {
 	return func() error {
 		if o.Backend == BackendFolder && *v != "" {
@@ -145,7 +144,7 @@ func (o *Objects) meantFor(backend string, v *string) func() error {
 	}
 }
 
-// neededBy demands what a backend needs, if it is the one in use.
+// neededBy checks a setting that the given backend requires, if that backend is in use.
 func (o *Objects) neededBy(backend string, v *string, check func(*string) func() error) func() error {
 	return func() error {
 		switch {
@@ -178,7 +177,7 @@ func cleanPath(v *string) func() error {
 	}
 }
 
-// together demands another setting with this one.
+// together checks that if one setting is given, the other is given too.
 func together(v, other *string, name string) func() error {
 	return func() error {
 		if *v != "" && *other == "" {
@@ -188,10 +187,10 @@ func together(v, other *string, name string) func() error {
 	}
 }
 
-// hidden is what is shown of secrets.
+// hidden is the placeholder that is shown instead of a secret.
 const hidden = redact.Hidden
 
-// secret is a text that is not shown.
+// secret is a string setting whose value is never printed.
 type secret string
 
 func (v *secret) Set(s string) error { *v = secret(s); return nil }
@@ -204,7 +203,7 @@ func (v *secret) String() string {
 	return hidden
 }
 
-// notHidden refuses what was printed and fed back.
+// notHidden rejects the placeholder, which appears if the output of -print-config is used as a configuration file.
 func notHidden(v *string) func() error {
 	return func() error {
 		if *v == hidden {

@@ -9,11 +9,11 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// ErrPrinted tells that the command line asked only for output (-help or
-// -print-config), which was written: there is nothing to run and nothing failed.
+// ErrPrinted means that the command line only asked for output (-help or -print-config), which has been written. The caller should
+// exit successfully.
 var ErrPrinted = errors.New("printed what was asked for")
 
-// help is what a command does, for people.
+// help holds the description of each command.
 var help = map[Command]string{
 	CommandServe: `Run everything in one process: a node with all groups, and a router. An empty
 data folder becomes a new cluster of one node, which others can join later:
@@ -37,18 +37,17 @@ Pyroscope's own file is taken, too; see: skerry config check -help
 
 `
 
-// Parse reads the command line of a command, and the file it names. The error
-// is ErrPrinted, a flags.UsageError for any fault of the settings, or tells why
-// the file cannot be read.
+// Parse reads a command's flags and the configuration file that they name. It returns ErrPrinted, a flags.UsageError for invalid
+// settings, or the error from reading the file.
 func Parse(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
 	server, err := ParseWithOrigins(command, args, env, stdout)
 	server.InForce = nil
 	return server, err
 }
 
-// ParseWithOrigins is Parse, and also fills Server.InForce.
+// ParseWithOrigins is like Parse, but also fills Server.InForce.
 func ParseWithOrigins(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
-	// Flags are parsed twice: first to find the file, then over what it says.
+	// Flags are parsed twice: first to find the file, and then to override its values.
 	scratch := Default(command)
 	first := newServerFlags(&scratch)
 	if err := first.parse(args); errors.Is(err, flag.ErrHelp) {
@@ -67,7 +66,7 @@ func ParseWithOrigins(command Command, args []string, env func(string) (string, 
 	return server, nil
 }
 
-// Flags returns the flags of a command, for who wants to know which there are.
+// Flags returns the flag set of a command, for callers that need to list its flags.
 func Flags(command Command) *flag.FlagSet {
 	server := Default(command)
 	return newServerFlags(&server).set

@@ -11,15 +11,15 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// A place for backups is a folder, or BACKEND://BUCKET/PREFIX. Endpoint and credentials are those of the storage settings.
+// A "place" is the location of backups: a folder, or BACKEND://BUCKET/PREFIX. The endpoint and credentials come from the storage settings.
 
-// bucketSettings name the bucket, by backend.
+// bucketSettings maps each backend to the setting that names its bucket.
 var bucketSettings = map[string]string{
 	"s3": "storage.s3.bucket-name", "gcs": "storage.gcs.bucket-name", "azure": "storage.azure.container-name",
 	"swift": "storage.swift.container-name", "cos": "storage.cos.bucket",
 }
 
-// placeSettings returns the storage settings that a place stands for; none for a folder.
+// placeSettings converts a backup location into storage settings. It returns nil for a folder.
 func placeSettings(place string) (map[string]string, error) {
 	backend, rest, remote := strings.Cut(place, "://")
 	bucket, prefix, _ := strings.Cut(rest, "/")
@@ -35,7 +35,7 @@ func placeSettings(place string) (map[string]string, error) {
 	return map[string]string{"storage.backend": backend, bucketSettings[backend]: bucket, "storage.prefix": prefix}, optional(&prefix, cleanPath)()
 }
 
-// CheckNodePlace demands a place that means the same to each node.
+// CheckNodePlace checks that a backup location means the same on every node, so a folder must be an absolute path.
 func CheckNodePlace(place string) error {
 	remote, err := placeSettings(place)
 	if err == nil && remote == nil && !filepath.IsAbs(place) {
@@ -44,7 +44,7 @@ func CheckNodePlace(place string) error {
 	return err
 }
 
-// Place says how the node opens a place.
+// Place returns the options with which the node opens a backup location.
 func (n Node) Place(place string) (objects.Options, error) {
 	remote, _ := placeSettings(place)
 	if err := CheckNodePlace(place); err != nil || remote == nil {
@@ -58,13 +58,13 @@ func (n Node) Place(place string) (objects.Options, error) {
 	return n.ObjectStore(), nil
 }
 
-// PlaceFlags is ObjectFlags for a command that opens a place.
+// PlaceFlags is like ObjectFlags, for a command that opens a backup location.
 func PlaceFlags(set *flag.FlagSet) func(place string) (objects.Options, error) {
 	return PlacesOf(set, ObjectFlags(set))
 }
 
-// PlacesOf is PlaceFlags for a command that has called ObjectFlags itself. After a place in a bucket has been opened,
-// store describes that place.
+// PlacesOf is like PlaceFlags, for a command that has already called ObjectFlags. Resolving a location in a bucket changes the flags,
+// so store returns that location afterwards.
 func PlacesOf(set *flag.FlagSet, store func() (objects.Options, error)) func(place string) (objects.Options, error) {
 	return func(place string) (objects.Options, error) {
 		remote, err := placeSettings(place)
@@ -72,7 +72,7 @@ func PlacesOf(set *flag.FlagSet, store func() (objects.Options, error)) func(pla
 			err = setAll(set, remote)
 		}
 		if remote == nil {
-			_, _ = store() // reads -config.file, for the back end; a folder needs nothing else of it
+			_, _ = store() // called only to read storage.backend from -config.file
 		}
 		switch backend := set.Lookup("storage.backend").Value.String(); {
 		case err != nil:

@@ -6,51 +6,48 @@ import (
 	"time"
 )
 
-// Process holds what every server command has.
+// Process holds the settings that all server commands share.
 type Process struct {
-	// Metrics, health and profiling. Port 0 picks a free one.
+	// HTTPAddress serves the status page, metrics, health and profiling. Port 0 picks a free port.
 	HTTPAddress string
 	// PageDetails says who sees tenant names, queries and settings on the status page while there is no AccessFile.
 	PageDetails string
-	// Admin API; empty leaves it to the other ports. Port 0 picks a free one.
+	// AdminAddress serves the admin API. If it is empty, the other ports do. Port 0 picks a free port.
 	AdminAddress string
-	// IP address of this machine that connections to others come from; empty lets
-	// the system choose.
+	// LocalIP is the source address of outgoing connections; empty lets the system choose.
 	LocalIP string
-	// Of all ports; see TLS.
+	// TLS applies to all ports.
 	TLS TLS
-	// File that says who may do what, by tokens and certificates; empty lets
-	// everybody do everything.
+	// AccessFile maps tokens and certificates to roles. If it is empty, all calls are allowed.
 	AccessFile string
-	// File with the token that this process shows to nodes; empty for none.
+	// TokenFile holds the token that this process sends to nodes. It may be empty.
 	TokenFile string
-	// File that records what operators do; empty for the log.
+	// AuditFile records the actions of operators. If it is empty, they go to the log.
 	AuditFile string
-	// debug, info, warn or error.
+	// LogLevel is debug, info, warn or error.
 	LogLevel string
-	// console or json.
+	// LogFormat is console or json.
 	LogFormat string
-	// How long a stop may take before it is forced.
+	// ShutdownTimeout is how long a graceful shutdown may take before the process exits anyway.
 	ShutdownTimeout time.Duration
-	// How long the process serves on after it is told to stop.
+	// ShutdownDelay is how long the process keeps serving after SIGTERM.
 	ShutdownDelay time.Duration
 }
 
-// TLS names the files that connections are secured with, inwards and outwards.
-// All are empty for connections in the clear.
+// TLS names the files that secure incoming and outgoing connections. All are empty if TLS is off.
 type TLS struct {
-	// PEM; both or none.
+	// CertFile and KeyFile are PEM files. Either both or neither must be set.
 	CertFile, KeyFile string
-	// PEM, of those who sign the certificates of others; empty for the system's.
+	// CAFile is a PEM file with the CAs that sign peers' certificates; empty uses the system's CAs.
 	CAFile string
-	// Callers without a certificate of that authority are turned away.
+	// RequireClientCert rejects callers that have no certificate from one of those CAs.
 	RequireClientCert bool
 }
 
-// Enabled tells whether connections are secured.
+// Enabled reports whether TLS is on.
 func (t TLS) Enabled() bool { return t.CertFile != "" }
 
-// LocalAddress is LocalIP; nil lets the system choose.
+// LocalAddress returns LocalIP in parsed form, or nil if it is not set.
 func (p Process) LocalAddress() net.IP { return net.ParseIP(p.LocalIP) }
 
 func (t TLS) validate() []error {

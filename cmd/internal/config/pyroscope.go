@@ -11,13 +11,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// What the keys of Pyroscope's file mean here. All names have hyphens for its underscores.
+// This file maps the keys of Pyroscope's configuration file to Skerry's settings. All names here use hyphens in place of underscores.
 
-// pyroscopeSections are read key by key, and an unknown key in them is a fault: it may be
-// a misspelt retention period.
+// pyroscopeSections are checked key by key. An unknown key in them is an error, because it may be a misspelt retention period.
 var pyroscopeSections = []string{"storage", "metastore", "limits", "runtime-config", "adaptive-placement"}
 
-// renamed are the keys whose settings have other names.
+// renamed maps Pyroscope's keys to the settings that have a different name in Skerry.
 var renamed = map[string]string{
 	"storage.storage-prefix":             "storage.prefix",
 	"runtime-config.period":              "runtime-config.reload-period",
@@ -25,7 +24,7 @@ var renamed = map[string]string{
 	"limits.ingestion-tenant-shard-size": "distributor.ingestion-tenant-shard-size",
 }
 
-// settingOf returns the name that a key's setting has, if there is one.
+// settingOf returns Skerry's name for a key of Pyroscope. Other names are returned unchanged.
 func settingOf(name string) string {
 	if limit, ok := strings.CutPrefix(name, "limits.adaptive-placement-"); ok {
 		return "adaptive-placement." + limit
@@ -36,12 +35,12 @@ func settingOf(name string) string {
 	return name
 }
 
-// within tells whether a name is one of some sections, or below one.
+// within reports whether a name is one of the sections, or lies below one of them.
 func within(name string, sections ...string) bool {
 	return slices.ContainsFunc(sections, func(section string) bool { return name == section || strings.HasPrefix(name, section+".") })
 }
 
-// keys joins each of some sections with each of some names.
+// keys returns every combination section.name from two space-separated lists.
 func keys(sections, names string) (all []string) {
 	for _, section := range strings.Fields(sections) {
 		for _, name := range strings.Fields(names) {
@@ -53,7 +52,7 @@ func keys(sections, names string) (all []string) {
 
 const forOthers = "for other components of Pyroscope"
 
-// meaningless are keys and sections that change nothing here.
+// meaningless lists Pyroscope's keys and sections that Skerry ignores, with the reason.
 var meaningless = []struct {
 	why   string
 	names []string
@@ -78,7 +77,7 @@ var meaningless = []struct {
 		keys("storage", "azure.max-retries swift.max-retries swift.connect-timeout swift.request-timeout"))},
 }
 
-// whyUnused says why a key of Pyroscope has no meaning here; it is empty for others.
+// whyUnused explains why Skerry ignores a key of Pyroscope. It returns "" for other keys.
 func whyUnused(name string) string {
 	for _, group := range meaningless {
 		if within(name, group.names...) {
@@ -91,7 +90,7 @@ func whyUnused(name string) string {
 	return ""
 }
 
-// whyRefused says why a value cannot be honoured: to ignore it would do harm.
+// whyRefused explains why a value is rejected: Skerry does not support it, and ignoring it would do harm. It returns "" for other values.
 func whyRefused(name string, value *yaml.Node) string {
 	if null(value) {
 		return ""

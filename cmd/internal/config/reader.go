@@ -15,20 +15,20 @@ import (
 )
 
 const (
-	// No real file comes near these sizes. Keys are counted, for an alias repeats what it names.
+	// These limits are far above any real file. Keys are limited separately, because YAML aliases can expand a small file enormously.
 	fileBytesMax = 1 << 20
 	keysMax      = 10_000
 	faultsMax    = 50
 )
 
-// yamlReader applies a file to settings. Keys are nested, dotted or both, with hyphens or
-// underscores. An unknown key, a key given twice and a bad value are faults that name the line.
+// yamlReader applies a file to settings. Keys may be nested or dotted, with hyphens or underscores. Unknown keys, duplicate keys and
+// invalid values are reported with their line numbers.
 type yamlReader struct {
 	all settings
 	env func(string) (string, bool)
-	// Settings that only nodes have; in Pyroscope's sections they are no fault.
+	// ofNodes holds the settings of nodes. A router ignores those that appear in Pyroscope's sections.
 	ofNodes settings
-	// skip tells which settings and sections are left alone.
+	// skip reports which settings and sections to ignore.
 	skip func(name string) bool
 
 	name   string
@@ -38,12 +38,12 @@ type yamlReader struct {
 	faults []error
 }
 
-// origin is where a file gives a setting.
+// origin is the position of a setting in the file.
 type origin struct {
 	line int
-	// As it is written there.
+	// key is spelt as in the file.
 	key string
-	// What became of the variables in the value.
+	// variables lists the environment variables that the value uses, and notes the empty ones.
 	variables []string
 }
 
@@ -52,8 +52,7 @@ func newYAMLReader(all settings, env func(string) (string, bool)) *yamlReader {
 	return &yamlReader{all: all, env: env, ofNodes: node.settings(), skip: func(string) bool { return false }, given: map[string]origin{}}
 }
 
-// file reads one, unless the name is empty. The error is about reading it, faults are
-// about what it says.
+// file reads the named file, unless the name is empty. It returns only read errors, and collects errors in the content in r.faults.
 func (r *yamlReader) file(name string) error {
 	if r.name = name; name == "" {
 		return nil
@@ -65,7 +64,7 @@ func (r *yamlReader) file(name string) error {
 	if err := r.document(source); err != nil {
 		r.faults = append(r.faults, fmt.Errorf("%s: %w", name, err))
 	}
-	// The other errors quote a key that looks right, or name a line that is right. So the cause comes first.
+	// A copy-and-paste mistake causes confusing errors about keys and lines that look correct, so report it first.
 	if cause := textfile.CheckPasted(source); cause != nil && len(r.faults) > 0 {
 		r.faults = slices.Insert(r.faults, 0, fmt.Errorf("%s: %w", name, cause))
 	}
@@ -96,7 +95,7 @@ func (r *yamlReader) document(source []byte) error {
 }
 
 func (r *yamlReader) fault(node *yaml.Node, format string, args ...any) {
-	// A secret may have become part of a key or of another value, for want of a space after its colon.
+	// Redact the arguments. If the space after a colon is missing, a secret becomes part of a key or of another value.
 	for i, arg := range args {
 		if text, ok := arg.(string); ok {
 			args[i] = redact.Value(text)
@@ -116,8 +115,7 @@ func resolved(node *yaml.Node) *yaml.Node {
 
 func null(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.Tag == "!!null" }
 
-// section reads a map, then those that it merges in (<<). Keys that are taken by a map
-// before it are passed over.
+// section reads a map, and then the maps that it merges in with <<. A key that an earlier map has set is skipped.
 func (r *yamlReader) section(prefix string, node *yaml.Node, taken map[string]bool) {
 	if r.keys++; null(node) || r.keys > keysMax {
 		return
@@ -177,12 +175,12 @@ func (r *yamlReader) entry(written string, key, value *yaml.Node) {
 	}
 }
 
-// emptyIsUnset are settings that Pyroscope's files may name without meaning anything.
+// emptyIsUnset lists the settings for which an empty value in a file means the default, as in Pyroscope.
 var emptyIsUnset = []string{"storage.backend", "storage.prefix"}
 
 func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 	if null(node) && within(written, "storage", "runtime_config") {
-		return // as templates leave what has no value
+		return // templates emit null for values that are not set
 	}
 	text, err := textOf(s, node)
 	if err != nil {
@@ -231,7 +229,7 @@ func textOf(s *setting, node *yaml.Node) (string, error) {
 	return strings.Join(items, ","), nil
 }
 
-// scalarText refuses characters that word processors and web pages put into a value, unless the value is in quotes.
+// scalarText returns a scalar's value. In unquoted values it rejects special spaces and curly quotes, which come from copy and paste.
 func scalarText(node *yaml.Node) (string, error) {
 	if node.Kind != yaml.ScalarNode || null(node) {
 		return "", errors.New(`want one value ("" is the empty one)`)

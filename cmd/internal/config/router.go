@@ -4,23 +4,22 @@ import "time"
 
 // Router holds the settings of a router.
 type Router struct {
-	// Public API. Port 0 picks a free one; empty for no router, in a node.
+	// GRPCAddress serves the public API. Port 0 picks a free port. A node leaves it empty to serve no public API.
 	GRPCAddress string
-	// Node APIs of the cluster, to begin with.
+	// Join lists node API addresses through which the process finds its cluster.
 	Join []string
-	// Public calls served at a time; more are refused.
+	// InflightRequestsMax limits concurrent public calls. Four times as many may wait, and further calls are refused.
 	InflightRequestsMax int
-	// Connections to GRPCAddress at a time; 0 for what follows from the limit of open files.
+	// ConnectionsMax limits the connections to GRPCAddress; 0 derives the limit from the limit of open files.
 	ConnectionsMax int
-	// Memory of the process for answers until they are sent; 0 means automatic.
+	// AnswersBytesMax limits the memory of responses that have not been sent yet; 0 means automatic.
 	AnswersBytesMax int64
-	// Memory of the process for requests until they are answered; 0 means automatic.
+	// RequestsBytesMax limits the memory of requests in progress; 0 means automatic.
 	RequestsBytesMax int64
-	// Whether DeleteTenant deletes.
+	// AllowTenantDeletion enables DeleteTenant.
 	AllowTenantDeletion bool
-	// From which time on queries are logged; 0 for never.
+	// SlowQuery is the duration above which queries are logged; 0 turns that off.
 	SlowQuery time.Duration
-	// What clients of GRPCAddress may do.
 	Clients
 }
 

@@ -5,9 +5,7 @@
 //	          ├─► YAML in (strict keys, also Pyroscope's; ${ENV} in values)
 //	          └─► YAML out (-print-config; can be fed back)
 //
-// One table per command feeds all of these, so a setting cannot be known to one
-// and unknown to another. Commands share rows, never repeat them. The package
-// starts nothing.
+// One table for each command drives all three, so they always know the same settings. The commands share the rows that they have in common.
 package config
 
 import (
@@ -17,48 +15,47 @@ import (
 	"slices"
 )
 
-// Command is one of the commands that serve.
+// Command is the name of a server command.
 type Command string
 
 const (
-	// CommandServe runs everything in one process and founds a cluster by itself.
+	// CommandServe runs everything in one process, and creates a cluster by itself.
 	CommandServe Command = "serve"
 	// CommandNode runs a node of a cluster, with a router if it is given an address.
 	CommandNode Command = "node"
-	// CommandRouter runs a router, which keeps nothing.
+	// CommandRouter runs a stateless router.
 	CommandRouter Command = "router"
 )
 
-// Server holds the settings of a server command. What the command's table lacks
-// keeps its default and means nothing.
+// Server holds the settings of a server command. Settings that the command does not have keep their defaults and are ignored.
 type Server struct {
 	Command Command
 	Process
 	Node
 	Router
 	Founding
-	// What was set and changes nothing.
+	// Unused lists the settings that were given but have no effect.
 	Unused []Unused
 	// InForce lists the settings that ParseWithOrigins has found, with their origins and without secrets.
 	InForce []InForce
 }
 
-// Default returns the settings that apply where nothing else is said.
+// Default returns the default settings of a command.
 func Default(command Command) Server {
 	s := Server{Command: command, Process: defaultProcess(), Node: defaultNode(), Router: defaultRouter(), Founding: defaultFounding()}
 	if command == CommandNode {
-		s.GRPCAddress = "" // no router unless it is asked for
+		s.GRPCAddress = "" // a node serves the public API only if -grpc.address is set
 	}
 	return s
 }
 
-// HasNode tells whether the process keeps data.
+// HasNode reports whether the process stores data.
 func (s Server) HasNode() bool { return s.Command != CommandRouter }
 
-// HasRouter tells whether the process serves the public API.
+// HasRouter reports whether the process serves the public API.
 func (s Server) HasRouter() bool { return s.GRPCAddress != "" }
 
-// settings is the table: names, documentation and checks, bound to s.
+// settings returns the command's table of names, documentation and checks, bound to the fields of s.
 func (s *Server) settings() settings {
 	switch s.Command {
 	case CommandRouter:
@@ -69,8 +66,7 @@ func (s *Server) settings() settings {
 	return slices.Concat(s.storage(), s.publicPort(), s.cluster(), s.zone(), s.founding(), s.process(), s.node(), s.Objects.settings(), s.router(), s.Compaction.settings(), s.Retention.settings(), s.DeadLetters.settings(), s.Spread.settings())
 }
 
-// plaintextTokens refuses ports at which others would show tokens in the clear. Raft's
-// is none of them.
+// plaintextTokens rejects ports on which other machines would send tokens without TLS. The Raft port never receives tokens.
 func (s Server) plaintextTokens() []error {
 	if s.TLS.Enabled() || s.AccessFile == "" && s.TokenFile == "" {
 		return nil
@@ -93,7 +89,7 @@ func (s Server) plaintextTokens() []error {
 	return faults
 }
 
-// Validate reports every fault, not only the first.
+// Validate reports all invalid settings, not only the first.
 func (s Server) Validate() error {
 	all := s.settings()
 	faults := all.validate()

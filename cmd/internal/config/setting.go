@@ -14,24 +14,24 @@ import (
 
 // setting is one row of a command's table.
 type setting struct {
-	// Name of the flag; its dotted parts are the YAML keys.
+	// name is the flag's name. Its dotted parts are the YAML keys.
 	name string
-	// Placeholder of the value in help; tells the unit.
+	// unit is the placeholder for the value in the help, such as DURATION.
 	unit string
-	// Documentation, one sentence without its full stop.
+	// doc is the help text, without a final full stop.
 	doc   string
 	value value
-	// Refuses the value; nil accepts all that value does.
+	// check validates the value. If it is nil, every value that parses is valid.
 	check func() error
 }
 
-// value is a flag.Value that knows how YAML should see it.
+// value is a flag.Value that also knows its YAML tag.
 type value interface {
 	flag.Value
 	yamlTag() string
 }
 
-// shown is the value for people.
+// shown returns the value for display, with secrets redacted.
 func (s setting) shown() string {
 	return redact.Value(s.value.String())
 }
@@ -69,7 +69,7 @@ func (all settings) find(name string) *setting {
 	return nil
 }
 
-// near returns what to add to the fault of an unknown name.
+// near returns a "did you mean" suggestion for an unknown name, or "".
 func (all settings) near(name string) string {
 	var known []string
 	for _, s := range all {
@@ -109,7 +109,7 @@ func (all settings) validate() []error {
 	return faults
 }
 
-// joinFaults makes one line of any number of faults.
+// joinFaults joins errors into one error with a single-line message.
 func joinFaults(faults []error) error {
 	switch len(faults) {
 	case 0:
@@ -124,7 +124,7 @@ func joinFaults(faults []error) error {
 	return &faultList{strings.Join(lines, "; "), errors.Join(faults...)}
 }
 
-// faultList reads as one line and unwraps to all faults.
+// faultList is an error with a single-line message that unwraps to several errors.
 type faultList struct {
 	line string
 	all  error

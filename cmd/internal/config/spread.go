@@ -11,18 +11,18 @@ import (
 // Spread holds the settings of adaptive placement of datasets on shards. The flags
 // have Pyroscope's names, where it has them.
 type Spread struct {
-	// auto, true or false; see SpreadsDatasets.
+	// Enabled is auto, true or false; see SpreadsDatasets.
 	Enabled              string
 	Interval, Confidence time.Duration
 	Rules                adaptive.Config
 	Limits               adaptive.Limits
 	StdDev               string
 	Balancing            string
-	// Numbers of the limits, as they are set.
+	// These fields receive the flag values. Options copies them into Limits.
 	TenantShards, MinShards, MaxShards int
 	IngestionTenantShards              int
 	UnitBytes                          int64
-	// Metrics with a series for each dataset, or each of its shards.
+	// These switch on metrics that have a series for each dataset, or for each shard of a dataset.
 	ExportLimits, ExportUsage, ExportBreakdown bool
 }
 
@@ -37,8 +37,7 @@ func defaultSpread() Spread {
 	}
 }
 
-// SpreadsDatasets tells whether the node takes part in adaptive placement. Without a
-// word about it, it does where the object store was chosen.
+// SpreadsDatasets reports whether the node takes part in adaptive placement. By default it does if an object store is configured.
 func (n Node) SpreadsDatasets() bool {
 	if n.Spread.Enabled == auto {
 		return n.ObjectsChosen()
@@ -46,7 +45,7 @@ func (n Node) SpreadsDatasets() bool {
 	return n.Spread.Enabled == "true"
 }
 
-// Options are the same for the node, without the bucket. The settings must be valid.
+// Options converts the settings into the node's options, except for the bucket. The settings must be valid.
 func (s Spread) Options() spread.Options {
 	o := spread.Options{
 		Interval: s.Interval, Confidence: s.Confidence, Config: s.Rules, Limits: s.Limits,

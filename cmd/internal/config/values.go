@@ -19,7 +19,7 @@ func (v *text) Set(s string) error { *v = text(s); return nil }
 func (v *text) String() string     { return string(*v) }
 func (v *text) yamlTag() string    { return "!!str" }
 
-// word is one of a few, which are all in small letters, however it is given.
+// word is a setting with a fixed set of lower-case values. Input is case-insensitive.
 type word struct {
 	value *string
 	among []string
@@ -31,7 +31,7 @@ func (v *word) Set(s string) error { *v.value = strings.ToLower(s); return nil }
 func (v *word) String() string     { return *v.value }
 func (v *word) yamlTag() string    { return "!!str" }
 
-// Words are those that it may be.
+// Words returns the allowed values.
 func (v *word) Words() []string { return v.among }
 
 func (v *word) check() error {
@@ -41,7 +41,7 @@ func (v *word) check() error {
 	return nil
 }
 
-// list is several texts, with commas between them.
+// list is a comma-separated list of strings.
 type list []string
 
 func (v *list) Set(s string) error {
@@ -61,7 +61,7 @@ func (v *list) Set(s string) error {
 func (v *list) String() string  { return strings.Join(*v, ",") }
 func (v *list) yamlTag() string { return "!!str" }
 
-// fileList is the names of several files, with commas between them. It is not split here, because one name may have a comma.
+// fileList is a comma-separated list of file names. It is not split here, because a single name may contain a comma.
 type fileList string
 
 func (v *fileList) Set(s string) error { *v = fileList(s); return nil }
@@ -85,7 +85,7 @@ func (v *number) yamlTag() string { return "!!int" }
 type toggle bool
 
 func (v *toggle) Set(s string) error {
-	// Words of YAML 1.1, which Pyroscope takes.
+	// Accept the booleans of YAML 1.1, as Pyroscope does.
 	switch strings.ToLower(s) {
 	case "yes", "on":
 		s = "true"
@@ -103,7 +103,7 @@ func (v *toggle) Set(s string) error {
 func (v *toggle) String() string  { return strconv.FormatBool(bool(*v)) }
 func (v *toggle) yamlTag() string { return "!!bool" }
 
-// IsBoolFlag lets the flag stand without a value.
+// IsBoolFlag allows the flag to be given without a value.
 func (v *toggle) IsBoolFlag() bool { return true }
 
 type duration time.Duration
@@ -134,8 +134,7 @@ func (v *byteCount) Set(s string) error {
 func (v *byteCount) String() string  { return flags.FormatBytes(int64(*v)) }
 func (v *byteCount) yamlTag() string { return "!!str" }
 
-// period is a duration that may be long: it also knows years of 365 days, weeks
-// and days, in this order, before the units of duration.
+// period is a duration that also accepts years (365 days), weeks and days, in that order, before Go's usual units.
 type period time.Duration
 
 var longUnits = []struct {
@@ -175,7 +174,7 @@ func (v *period) Set(s string) error {
 	return nil
 }
 
-// Period is a flag's value that may be long, such as 31d or 2w.
+// Period returns a flag.Value for a duration that also accepts long units, such as 31d or 2w.
 func Period(d *time.Duration) flag.Value { return (*period)(d) }
 
 func (v *period) String() string {

@@ -8,8 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// writeYAML writes every setting, nested and documented, such that yamlReader
-// restores it.
+// writeYAML writes all settings as nested YAML with comments, in a form that yamlReader can read back.
 func (all settings) writeYAML(w io.Writer) error {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range all {

@@ -24,10 +24,9 @@ type api struct {
 	server   *grpc.Server
 }
 
-// serveAPIs starts the gRPC ports. The admin API has a port of its own if that is
-// set; else it is where operators are at home: on the node's port, and on the
-// public one if that tells callers apart or only this machine reaches it. A port
-// that lacks the admin API or the node API refers commands to where it is.
+// serveAPIs starts the gRPC ports. The admin API is on admin.address if that is set. Otherwise it is on the node's port, and also on
+// the public port if that port has roles or listens on loopback. A port without the admin API or the node API refers CLI commands to a
+// port that has it.
 func (s *server) serveAPIs(failed chan<- error) error {
 	if err := s.addPublicAPI(); err != nil {
 		return err
@@ -124,8 +123,7 @@ func (s *server) addAPI(name string, listener *connections.Listener, options []g
 	return a, nil
 }
 
-// endWithProcess ends streams when the process stops: watchers of the map and of
-// health would stay for ever.
+// endWithProcess cancels streams when the process stops. Watches of the map and of health would otherwise never end.
 func (s *server) endWithProcess(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()

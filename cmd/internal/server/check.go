@@ -16,8 +16,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Check reports what would keep a process with valid settings from starting on this machine, as this user. It reads the
-// files that the settings name with the code of a start. It leaves nothing behind, and a running process may have the ports.
+// Check reports problems that would stop a process with valid settings from starting on this machine as this user. It reads the
+// configured files with the same code as a real start. It leaves no files behind, and tolerates ports that are in use.
 func Check(settings config.Server) error {
 	return errors.Join(checkAddresses(settings), checkFolders(settings), checkParts(settings))
 }
@@ -49,8 +49,8 @@ func checkParts(settings config.Server) error {
 	return errors.Join(options.Validate(), settings.Spread.Options().Validate(), checkCredentials(settings))
 }
 
-// checkCredentials reads the one file of a bucket's settings that is not read when the bucket is opened.
-// A node starts without it, but cannot use the bucket.
+// checkCredentials checks the S3 credentials file, which opening the bucket does not read. A node would start without the file, but
+// could not use the bucket.
 func checkCredentials(settings config.Server) error {
 	s3 := settings.ObjectStore().S3
 	if s3 == nil || s3.AccessKeyID != "" || s3.CredentialsFile == "" {
@@ -88,7 +88,7 @@ func tryListening(address string) error {
 	if err != nil {
 		return err
 	}
-	// Any port will do, and a process that starts at this moment needs the real one.
+	// Test an unprivileged port as port 0, so that the check cannot take the port from a process that is just starting.
 	if tcp.Port >= firstFreePort {
 		tcp.Port = 0
 	}
@@ -97,7 +97,7 @@ func tryListening(address string) error {
 		return nil
 	}
 	if err != nil {
-		return errors.Unwrap(err) // the outer error repeats the address, with the other port
+		return errors.Unwrap(err) // the outer error would show the substituted port
 	}
 	return listener.Close()
 }

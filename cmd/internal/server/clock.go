@@ -4,5 +4,5 @@ package server
 
 import "time"
 
-// clockOff is what the wall clock is off by, in tests.
+// clockOff returns nil. Builds with the tag skerry_faults use it to skew the wall clock in tests.
 func clockOff() func() time.Duration { return nil }

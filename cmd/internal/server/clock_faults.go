@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// clockOff is the duration that the file named by SKERRY_FAULT_CLOCK_FILE holds: tests
-// let wall clocks jump with it. The file is read every 100 ms, for the life of the
-// process; what is not in it, or no duration, is no change.
+// clockOff returns a function that gives the wall clock's offset, so that tests can make the clock jump. The offset is read every 100
+// ms from the file named by SKERRY_FAULT_CLOCK_FILE. A missing or invalid file leaves it unchanged.
 func clockOff() func() time.Duration {
 	path := os.Getenv("SKERRY_FAULT_CLOCK_FILE")
 	if path == "" {

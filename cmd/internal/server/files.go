@@ -9,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 )
 
-// filesEnough is a limit of open files that leaves each part what it can use.
+// filesEnough is the limit of open files below which the process logs a warning.
 const filesEnough = 4096
 
 // shareFiles decides how many files each part may open.
@@ -28,9 +28,10 @@ func (s *server) shareFiles() error {
 	return err
 }
 
-// bounded keeps one of the process's listeners to its share.
+// bounded limits a listener to its port's share of the open files.
 func (s *server) bounded(listener net.Listener) *connections.Listener {
-	// What gRPC would set itself for its pings: see router.ServerOptions and NodeServerOptions.
+	// gRPC cannot set TCP_USER_TIMEOUT on wrapped connections, so set the keepalive timeouts of router.ServerOptions and
+	// NodeServerOptions here.
 	options := connections.Options{Unacked: 3 * time.Second}
 	switch listener {
 	case s.ports.public:
@@ -40,7 +41,7 @@ func (s *server) bounded(listener net.Listener) *connections.Listener {
 	case s.ports.admin:
 		options.Port, options.Max = "admin.address", s.files.Admin
 	default:
-		// Probes must come through soon, and their requests are read in no time.
+		// Idle HTTP connections are evicted sooner, because health probes must get through quickly and requests are short.
 		options = connections.Options{Port: "http.address", Max: s.files.HTTP, Unacked: 20 * time.Second, IdleLeast: time.Second}
 	}
 	return connections.Bound(listener, options, s.log, s.connections)

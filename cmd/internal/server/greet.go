@@ -20,8 +20,7 @@ func dialable(address net.Addr) string {
 	return net.JoinHostPort("127.0.0.1", fmt.Sprint(tcp.Port))
 }
 
-// greet says in plain lines what listens where. A process that serves alone says
-// it when it is ready, see greetReady.
+// greet prints the addresses that the process listens on. skerry serve prints them later, in greetReady.
 func (s *server) greet(w io.Writer) error {
 	if s.settings.Command == config.CommandServe {
 		return nil
@@ -55,7 +54,7 @@ nodes (1, 3 or 5), or start this one with -join to enter a cluster:
 	return err
 }
 
-// greetReady says that the process serves, and what to try next.
+// greetReady prints that the process is ready, and suggests commands to try.
 func (s *server) greetReady(w io.Writer) error {
 	if s.settings.Command != config.CommandServe {
 		_, err := fmt.Fprintf(w, "Ready.\n")
@@ -80,7 +79,7 @@ Stop with Ctrl-C; a new start continues with the same data.
 	return err
 }
 
-// listeners tells every port and folder, one a line.
+// listeners formats the process's ports and folders, one on each line.
 func (s *server) listeners() (string, error) {
 	var lines strings.Builder
 	line := func(what, format string, args ...any) {

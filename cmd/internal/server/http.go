@@ -18,8 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 )
 
-// serveHTTP starts the operator's endpoints. They work from the very start on:
-// that is when somebody looks.
+// serveHTTP starts the HTTP endpoints. They start early, so that operators can inspect a process that is still starting.
 func (s *server) serveHTTP(failed chan<- error) error {
 	bounded := s.bounded(s.ports.http)
 	listener, err := s.security.httpListener(bounded)
@@ -31,7 +30,7 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	for _, path := range statuspage.Paths() {
 		mux.HandleFunc("GET "+path, s.servePage)
 	}
-	// Alive: the process answers. Never depends on groups or peers.
+	// Liveness only shows that the process responds. It never depends on groups or peers.
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", s.readyz)
 	mux.HandleFunc("GET /ready", s.readyz) // Pyroscope's name
@@ -51,7 +50,7 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	s.http = &http.Server{
 		Handler: impatient(s.security.gate.HTTP(mux, statuspage.Paths()...)), ConnState: bounded.ConnState,
-		// Profiles may take what they were asked for on top.
+		// pprof extends the write timeout by the duration of the requested profile.
 		ReadHeaderTimeout: httpPatience, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 	}
 	if s.security.certs != nil {
@@ -65,31 +64,30 @@ func (s *server) serveHTTP(failed chan<- error) error {
 	return nil
 }
 
-// httpPatience is what a caller may take to send its headers, or a body.
+// httpPatience is the timeout for reading a request's headers, and for reading its body.
 const httpPatience = 10 * time.Second
 
-// impatient bounds the time for bodies, which hardly any endpoint reads: the server waits for
-// what was announced before it answers. A bound for all requests would end long profiles.
+// impatient sets a read deadline on requests with a body, because the server waits for the announced body before it responds. A
+// deadline on all requests would cut off long profiles.
 func impatient(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
-			// Of no use only where there is no connection, in tests.
+			// This fails only in tests that have no real connection.
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(httpPatience))
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// commandLine answers in the format of pprof.Cmdline, but without the secrets that were given as flags.
+// commandLine responds like pprof.Cmdline, but redacts secrets that were given as flags.
 func commandLine(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprint(w, strings.Join(redact.Args(os.Args), "\x00"))
 }
 
-// readyz answers 200 and "ready" if the process can serve, and what is wrong
-// nevertheless, else why not. It looks
-// at the process alone: peers that are down make no other process unready.
+// readyz responds with 200, "ready" and any warnings if the process can serve, and otherwise with 503 and the reason. It checks only
+// this process, so peers that are down do not make it unready.
 func (s *server) readyz(w http.ResponseWriter, _ *http.Request) {
 	if err := s.ready(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

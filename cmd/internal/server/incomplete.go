@@ -13,9 +13,9 @@ import (
 // incomplete reports whether the index was restored, and has not caught up with the bucket.
 func (s *server) incomplete() bool { return s.routerMap().GetCluster().GetRestoration().Open() }
 
-// markIncomplete is an interceptor. It lets callers know of an open restore even if they may not use the operators' API.
+// markIncomplete is an interceptor that adds a trailer during an unfinished restore, so that callers without the admin API know about it.
 func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	// The first map may arrive, and the restore may end, while the call is served.
+	// Check before and after the call, because the first map may arrive or the restore may end in between.
 	before := s.incomplete()
 	response, err := handler(ctx, request)
 	if before || s.incomplete() {
@@ -24,7 +24,7 @@ func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryS
 	return response, err
 }
 
-// describeIndex needs the router.
+// describeIndex registers the metric skerry_index_incomplete. The router must exist.
 func (s *server) describeIndex() {
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_index_incomplete",

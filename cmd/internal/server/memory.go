@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// divideMemory decides what is automatic about memory. Where the process is limited it also bounds
-// Go's heap, unless GOMEMLIMIT does.
+// divideMemory resolves the automatic memory sizes. Under a cgroup limit it also sets Go's memory limit, unless GOMEMLIMIT is set.
 func (s *server) divideMemory() {
 	limit, limited := cgroup.Find(os.DirFS("/"))
 	set := memory.Sizes{

@@ -17,42 +17,41 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// metricsHandler answers scrapes with all that can be had: a collector that fails, by an
-// error or a panic, costs its own series. promhttp_metric_handler_errors_total counts it.
+// metricsHandler serves all metrics that can be collected. If a collector fails or panics, only its own series are missing, and
+// promhttp_metric_handler_errors_total counts the failure.
 func (s *server) metricsHandler() http.Handler {
 	return promhttp.HandlerFor(s.gatherer(), promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, ErrorLog: scrapeLog{rarely(s.log)}, Registry: s.metrics,
-		// A collector that hangs must not keep all connections of the port.
+		// A hanging collector must not use up all connections of the HTTP port.
 		Timeout: scrapePatience, MaxRequestsInFlight: scrapesMax,
 	})
 }
 
-// Bounds of scrapes: how long one may take, and how many may run.
+// These are the timeout of a scrape, and the limit of concurrent scrapes.
 const (
 	scrapePatience = 30 * time.Second
 	scrapesMax     = 8
 )
 
-// rarely lets a line of each kind through in ten minutes: scrapes come all the time.
+// rarely limits a logger to one line per message in ten minutes, because a failure repeats with every scrape.
 func rarely(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 		return zapcore.NewSamplerWithOptions(core, 10*time.Minute, 1, 0)
 	}))
 }
 
-// scrapeLog is where the handler tells of failures.
+// scrapeLog adapts zap to the error log of promhttp.
 type scrapeLog struct{ log *zap.Logger }
 
 func (l scrapeLog) Println(what ...any) {
 	l.log.Error("some metrics cannot be told; others are", zap.String("fault", fmt.Sprint(what...)))
 }
 
-// raftMetrics gathers the metrics that the Raft library keeps in a registry of
-// its own and offers as text only. Read back from the text they can be served
-// in every format that a scraper asks for.
+// raftMetrics gathers the metrics of the Raft library, which exports them only as text. Parsing the text lets them be served in any
+// format that a scraper requests.
 func raftMetrics() (families []*dto.MetricFamily, err error) {
 	defer func() {
-		// Registries catch panics of their collectors; this is none.
+		// A registry recovers panics in its collectors, but this function is not a collector.
 		if r := recover(); r != nil {
 			families, err = nil, fmt.Errorf("panic in the Raft library's metrics: %v", r)
 		}
@@ -71,7 +70,7 @@ func raftMetrics() (families []*dto.MetricFamily, err error) {
 	return families, nil
 }
 
-// typed adds what the library's text leaves out.
+// typed adds the help text and metric type, which the library's output lacks.
 func typed(family *dto.MetricFamily) *dto.MetricFamily {
 	counts := strings.HasSuffix(family.GetName(), "_total")
 	family.Help, family.Type = new("Of the Raft library, for reports of bugs: shardid is the group. Series of removed replicas stay until a restart."), dto.MetricType_GAUGE.Enum()

@@ -24,8 +24,8 @@ func (s *server) startWatchingNames() {
 	s.background.Go(func() { s.watchNames(s.streams, gauge) })
 }
 
-// watchNames looks up the names of each node that has started, and reports problems with DNS. Followers connect to each
-// other only for an election, and by then the nameservers may have failed together with the leader.
+// watchNames looks up the host names of each node that has started, and reports DNS problems. The lookups are made in advance because
+// followers connect to each other only for an election, when DNS may have failed together with the leader.
 func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	var boots map[string]uint64
 	var reported map[string]string
@@ -56,7 +56,7 @@ func (s *server) watchNames(ctx context.Context, gauge prometheus.Gauge) {
 	}
 }
 
-// prefetchNames starts lookups for the nodes whose number of starts differs from the given one, and returns the new numbers.
+// prefetchNames starts lookups for the nodes that have restarted since before, and returns the current boot counts.
 func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64) map[string]uint64 {
 	boots := map[string]uint64{}
 	for _, node := range nodes {
@@ -70,7 +70,7 @@ func (s *server) prefetchNames(nodes []*clusterv1.Node, before map[string]uint64
 		if s.node != nil {
 			dns.Default.Prefetch(node.GetRaftAddress())
 		} else {
-			// A node does this in its address book, which hears of a start before the map does.
+			// A process with a node does this in the node's address book, which learns of restarts sooner than the map.
 			dns.Default.Expect(node.GetIp(), node.GetApiAddress())
 		}
 	}

@@ -16,26 +16,26 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// clusterNode is what the process needs of its node.
+// clusterNode is the part of shardgroup.Node that the server uses.
 type clusterNode interface {
-	// Service answers in every phase of the node's life.
+	// Service returns the node API, which responds in every phase, even before the node has a cluster.
 	Service() nodev1.NodeServiceServer
-	// ServerOptions are what a gRPC server of the service needs.
+	// ServerOptions returns the gRPC options that the node API needs.
 	ServerOptions() []grpc.ServerOption
-	// Ready returns nil if the node can serve, else why not, for people.
+	// Ready returns nil if the node can serve, and otherwise the reason.
 	Ready() error
-	// ClockFault says what is wrong with the clock of a node that can serve; nil for nothing.
+	// ClockFault returns an error if the node's clock is not trusted. Such a node can still serve.
 	ClockFault() error
 	// AwaitStop returns nil once the node can stop without taking the quorum from a group.
 	AwaitStop(ctx context.Context) error
-	// Drain gives leaders away, as far as the context lets it.
+	// Drain transfers the node's leaderships until the context ends.
 	Drain(ctx context.Context) error
-	// Failed tells of a fault after which the process must exit.
+	// Failed delivers a fatal error, after which the process must exit.
 	Failed() <-chan error
 	// ClusterID is empty until the node has a cluster.
 	ClusterID() string
 	ID() string
-	// RecoverDeadLetters lets the node recover what writers left in the object store.
+	// RecoverDeadLetters starts indexing the dead letters that segment-writers left in the object store.
 	RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error
 	Close() error
 }
@@ -81,7 +81,7 @@ func (s *server) reachFrom(node *shardgroup.Node) backup.Reach {
 	}
 }
 
-// nodeOptions translates the settings.
+// nodeOptions converts the settings into the node's options.
 func (s *server) nodeOptions() (shardgroup.Options, error) {
 	raft, err := s.security.raftTransport(s.settings, s.files.Raft, s.log, s.metrics)
 	if err != nil {
@@ -107,7 +107,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 	}, nil
 }
 
-// diskOptions lets a disk be slow some time before it counts as stalled.
+// diskOptions converts the disk settings. A disk is reported as slow well before it counts as stalled.
 func diskOptions(settings config.Disk) disk.Options {
 	return disk.Options{
 		StallAfter: settings.StallTimeout, SlowAfter: min(2*time.Second, settings.StallTimeout/2),
@@ -115,7 +115,7 @@ func diskOptions(settings config.Disk) disk.Options {
 	}
 }
 
-// sweepInterval translates a setting in which 0 means never.
+// sweepInterval converts the setting, where 0 means never, into the node's option, where a negative value does.
 func sweepInterval(interval time.Duration) time.Duration {
 	if interval == 0 {
 		return -1

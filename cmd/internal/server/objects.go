@@ -7,10 +7,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// openObjects opens the object store. A folder that cannot be used ends the
-// start: it is a mistake in the settings, or the disk that the data is on. A bucket may
-// be away for a while, and nothing that the metastore promises depends on it: it
-// is only looked at, aside.
+// openObjects opens the object store. An unusable folder fails the start, because it means a wrong setting or a broken disk. A remote
+// bucket is only checked in the background, because it may be down for a while and adds and queries do not need it.
 func (s *server) openObjects() error {
 	bucket, err := objects.Open(s.settings.ObjectStore(), s.metrics)
 	if err != nil {
@@ -28,7 +26,7 @@ func (s *server) openObjects() error {
 	return nil
 }
 
-// logObjects says early, and to people, what would fail later.
+// logObjects logs the result of the background check of the bucket, so that operators see problems early.
 func (s *server) logObjects(bucket objects.Bucket, err error) {
 	if err == nil {
 		s.log.Info("the object store can be used", zap.Stringer("objects", bucket))

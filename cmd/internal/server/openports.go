@@ -57,7 +57,7 @@ func (s *server) openPortSettings() []string {
 	return settings
 }
 
-// warnOfOpenPorts logs the ports through which strangers could change data.
+// warnOfOpenPorts logs the ports through which unauthenticated callers could change data.
 func (s *server) warnOfOpenPorts() {
 	for _, port := range s.openPorts() {
 		log := s.log.With(zap.String("setting", port.setting), zap.String("address", port.address))
@@ -72,8 +72,8 @@ func (s *server) warnOfOpenPorts() {
 	}
 }
 
-// reportOpenPorts adds the open ports of a router to its responses to health checks, for skerry doctor. A router sends
-// no heartbeats, and may refer all other calls of a command to a node.
+// reportOpenPorts adds a router's open ports to its health check responses, for skerry doctor. There is no other channel, because a
+// router sends no heartbeats and may refer all other calls to a node.
 func (s *server) reportOpenPorts(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if info.FullMethod == healthv1.Health_Check_FullMethodName && !s.settings.HasNode() {
 		_ = grpc.SetHeader(ctx, metadata.MD{access.OpenPortsHeader: s.openPortSettings()}) // fails only if the caller has gone

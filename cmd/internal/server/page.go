@@ -48,10 +48,10 @@ func (s *server) startPage() error {
 	}
 	page := statuspage.New(s.pageOptions(conn))
 	s.page.Store(page)
-	s.background.Go(func() { _ = server.Serve(listener) }) // It ends when the server is stopped.
+	s.background.Go(func() { _ = server.Serve(listener) }) // Serve returns when the server is stopped.
 	s.background.Go(func() {
 		page.Run(s.streams)
-		_ = conn.Close() // Nothing is buffered in it.
+		_ = conn.Close() // The connection has no buffered data to lose.
 		server.Stop()
 	})
 	return nil
@@ -60,7 +60,7 @@ func (s *server) startPage() error {
 func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 	options := statuspage.Options{
 		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.settings.InForce, Log: s.log.Named("page"),
-		// With roles, the gate has let only those through who may read.
+		// With roles, the access check has already admitted only callers with the role read.
 		Public: s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
 	}
 	if s.node != nil {
@@ -82,7 +82,7 @@ func onlyReads(ctx context.Context, request any, call *grpc.UnaryServerInfo, han
 	return handler(ctx, request)
 }
 
-// needsMap lets the page say at once why there is no map. The router would wait for one.
+// needsMap fails a call at once with the reason if there is no range map yet. The router itself would wait for one.
 func (s *server) needsMap(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if s.routerMap() == nil {
 		if err := s.ready(); err != nil {
@@ -92,7 +92,7 @@ func (s *server) needsMap(ctx context.Context, request any, _ *grpc.UnaryServerI
 	return handler(ctx, request)
 }
 
-// servePage lists the other paths while the process is still opening its store.
+// servePage serves the status page. While the process is still opening its store, it lists the other endpoints instead.
 func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 	if page := s.page.Load(); page != nil {
 		page.ServeHTTP(w, r)
@@ -102,7 +102,7 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, "Skerry is starting\n\n/healthz\n/readyz\n/metrics\n/buildinfo\n/debug/pprof/\n")
 }
 
-// workers may be called by the node before the router exists.
+// workers lists the compaction workers that poll the router. The node may call it before the router exists.
 func (s *server) workers() []*nodev1.Worker {
 	if s.page.Load() == nil {
 		return nil

@@ -9,14 +9,14 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
-// ports are the listeners of a process; those that it does not have are nil.
+// ports holds the listeners of a process. Unused ones are nil.
 type ports struct {
 	public, node, admin, http net.Listener
-	// How others reach the node's port.
+	// nodeAdvertised is the address at which other processes reach the node's port.
 	nodeAdvertised string
 }
 
-// open listens on all addresses but Raft's, which is only tried.
+// open listens on all addresses except Raft's. It only checks that the Raft address is free, because the transport opens it later.
 func (p *ports) open(settings config.Server) error {
 	for _, port := range []struct {
 		listener         *net.Listener
@@ -47,7 +47,7 @@ func (p *ports) open(settings config.Server) error {
 	return probe("raft.address", settings.RaftAddress)
 }
 
-// withPort is an address with the port that was found for it.
+// withPort returns the configured address with the port that the listener actually got.
 func withPort(address string, found net.Addr) string {
 	host, _, err := net.SplitHostPort(address)
 	tcp, ok := found.(*net.TCPAddr)
@@ -57,7 +57,7 @@ func withPort(address string, found net.Addr) string {
 	return net.JoinHostPort(host, fmt.Sprint(tcp.Port))
 }
 
-// advertised is the address under which clients know the process.
+// advertised returns the address that clients use for this process.
 func (p *ports) advertised() string {
 	for _, listener := range []net.Listener{p.public, p.admin} {
 		if listener != nil {
@@ -67,7 +67,7 @@ func (p *ports) advertised() string {
 	return p.nodeAdvertised
 }
 
-// close closes what is still open: servers that ran have closed theirs.
+// close closes all listeners. Errors are ignored, because a server that ran has already closed its own.
 func (p *ports) close() {
 	for _, listener := range []net.Listener{p.public, p.node, p.admin, p.http} {
 		if listener != nil {
@@ -81,7 +81,7 @@ func listen(setting, address string) (net.Listener, error) {
 	return listener, explainListen(setting, address, err)
 }
 
-// probe finds out whether an address can be listened on by somebody else.
+// probe checks that an address can be listened on, and releases it again.
 func probe(setting, address string) error {
 	listener, err := listen(setting, address)
 	if err != nil {
@@ -100,7 +100,7 @@ func explainListen(setting, address string, err error) error {
 	return nil
 }
 
-// loopback tells whether only this machine reaches an address.
+// loopback reports whether an address is reachable only from this machine.
 func loopback(address net.Addr) bool {
 	tcp, ok := address.(*net.TCPAddr)
 	return ok && tcp.IP.IsLoopback()

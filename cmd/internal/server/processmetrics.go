@@ -10,14 +10,14 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 )
 
-// gauge registers one that has one series.
+// gauge registers and returns a gauge with a single series.
 func (s *server) gauge(name, help string, labels prometheus.Labels) prometheus.Gauge {
 	g := prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels})
 	s.metrics.MustRegister(g)
 	return g
 }
 
-// describeProcess registers what is known before anything starts.
+// describeProcess registers the metrics for build information, uptime and readiness.
 func (s *server) describeProcess() {
 	info := build.Read()
 	s.gauge("skerry_build_info", "1, with the release of the process. Several revisions: an upgrade is not finished.",
@@ -32,7 +32,7 @@ func (s *server) describeProcess() {
 	s.readiness = s.gauge("skerry_ready", "1 if the process can serve. Otherwise /readyz tells why not.", nil)
 }
 
-// describeNode needs the node.
+// describeNode registers the metrics that describe the node. The node must exist.
 func (s *server) describeNode() {
 	s.gauge("skerry_node_info", "1, with the id that commands know the node by.", prometheus.Labels{"node_id": s.node.ID()}).Set(1)
 	for setting, defeats := range map[string]bool{
@@ -47,7 +47,8 @@ func (s *server) describeNode() {
 	}
 }
 
-// describeCertificates goes by the rule of skerry doctor, which suits certificates for a day and those for years.
+// describeCertificates registers the metric for the certificates' renewal deadline. It uses the same rule as skerry doctor, which
+// works for both short-lived and long-lived certificates.
 func (s *server) describeCertificates() {
 	reports := s.security.certificates()
 	if reports == nil {

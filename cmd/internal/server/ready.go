@@ -12,10 +12,10 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// sayInterval is the time between two lines about what a start waits for.
+// sayInterval is the interval between log lines about why a starting process is not ready yet.
 const sayInterval = 15 * time.Second
 
-// readyWatch follows whether the process is ready, for health, log and people.
+// readyWatch tracks the process's readiness, and updates the health service, the log and standard output.
 type readyWatch struct {
 	server  *server
 	greeted bool
@@ -23,11 +23,11 @@ type readyWatch struct {
 	said    time.Time
 }
 
-// look is called again and again by one goroutine.
+// look checks readiness once. It must always be called from the same goroutine.
 func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	s := w.server
 	s.router.SetServing(s.router.Ready())
-	// A node ends by itself, and first marks its data directory.
+	// In a process with a node, the node triggers the exit itself, after marking its data directory.
 	if err := s.router.Fault(); errors.Is(err, router.ErrSuperseded) && s.node == nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 		return errors.Join(markServed(s.settings), s.greetReady(stdout))
 	}
 	if w.said.IsZero() {
-		w.said = now // what takes a moment is not worth a line
+		w.said = now // delay the first log line, so that a quick start logs none
 	}
 	if now.Sub(w.said) >= sayInterval && !w.greeted {
 		w.said = now
@@ -58,7 +58,7 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	return nil
 }
 
-// pause is the time until the next look.
+// pause returns the time until the next readiness check.
 func (w *readyWatch) pause() time.Duration {
 	if w.ready {
 		return readyLookInterval
@@ -73,8 +73,7 @@ func (s *server) identity() []zap.Field {
 	return []zap.Field{zap.String("cluster", s.node.ClusterID()), zap.String("node", s.node.ID())}
 }
 
-// setHealth sets what gRPC's health service says on the ports for operators and
-// nodes, and the metric.
+// setHealth sets the readiness metric, and the gRPC health status on the node and admin ports.
 func (s *server) setHealth(ready bool) {
 	state, value := healthv1.HealthCheckResponse_NOT_SERVING, 0.0
 	if ready {
@@ -84,7 +83,7 @@ func (s *server) setHealth(ready bool) {
 	s.readiness.Set(value)
 }
 
-// listing writes a list for people, cut short.
+// listing formats a list for messages, and truncates a long one.
 type listing struct{ all []string }
 
 func (l *listing) String() string {

@@ -27,13 +27,13 @@ func (s *server) processIdentity() signpost.Identity {
 	return signpost.Identity{Cluster: s.routerMap().GetCluster().GetClusterId(), Process: s.processID}
 }
 
-// whereIsAdmin is for ports without the operators' API.
+// whereIsAdmin returns the referral for an admin call that arrived on a port without the admin API.
 func (s *server) whereIsAdmin(ctx context.Context) (signpost.Referral, error) {
 	if s.ports.admin != nil {
 		return signpost.Referral{From: s.processIdentity(), Addresses: signpost.AddressesOf(ctx, s.ports.admin.Addr(), s.adminAdvertised())}, nil
 	}
 	if s.node == nil {
-		// A node would report a healthy cluster, and hide that this router serves nobody.
+		// An unready router must not refer to a node, because the node would report a healthy cluster and hide the router's problem.
 		if err := s.ready(); err != nil {
 			return signpost.Referral{}, status.Error(codes.Unavailable, err.Error())
 		}
@@ -41,7 +41,7 @@ func (s *server) whereIsAdmin(ctx context.Context) (signpost.Referral, error) {
 	return s.whereIsNode(ctx)
 }
 
-// adminAdvertised is the admin port under the host that the node advertises, if both ports listen there; else it is empty.
+// adminAdvertised returns the admin port on the node's advertised host, or "" if the admin port does not listen on that interface.
 func (s *server) adminAdvertised() string {
 	if s.ports.node == nil {
 		return ""
@@ -55,7 +55,7 @@ func (s *server) adminAdvertised() string {
 	return net.JoinHostPort(host, port)
 }
 
-// whereIsNode is for ports without the node API.
+// whereIsNode returns the referral for a node call that arrived on a port without the node API.
 func (s *server) whereIsNode(ctx context.Context) (signpost.Referral, error) {
 	referral := signpost.Referral{From: s.processIdentity(), ToNodes: s.node == nil}
 	if s.node != nil {
@@ -68,7 +68,7 @@ func (s *server) whereIsNode(ctx context.Context) (signpost.Referral, error) {
 			nodes = append(nodes, node.GetApiAddress())
 		}
 	}
-	// A referral has room for only some nodes of a large cluster. A repeat gets others.
+	// A referral lists only some nodes of a large cluster. Shuffle, so that a retry gets different ones.
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	referral.Addresses = nodes
 	if len(nodes) == 0 {

@@ -13,10 +13,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// rejoins makes the data directory of a node that was removed ready for a new one, if the
-// settings say so. A process that is about to be shut down for good, after its node was
-// decommissioned, may be started once more, and must not join again. Either the time since
-// the removal tells such a start from a later one, or a file that lives as long as the pod.
+// rejoins moves the data directory of a removed node aside if the settings allow it, and reports whether the process should join as a
+// new node. A decommissioned node may be restarted once more before its final shutdown, and must not rejoin then. Such a restart is
+// recognized by the short time since the removal, or by a file that lasts as long as the pod.
 func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logger) (bool, error) {
 	at, known := shardgroup.RemovedAt(refusal)
 	switch {

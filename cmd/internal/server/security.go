@@ -22,10 +22,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
-// security is how connections and callers are checked.
+// security holds the process's TLS certificates, access control and audit log.
 type security struct {
 	certs *certs.Reloader // nil without TLS
-	gate  *access.Gate    // nil lets everybody do everything
+	gate  *access.Gate    // nil allows all calls
 	audit *audit.Log
 }
 
@@ -47,7 +47,7 @@ func openSecurity(settings config.Server, log *zap.Logger, metrics prometheus.Re
 	return s, err
 }
 
-// certificateOptions also say what peers expect of this process's certificate.
+// certificateOptions returns the TLS options, including the hosts and the role that peers expect in this process's certificate.
 func (s security) certificateOptions(settings config.Server) certs.Options {
 	options := certs.Options{
 		CertFile: settings.TLS.CertFile, KeyFile: settings.TLS.KeyFile, CAFile: settings.TLS.CAFile, RequireClientCert: settings.TLS.RequireClientCert,
@@ -58,14 +58,14 @@ func (s security) certificateOptions(settings config.Server) certs.Options {
 			options.Hosts = append(options.Hosts, host)
 		}
 	}
-	// A router with a token needs no role in its certificate. Raft always does.
+	// A router with a token needs no role in its certificate. A node always does, because Raft uses no tokens.
 	if s.gate != nil && (settings.HasNode() || settings.TokenFile == "") {
 		options.CheckRole = s.gate.CheckNode
 	}
 	return options
 }
 
-// counted counts denials of Pyroscope's calls, which the router never sees.
+// counted wraps a denial callback so that it counts denied calls of Pyroscope. They never reach the router's metrics.
 func counted(denied func(access.Denial), metrics prometheus.Registerer) func(access.Denial) {
 	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_server_denied_calls_total", Help: "Calls of Pyroscope's components that were refused because of who called. Growth: the log names the caller.",
@@ -79,7 +79,7 @@ func counted(denied func(access.Denial), metrics prometheus.Registerer) func(acc
 	}
 }
 
-// certificates tells when those in use end; nil without TLS.
+// certificates returns a function that reports the validity of the certificates in use, or nil without TLS.
 func (s security) certificates() func() []*nodev1.CertificateReport {
 	if s.certs == nil {
 		return nil
@@ -87,7 +87,7 @@ func (s security) certificates() func() []*nodev1.CertificateReport {
 	return s.certs.Report
 }
 
-// dialOptions are for calls to nodes.
+// dialOptions returns the credentials for calls to nodes.
 func (s security) dialOptions(settings config.Server) ([]grpc.DialOption, error) {
 	client := access.Client{TokenFile: settings.TokenFile}
 	if s.certs != nil {
@@ -96,12 +96,12 @@ func (s security) dialOptions(settings config.Server) ([]grpc.DialOption, error)
 	return client.DialOptions()
 }
 
-// serverOptions secure a gRPC port and keep a record. They come before others: who
-// may not call should not wait in their queues.
+// serverOptions returns the options for TLS, access control and auditing on a gRPC port. They must come before other interceptors, so
+// that unauthorized calls never enter a queue.
 func (s security) serverOptions() ([]grpc.ServerOption, error) {
 	var options []grpc.ServerOption
 	if s.gate != nil || s.certs != nil {
-		options = s.gate.ServerOptions() // without a gate, certificates still say who calls
+		options = s.gate.ServerOptions() // even without roles, this identifies callers by their certificates
 	}
 	options = append(options, s.audit.ServerOptions()...)
 	options = append(options, grpc.ChainUnaryInterceptor(signed))
@@ -115,9 +115,8 @@ func (s security) serverOptions() ([]grpc.ServerOption, error) {
 	return append(options, grpc.Creds(transport)), nil
 }
 
-// signed puts who is known to call into what changes the cluster, whoever it says it is:
-// it is kept with operations. The audit log, which comes before, has both. Nodes are
-// asked by routers, which have seen the caller.
+// signed replaces the actor of an operation, which is stored with it, by the caller's authenticated name. The audit log runs earlier
+// and records both names. Node API calls are left alone, because the router has already done this.
 func signed(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	identity, _ := access.FromContext(ctx)
 	if operate, ok := request.(*adminv1.OperateRequest); ok && operate.GetOperation() != nil && identity.Name != "" {
@@ -126,7 +125,7 @@ func signed(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler g
 	return handler(ctx, request)
 }
 
-// httpListener secures the HTTP port: probes and scrapers need no certificate.
+// httpListener adds TLS to the HTTP port. Client certificates are optional, so that probes and scrapers need none.
 func (s security) httpListener(plain net.Listener) (net.Listener, error) {
 	if s.certs == nil {
 		return plain, nil
@@ -138,7 +137,7 @@ func (s security) httpListener(plain net.Listener) (net.Listener, error) {
 	return tls.NewListener(plain, secured), nil
 }
 
-// httpScheme is how the HTTP port is called.
+// httpScheme returns the URL scheme of the HTTP port.
 func (s security) httpScheme() string {
 	if s.certs == nil {
 		return "http"
@@ -146,11 +145,10 @@ func (s security) httpScheme() string {
 	return "https"
 }
 
-// rolesEnabled tells whether callers are told apart.
+// rolesEnabled reports whether an access file is in use.
 func (s security) rolesEnabled() bool { return s.gate != nil }
 
-// raftTransport carries Raft between nodes, each of which shows a certificate of
-// one.
+// raftTransport returns the Raft transport. With TLS, every peer must present a node's certificate.
 func (s security) raftTransport(settings config.Server, connectionsMax int, log *zap.Logger, metrics prometheus.Registerer) (*transport.Factory, error) {
 	options := transport.Options{ListenAddress: settings.RaftAddress, ConnectionsMax: connectionsMax}
 	if ip, ok := netip.AddrFromSlice(settings.LocalAddress()); ok {
@@ -174,15 +172,14 @@ func (s security) close() {
 	if s.gate != nil {
 		s.gate.Close()
 	}
-	// Its file is synced with every line.
+	// Ignoring the error loses nothing, because the audit file is synced after every line.
 	_ = s.audit.Close()
 	if s.certs != nil {
 		s.certs.Close()
 	}
 }
 
-// strangersKnown tells whether callers of the gRPC ports must show who they are. TLS
-// alone does not ask them.
+// strangersKnown reports whether callers of the gRPC ports must authenticate. TLS without client certificates does not require that.
 func (s security) strangersKnown(settings config.Server) bool {
 	return s.gate != nil || s.certs != nil && settings.TLS.RequireClientCert
 }

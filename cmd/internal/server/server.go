@@ -1,13 +1,13 @@
 // Package server runs the processes of a cluster: a node, a router, or both.
 //
-//	serve   node that founds a cluster by itself, and a router
-//	node    node that joins or waits, and a router if it is asked for
-//	router  router alone
+//	serve   a node that creates its own cluster, and a router
+//	node    a node that joins a cluster or waits for one, and optionally a router
+//	router  only a router
 //
 //	ports → certificates → /healthz → node (store, Raft) → router → APIs → /readyz
-//	                                                                      │
-//	SIGTERM → not ready → leaders away → calls finish → router → node ◄───┤
-//	a fault of the node → exit at once ◄──────────────────────────────────┘
+//	                                                                         │
+//	SIGTERM → not ready → transfer leaders → finish calls → router → node ◄──┤
+//	fatal error in the node → exit at once ◄─────────────────────────────────┘
 package server
 
 import (
@@ -39,8 +39,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Times between two looks at whether the process is ready: while it is not, and
-// while it is. A look asks each replica; a stop makes unready by itself.
+// These are the intervals between readiness checks while the process is unready and while it is ready. A check queries every replica,
+// so the second is longer. Shutdown does not wait for a check to become unready.
 const (
 	lookInterval      = 50 * time.Millisecond
 	readyLookInterval = time.Second
@@ -52,14 +52,14 @@ type server struct {
 	log       *zap.Logger
 	metrics   *prometheus.Registry
 	readiness prometheus.Gauge
-	// Commands that follow a referral recognise the process by it.
+	// processID lets a CLI command that follows a referral verify that it reached the same process.
 	processID string
 
-	// How many files each part may open, and what listeners tell of theirs.
+	// files divides the limit of open files, and connections holds the listeners' metrics.
 	files       connections.Shares
 	connections *connections.Metrics
 
-	// What answers take until they are sent.
+	// answers limits the memory of responses until they are sent.
 	answers *wirecodec.Memory
 
 	ports    ports
@@ -72,24 +72,23 @@ type server struct {
 	apis     []*api
 	// page is set after the router.
 	page atomic.Pointer[statuspage.Pages]
-	// Of the ports for operators and nodes; the router has its own.
+	// health serves the node and admin ports. The router has its own health service.
 	health *health.Server
 
 	tracing     trace.TracerProvider // nil if off
 	stopTracing func(context.Context) error
 
-	// Why /readyz says no before it asks the parts, "" for nothing.
+	// phase, unless empty, is the reason why the process is unready regardless of its node and router.
 	phase atomic.Pointer[string]
-	// Ends the streams that would not end by themselves.
+	// streams is cancelled at shutdown, to end long-running streams and background work.
 	streams    context.Context
 	endStreams context.CancelFunc
-	// What ends with them, and needs the node.
+	// background tracks the goroutines that must finish before the node is closed.
 	background sync.WaitGroup
 }
 
-// Run serves until the context ends, then stops in order. It writes what the
-// operator needs to know to stdout. After a FaultError the process must exit:
-// nothing was stopped in order.
+// Run serves until the context ends, and then shuts down gracefully. It prints addresses and hints for the operator to stdout. After a
+// FaultError nothing has been shut down, and the process must exit.
 func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap.Logger) error {
 	err := run(ctx, settings, stdout, log)
 	if errors.Is(err, shardgroup.ErrRetired) {
@@ -109,18 +108,18 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		}
 		return Run(ctx, settings, stdout, log)
 	}
-	// No error: whoever starts it again and again may stop.
+	// Exit successfully, so that a supervisor does not keep restarting a removed node.
 	log.Warn("there is nothing to do for this node: the process ends", zap.String("cause", err.Error()))
 	return nil
 }
 
-// run is Run, and fails with ErrRemoved if the node cannot start because it was removed.
+// run does one start and shutdown of the server. It returns ErrRemoved if the node cannot start because it was removed.
 func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap.Logger) error {
 	s := newServer(settings, log)
-	failed := make(chan error, 8) // one for each server, and to spare
+	failed := make(chan error, 8) // large enough for every server to report an error
 	if err := s.start(ctx, failed); err != nil {
 		switch {
-		case ctx.Err() != nil: // asked to stop: what was started is undone, and that is all
+		case ctx.Err() != nil: // a stop was requested during the start, which is not an error
 			log.Info("stopped before it was ready")
 			err = nil
 		}
@@ -129,7 +128,7 @@ func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 	err := s.serve(ctx, stdout, failed)
 	var fault *FaultError
 	if errors.As(err, &fault) {
-		// A store that does not answer would hold up a stop in order for ever.
+		// Skip the graceful shutdown, which would hang forever on a stalled disk.
 		return err
 	}
 	err = errors.Join(err, s.stop())
@@ -137,7 +136,7 @@ func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 	return err
 }
 
-// FaultError is a fault of the node after which its process must not go on.
+// FaultError is a fatal error of the node, after which the process must exit.
 type FaultError struct{ Err error }
 
 func (e *FaultError) Error() string { return "the node gave up: " + e.Err.Error() }
@@ -155,11 +154,10 @@ func newServer(settings config.Server, log *zap.Logger) *server {
 	return s
 }
 
-// start returns when everything runs; it may not be ready yet.
+// start starts all parts of the process. The process may not be ready yet when it returns.
 func (s *server) start(ctx context.Context, failed chan<- error) error {
 	var err error
-	// Ports come first: a port in use is the most common mistake, and found
-	// before anything else is touched.
+	// Open the ports first. A port in use is the most common mistake, and should be reported before any data is touched.
 	if err = s.ports.open(s.settings); err != nil {
 		return err
 	}
@@ -199,7 +197,7 @@ func (s *server) start(ctx context.Context, failed chan<- error) error {
 	return nil
 }
 
-// serve waits for the end, and for the moment when the process is ready.
+// serve tracks readiness until the process is told to stop or a part fails.
 func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan error) error {
 	var faults <-chan error
 	if s.node != nil {
@@ -241,11 +239,11 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 	}
 }
 
-// removalDelays is how many times -shutdown.delay a removed node serves on. Nobody has told the balancers that it will stop,
-// so they need several failed probes to notice.
+// removalDelays is how many times -shutdown.delay a removed node keeps serving. Load balancers get no advance notice of this stop, so
+// they need several failed probes to notice.
 const removalDelays = 3
 
-// leaveBalancers lets the router of a removed node serve while its process is unready.
+// leaveBalancers makes a removed node unready, and keeps its router serving until load balancers have noticed.
 func (s *server) leaveBalancers(mayStop <-chan struct{}) {
 	s.setPhase("the node was removed from its cluster")
 	s.setHealth(false)
@@ -294,7 +292,7 @@ func (s *server) routerOptions() router.Options {
 	return options
 }
 
-// nodes finds the node of this process without a network.
+// nodes returns the router's node clients. The node in this process is called directly.
 func (s *server) nodes() router.Nodes {
 	if s.node == nil {
 		return s.pool.Nodes("", nil)
@@ -311,7 +309,7 @@ func (s *server) seeds() router.Seeds {
 
 func (s *server) setPhase(reason string) { s.phase.Store(&reason) }
 
-// ready returns nil if the process can serve, else why not, for people.
+// ready returns nil if the process can serve, and otherwise the reason.
 func (s *server) ready() error {
 	if reason := *s.phase.Load(); reason != "" {
 		return errors.New(reason)

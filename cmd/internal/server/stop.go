@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// awaitStop returns a channel that is closed when the context has ended and the process may stop. The process serves
-// until then. The function gives up waiting.
+// awaitStop returns a channel that is closed once told has ended, the shutdown delay has passed, and the node can stop safely. The
+// process keeps serving until then. The returned function cancels the wait.
 func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	mayStop := make(chan struct{})
@@ -40,15 +40,14 @@ func (s *server) awaitStop(told context.Context) (<-chan struct{}, context.Cance
 	}
 }
 
-// stop undoes the start, as far as it came, in reverse order: no new clients,
-// leaders away, calls in progress, router, node, listeners. It is forced after
-// the timeout, of which each part may take its share.
+// stop shuts down whatever has been started: it becomes unready, transfers leaderships, finishes calls, and closes the router, the
+// node and the listeners. Each step gets a share of the shutdown timeout, after which the process exits by force.
 func (s *server) stop() error {
 	s.setPhase("stopping")
 	deadline := time.AfterFunc(s.settings.ShutdownTimeout, func() {
 		s.log.Error("the stop took too long and is forced; acknowledged writes are safe in the Raft log",
 			zap.Duration("timeout", s.settings.ShutdownTimeout))
-		// What it waited for: equal stacks are counted, not repeated.
+		// Dump the goroutines, grouped by stack, to show what blocked the shutdown.
 		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
 		os.Exit(1)
 	})
@@ -85,7 +84,7 @@ func (s *server) stop() error {
 	return err
 }
 
-// drainNode gives the node's leaders away. Whatever stays is elected anew.
+// drainNode transfers the node's leaderships. Groups that it still leads afterwards will hold an election.
 func (s *server) drainNode(patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -94,7 +93,7 @@ func (s *server) drainNode(patience time.Duration) {
 	}
 }
 
-// stopAPIs lets calls in progress finish, for a while.
+// stopAPIs stops the gRPC servers gracefully, and cancels any calls that remain after the timeout.
 func (s *server) stopAPIs(patience time.Duration) {
 	var stopping sync.WaitGroup
 	for _, a := range s.apis {
@@ -107,7 +106,7 @@ func (s *server) stopAPIs(patience time.Duration) {
 	stopping.Wait()
 }
 
-// flushSpans sends the last spans, if somebody takes them.
+// flushSpans exports the remaining trace spans, with a timeout.
 func (s *server) flushSpans() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.settings.ShutdownTimeout/4)
 	defer cancel()

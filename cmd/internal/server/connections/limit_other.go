@@ -2,5 +2,5 @@
 
 package connections
 
-// FilesMax is the process's limit of open files; there is none here.
+// FilesMax returns the process's limit of open files. This platform has none.
 func FilesMax() int { return unlimited }

@@ -4,8 +4,7 @@ package connections
 
 import "syscall"
 
-// FilesMax is the process's limit of open files. Go has raised it as far as the system lets
-// it when the process began.
+// FilesMax returns the process's limit of open files. The Go runtime raises it to the hard limit at startup.
 func FilesMax() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

@@ -1,11 +1,10 @@
-// Package connections keeps the connections that others open from taking all files that the
-// process may open: the store, Raft and the HTTP port need theirs.
+// Package connections limits incoming connections, so that they cannot use up the file descriptors that the store, Raft and the HTTP port need.
 //
-//	accept ─┬─ below the port's bound ──────────────────────► serve
-//	        ├─ one had no call for 10 s: closed for this one ─► serve
-//	        └─ else: turned away
+//	accept ─┬─ the port is below its limit ───────────────────► serve
+//	        ├─ a connection was idle for 10 s: close that one ─► serve
+//	        └─ otherwise: refuse
 //
-// So clients that leave connections open shut nobody out.
+// So a client that leaks connections cannot lock out other clients.
 package connections
 
 import (
@@ -19,25 +18,24 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// idleLeast is how long a connection has had no call, at least, that is closed for another. A
-// call begins when its request has been read, which takes less.
+// idleLeast is how long a connection must be idle before it may be closed to make room. A call counts only once its request has been
+// read, which takes less time than this.
 const idleLeast = 10 * time.Second
 
-// Options of a listener.
+// Options configures a Listener.
 type Options struct {
-	// The setting of the port's address, for people and metrics.
+	// Port is the name of the port's address setting, for logs and metrics.
 	Port string
-	// Connections at a time.
+	// Max limits the open connections.
 	Max int
-	// Ends a connection whose peer does not acknowledge what it was sent for so long; 0
-	// leaves it to the system.
+	// Unacked closes a connection whose sent data stays unacknowledged for this long; 0 uses the system's default.
 	Unacked time.Duration
-	// See idleLeast, the default.
+	// IdleLeast overrides the default idleLeast.
 	IdleLeast time.Duration
 }
 
-// Listener takes no more connections than its port may have. Whoever serves them must tell
-// which are in use: see ServerOptions and ConnState. Methods may be called concurrently.
+// Listener limits the open connections of a port. The server must report which connections are busy; see ServerOptions and ConnState.
+// It is safe for concurrent use.
 type Listener struct {
 	net.Listener
 	options            Options
@@ -46,24 +44,24 @@ type Listener struct {
 	turnedAway, closed prometheus.Counter
 
 	mu sync.Mutex
-	// By the address that the connection gives for its peer: the pointer, since a peer may
-	// come again from the same port before the end of its last connection is noticed.
+	// conns is keyed by the pointer that RemoteAddr returns, not by its value. A peer may reconnect from the same port before the end
+	// of its previous connection is noticed.
 	conns map[net.Addr]*conn
-	// Those without a call, longest first.
+	// idle lists the connections without calls, longest idle first.
 	idle list.List
 }
 
-// conn is a connection of a Listener, which guards all but the first two fields.
+// conn is a connection of a Listener. The Listener's mutex guards all but the first two fields.
 type conn struct {
 	net.Conn
 	listener *Listener
 	peer     net.Addr
 	calls    int
-	since    time.Time     // without a call
+	since    time.Time     // when the connection became idle
 	place    *list.Element // in idle; nil during calls
 }
 
-// Bound wraps a listener.
+// Bound wraps a listener with a limit on its connections.
 func Bound(listener net.Listener, options Options, log *zap.Logger, metrics *Metrics) *Listener {
 	if options.IdleLeast == 0 {
 		options.IdleLeast = idleLeast
@@ -76,7 +74,7 @@ func Bound(listener net.Listener, options Options, log *zap.Logger, metrics *Met
 	}
 }
 
-// rare lets a line of each kind through in a minute: clients that are turned away come again.
+// rare limits a logger to one line per message in a minute, because refused clients keep reconnecting.
 func rare(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 		return zapcore.NewSamplerWithOptions(core, time.Minute, 1, 0)
@@ -99,7 +97,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			l.closed.Inc()
 			l.log.Warn("a port has as many connections as it takes: idle ones are closed for new ones. Look for clients that leave connections open",
 				zap.String("port", l.options.Port), zap.Int("max", l.options.Max), zap.Stringer("closed", displaced.peer))
-			_ = displaced.Close() // its server notices
+			_ = displaced.Close() // the server notices the close and cleans up
 		}
 		if admitted {
 			return c, nil
@@ -111,7 +109,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// admit finds a place for a connection, if need be that of an idle one, which the caller closes.
+// admit registers a connection if the port has room. It may evict an idle connection, which the caller must close.
 func (l *Listener) admit(c *conn, now time.Time) (displaced *conn, admitted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,7 +127,7 @@ func (l *Listener) admit(c *conn, now time.Time) (displaced *conn, admitted bool
 	return displaced, true
 }
 
-// remove forgets a connection; one that is forgotten already is left alone. The lock is held.
+// remove unregisters a connection, and is idempotent. The caller holds the lock.
 func (l *Listener) remove(c *conn) {
 	if l.conns[c.peer] != c {
 		return
@@ -150,16 +148,16 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// RemoteAddr implements net.Conn. It is always the same pointer.
+// RemoteAddr implements net.Conn. It always returns the same pointer, which identifies the connection.
 func (c *conn) RemoteAddr() net.Addr { return c.peer }
 
-// begin marks the connection of a peer as in use, until end.
+// begin marks a peer's connection as busy until end is called.
 func (l *Listener) begin(peer net.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.conns[peer]
 	if c == nil {
-		return // it was closed meanwhile
+		return // the connection has already been closed
 	}
 	if c.calls++; c.place != nil {
 		l.idle.Remove(c.place)

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics are those of all listeners of a process.
+// Metrics holds the metrics that all listeners of a process share.
 type Metrics struct {
 	open, most         *prometheus.GaugeVec
 	turnedAway, closed *prometheus.CounterVec

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// ServerOptions tell the listener which connections of a gRPC server are in use. They come
-// before all others: a call that waits in a queue is one.
+// ServerOptions returns interceptors that report busy connections of a gRPC server to the listener. They must come first, so that a
+// call that waits in a queue also keeps its connection busy.
 func (l *Listener) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -30,8 +30,7 @@ func (l *Listener) ServerOptions() []grpc.ServerOption {
 	}
 }
 
-// ConnState tells the listener which connections of an http.Server are in use: it is for the
-// field of that name.
+// ConnState reports busy connections of an HTTP server to the listener. Assign it to http.Server.ConnState.
 func (l *Listener) ConnState(c net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateActive:

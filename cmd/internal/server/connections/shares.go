@@ -1,22 +1,20 @@
 package connections
 
-// unlimited stands for a limit of open files that is not known, or none.
+// unlimited is the value used if the limit of open files is unknown or infinite.
 const unlimited = 1 << 20
 
-// Shares is what a process's limit of open files is divided into: connections that others
-// open, by port, and the store's tables. A quarter is for all else: the Raft log, calls to
-// others, snapshots, the object store.
+// Shares divides the process's limit of open files among incoming connections and the store's tables. About a quarter remains for the
+// Raft log, outgoing connections, snapshots and the object store.
 type Shares struct {
-	// The limit of open files.
+	// Files is the limit of open files.
 	Files int
-	// Connections to each port.
+	// These limit the connections to each port.
 	Public, Node, Admin, HTTP, Raft int
-	// Files that the store keeps open for its tables.
+	// Tables limits the table files that the store keeps open.
 	Tables int
 }
 
-// Divide shares the limit out. The bound of the public port is as wanted, 0 for what follows
-// from the limit, but half of all files at most.
+// Divide divides a limit of open files. If public is not 0 it sets the limit of the public port, up to half of all files.
 func Divide(files, public int) Shares {
 	share := func(part, most int) int { return max(4, min(files/part, most)) }
 	s := Shares{

@@ -9,8 +9,8 @@ import (
 // tcpUserTimeout is TCP_USER_TIMEOUT of linux/tcp.h.
 const tcpUserTimeout = 18
 
-// limitUnacked ends a connection whose peer does not acknowledge what it was sent. gRPC does
-// so for connections that nobody has wrapped.
+// limitUnacked sets TCP_USER_TIMEOUT, which closes a connection whose sent data stays unacknowledged. gRPC does this itself only for
+// connections that are not wrapped.
 func limitUnacked(conn net.Conn, limit time.Duration) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -18,9 +18,9 @@ func limitUnacked(conn net.Conn, limit time.Duration) {
 	}
 	raw, err := tcp.SyscallConn()
 	if err != nil {
-		return // it is closed
+		return // the connection is already closed
 	}
-	// Without it keepalive notices, later.
+	// Errors are ignored, because keepalive also detects a dead peer, only later.
 	_ = raw.Control(func(fd uintptr) {
 		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpUserTimeout, int(limit.Milliseconds()))
 	})

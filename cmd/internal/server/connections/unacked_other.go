@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// limitUnacked does nothing where the system has no such limit: keepalive notices, later.
+// limitUnacked does nothing on systems without TCP_USER_TIMEOUT. Keepalive still detects a dead peer, only later.
 func limitUnacked(net.Conn, time.Duration) {}

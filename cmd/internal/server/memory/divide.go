@@ -1,48 +1,48 @@
-// Package memory divides what a container may use between Go and what lies outside of its heap.
+// Package memory divides a container's memory limit between the Go heap and memory outside it.
 //
-//	limit ─┬─ reserve: stacks, the kernel's part, what allocators cannot use
-//	       ├─ stores: block caches and tables in memory, from the C allocator
-//	       └─ Go: the rest, as the limit of its garbage collector
+//	limit ─┬─ reserve: stacks, kernel memory, allocator overhead
+//	       ├─ stores: block caches and memtables, from the C allocator
+//	       └─ Go: the rest, set as the runtime's memory limit
 //
-// The kernel kills a process that needs more than its limit, whatever it could free: only the garbage
-// collector can be told to work harder as the limit comes near. Without a limit nothing is divided.
+// The kernel kills a process that exceeds its limit, even if much of its heap is garbage. Setting Go's limit makes the garbage
+// collector run more often before that happens. Without a container limit nothing is divided.
 package memory
 
-// Sizes are the settings that decide what a node needs at most. 0 is automatic.
+// Sizes holds the settings that determine a node's peak memory. 0 means automatic.
 type Sizes struct {
-	// Outside of Go's heap: cached blocks, and one table in memory.
+	// The block cache and each memtable are outside the Go heap.
 	StoreCache, Memtable int64
-	// In it: cached strings of the index, all answers under construction, and all requests in progress.
+	// The index cache, all unsent responses and all requests in progress are inside the Go heap.
 	IndexCache, Answers, Requests int64
 }
 
-// Ample are the sizes where memory is not limited.
+// Ample holds the default sizes, which apply if memory is not limited.
 var Ample = Sizes{StoreCache: 256 << 20, Memtable: 64 << 20, IndexCache: 64 << 20, Answers: 512 << 20, Requests: 512 << 20}
 
-// What automatic sizes do not fall below. One answer may take 100 MiB, and the add of the largest block 96 MiB,
-// which must fit into thirteen sixteenths of the memory for requests.
+// least holds the minimum automatic sizes. One response may take 100 MiB. Adding the largest block takes 96 MiB, which must fit into
+// 13/16 of the memory for requests.
 var least = Sizes{StoreCache: 8 << 20, Memtable: 4 << 20, IndexCache: 8 << 20, Answers: 100 << 20, Requests: 128 << 20}
 
 const (
-	// The Raft log's own store has up to four tables of 16 MiB in memory.
+	// raftLogBytes covers the Raft log's own store, which has up to four memtables of 16 MiB.
 	raftLogBytes = 64 << 20
-	// One part of so many is left to stacks, the kernel, and what allocators cannot use.
+	// 1/reservePart of the limit is reserved for stacks, kernel memory and allocator overhead.
 	reservePart = 10
-	// Go gets one part of so many at least, whatever was set: with less it only collects garbage.
+	// Go gets at least 1/leastGoPart of the limit, whatever the settings. With less it would spend all its time on GC.
 	leastGoPart = 4
 )
 
 // Plan is how a limit is divided.
 type Plan struct {
 	Sizes
-	// Of the garbage collector.
+	// Go is the memory limit for the Go runtime.
 	Go int64
-	// By how much more was set than fits; 0 if all fits.
+	// Excess is the number of bytes by which the settings exceed the limit; 0 if they fit.
 	Excess int64
 }
 
-// Divide plans for a process under a limit. With a node's stores, what is automatic of them becomes
-// smaller, until Go has half of the limit; what was set stays.
+// Divide returns the plan for a process with a memory limit. If the process has stores, their automatic sizes shrink until Go has half
+// of the limit. Explicit sizes are never changed.
 func Divide(limit int64, set Sizes, stores bool) Plan {
 	if !stores {
 		p := Plan{Sizes: set.Or(Ample), Go: limit - limit/reservePart}
@@ -65,11 +65,10 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 	return p
 }
 
-// stores is what the node's store takes outside of Go's heap: the cache gives way to the third and
-// fourth table.
+// stores returns the memory that the node's store takes outside the Go heap. A third and fourth memtable take their memory from the cache.
 func (s Sizes) stores() int64 { return max(s.StoreCache+2*s.Memtable, 4*s.Memtable) }
 
-// Or replaces what is automatic.
+// Or replaces each automatic (zero) size with the one in other.
 func (s Sizes) Or(other Sizes) Sizes {
 	for _, pair := range [][2]*int64{
 		{&s.StoreCache, &other.StoreCache}, {&s.Memtable, &other.Memtable}, {&s.IndexCache, &other.IndexCache}, {&s.Answers, &other.Answers},
@@ -82,7 +81,7 @@ func (s Sizes) Or(other Sizes) Sizes {
 	return s
 }
 
-// part is a size: as it was set, or the ample one if there is room for all that is wanted, or its share.
+// part returns the explicit size if one is set. Otherwise it returns the ample size, scaled down by room/wanted if room is short.
 func part(set, ample, least, room, wanted int64) int64 {
 	switch {
 	case set != 0:
@@ -90,6 +89,6 @@ func part(set, ample, least, room, wanted int64) int64 {
 	case room >= wanted:
 		return ample
 	}
-	const whole = 1 << 20 // readable, and no overflow: shares are of MiB
+	const whole = 1 << 20 // calculate in whole MiB, which gives round sizes and avoids overflow
 	return max(least, ample/whole*max(0, room/whole)/max(1, wanted/whole)*whole)
 }

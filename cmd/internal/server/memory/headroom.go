@@ -8,25 +8,26 @@ import (
 )
 
 const (
-	// Go collects garbage whenever the heap has doubled. A node holds some 50 MiB there, and under load makes four
-	// times as much garbage a second. So this much more may gather. Unlike a higher GOGC it does not grow with the heap.
+	// headroom is extra garbage that may accumulate between collections. By default Go collects whenever the heap doubles, but a
+	// node's live heap is only about 50 MiB, and under load it allocates four times that each second. Unlike a higher GOGC, the
+	// headroom does not grow with the heap.
 	headroom = 64 << 20
-	// The least limit of Go's memory that has room for it.
+	// headroomFrom is the smallest Go memory limit at which the headroom is used.
 	headroomFrom = 16 * headroom
-	// A heap counts as so large at least: one that is at rest stays small.
+	// smallHeap is the minimum heap size in the GOGC calculation, so that an idle process gets less headroom and stays small.
 	smallHeap = 32 << 20
 )
 
 var headroomOnce sync.Once
 
-// KeepHeadroom has the process collect garbage less often from here on, unless its memory is short.
+// KeepHeadroom makes the process collect garbage less often from now on, unless its memory limit is small.
 func (p Plan) KeepHeadroom() {
 	if p.Go == 0 || p.Go >= headroomFrom {
 		headroomOnce.Do(adjust)
 	}
 }
 
-// adjust sets GOGC by what the last collection left, and again after the next one.
+// adjust sets GOGC from the current live heap, and runs again after the next collection.
 func adjust() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)

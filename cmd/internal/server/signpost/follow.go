@@ -31,11 +31,11 @@ const (
 )
 
 const (
-	// The longest way is from a router to a node, and on to that node's -admin.address.
+	// maxHops allows for the longest chain of referrals: from a router to a node, and then to that node's -admin.address.
 	maxHops = 2
 	// probeTimeout bounds the search among the addresses of one referral.
 	probeTimeout = 10 * time.Second
-	// A connection that has broken is closed this much later, so that its calls end with their own errors.
+	// closeDelay postpones closing a broken connection, so that its calls fail with their real errors instead of being cancelled.
 	closeDelay = time.Minute
 )
 
@@ -44,13 +44,13 @@ var (
 	nodeService  = nodev1.NodeService_ServiceDesc.ServiceName
 )
 
-// Dial returns a connection whose calls follow referrals. Further connections are made with the same options, so TLS
-// verifies each server before it gets credentials. They are closed with the returned one.
+// Dial returns a connection whose calls follow referrals. Further connections use the same options, so TLS verifies each server before
+// it gets credentials. Closing the returned connection also closes them.
 func Dial(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return (&follower{address: address, options: options, routerPort: RouterPort, nodePort: NodePort}).dial()
 }
 
-// Reached is a call option. It sets the address to that of the port that got the call.
+// Reached returns a call option that stores the address of the port that finally got the call.
 func Reached(address *string) grpc.CallOption { return reached{address: address} }
 
 type reached struct {
@@ -58,15 +58,15 @@ type reached struct {
 	address *string
 }
 
-// follower sends the calls of one connection to where their services are.
+// follower routes the calls of one connection to the ports that have their services.
 type follower struct {
 	address string
 	options []grpc.DialOption
-	// Servers of older releases give no referral. If they are called at routerPort, the node is looked for at nodePort.
+	// Older releases send no referrals. If such a server is called at routerPort, its node API is assumed to be at nodePort.
 	routerPort, nodePort string
 
 	mu sync.Mutex
-	// Where services were found, by their names.
+	// found caches the port of each service, by service name.
 	found  map[string]*place
 	closed bool
 	watch  sync.Once
@@ -83,7 +83,7 @@ func (f *follower) dial() (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+f.address, slices.Concat(f.options, own)...)
 }
 
-// serviceOf counts health checks as part of the node API: a command that talks to a node wants to know of that node's health.
+// serviceOf returns a method's service. Health checks count as part of the node API, so that they reach the node that a command talks to.
 func serviceOf(method string) string {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	if service == healthv1.Health_ServiceDesc.ServiceName {
@@ -119,14 +119,14 @@ func (f *follower) unary(ctx context.Context, method string, request, response a
 	}
 }
 
-// stream follows no referral by itself. It uses the place that an earlier call has found.
+// stream does not follow referrals. It uses the port that an earlier unary call has found.
 func (f *follower) stream(ctx context.Context, description *grpc.StreamDesc, first *grpc.ClientConn, method string, open grpc.Streamer,
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	return open(ctx, description, f.placeOf(serviceOf(method), first).conn, method, options...)
 }
 
-// follow returns the place that a refusal leads to, or else the error for the caller.
+// follow connects to the port that a refusal refers to, or returns the error for the caller.
 func (f *follower) follow(ctx context.Context, service string, at *place, refused *status.Status) (*place, error) {
 	host, port, _ := net.SplitHostPort(at.address)
 	referral, referred := In(refused)
@@ -134,7 +134,7 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 		if service != adminService || port != f.routerPort || refused.Message() != "unknown service "+adminService {
 			return nil, refused.Err()
 		}
-		// A process that identifies itself is of a newer release than the one that was called, so it is another one.
+		// Accept only a server without an identity. One that has an identity runs a newer release, so it is a different process.
 		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(_ context.Context, _ *grpc.ClientConn, is Identity) bool {
 			return is == Identity{}
 		})
@@ -143,7 +143,7 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 		}
 		return next, nil
 	}
-	// A call to the node API means one certain node, and a router cannot know which.
+	// Do not follow a router's referral for a node API call, because the router cannot know which node the caller wants.
 	if len(referral.Addresses) == 0 || service == nodeService && referral.ToNodes {
 		return nil, refused.Err()
 	}
@@ -164,7 +164,7 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 	return next, nil
 }
 
-// means reports whether a process is one that the referral is about.
+// means reports whether a process with the given identity is a valid target of the referral.
 func (r Referral) means(service string, is Identity) bool {
 	switch {
 	case is.Process == r.From.Process:
@@ -178,7 +178,7 @@ func (r Referral) means(service string, is Identity) bool {
 	}
 }
 
-// mayBeNodeOf asks a server without an identity for its cluster. A node that wants a token for that cannot be checked.
+// mayBeNodeOf checks the cluster of a server that sends no identity. A node that requires a token cannot be checked, and is accepted.
 func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) bool {
 	hello, err := nodev1.NamedClient(conn, nodev1.Names{}, false).Hello(ctx, &nodev1.HelloRequest{})
 	if err != nil {
@@ -190,7 +190,7 @@ func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) boo
 // A serverCheck reports whether the server of a connection is the one that is looked for.
 type serverCheck func(context.Context, *grpc.ClientConn, Identity) bool
 
-// probeAll tries addresses at once, and returns the first at which a wanted process responds. No probe carries the token.
+// probeAll probes the addresses concurrently, and returns the first one with a wanted server. Probes never carry the token.
 func (f *follower) probeAll(ctx context.Context, addresses []string, wanted serverCheck) (*place, error) {
 	ctx, cancel := context.WithTimeout(access.WithoutToken(ctx), probeTimeout)
 	defer cancel()
@@ -242,7 +242,7 @@ func (f *follower) placeOf(service string, first *grpc.ClientConn) *place {
 	return cmp.Or(f.found[service], &place{f.address, first})
 }
 
-// remember replaces the place that has referred a call. If a concurrent call was quicker, its place is returned.
+// remember caches next as the service's port, replacing the referrer. If a concurrent call has already found a port, it returns that one.
 func (f *follower) remember(service string, referrer, next *place, first *grpc.ClientConn) *place {
 	f.watch.Do(func() { go f.closeWith(first) })
 	f.mu.Lock()

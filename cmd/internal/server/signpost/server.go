@@ -25,7 +25,7 @@ func Identify(identity func() Identity) grpc.UnaryServerInterceptor {
 	}
 }
 
-// Refer registers a stand-in for a service. It refuses every call, with the referral or the error that where returns.
+// Refer registers a stub for a service. The stub refuses every call with the referral or the error from where.
 func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(context.Context) (Referral, error)) {
 	refuse := func(ctx context.Context) error {
 		referral, err := where(ctx)
@@ -35,7 +35,7 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 		all := referral.Addresses[:min(len(referral.Addresses), maxAddresses)]
 		referral.Addresses = all
 		if !sameMachine(ctx) {
-			// The command would connect to its own machine.
+			// Drop loopback addresses, because a remote command would connect to its own machine.
 			referral.Addresses = slices.DeleteFunc(slices.Clone(all), onLoopback)
 		}
 		if len(referral.Addresses) == 0 {
@@ -57,9 +57,8 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 	server.RegisterService(&standIn, nil)
 }
 
-// AddressesOf returns the ways in which the caller may reach another port of this process. The host that the caller
-// has used is among them if the port listens there: its name fits the certificate, and an IP address may not.
-// advertised may be empty.
+// AddressesOf returns the addresses at which the caller may reach another port of this process. They include the host that the caller
+// has used, if the port listens there, because that name matches the certificate and an IP address may not. advertised may be empty.
 func AddressesOf(ctx context.Context, port net.Addr, advertised string) []string {
 	listening := addrPort(port)
 	_, number, _ := net.SplitHostPort(port.String())
@@ -98,13 +97,13 @@ func onLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// ForCommands returns a registrar whose services refuse all callers but commands. This is a guard against a mistake,
-// and no protection: a Pyroscope that is given a port for nodes would add blocks there, and never get a compaction job.
+// ForCommands returns a registrar whose services accept only CLI commands. This catches a misconfiguration and is not a security
+// measure: if Pyroscope used a node port, it could add blocks but would never get compaction jobs.
 func ForCommands(server grpc.ServiceRegistrar) grpc.ServiceRegistrar { return forCommands{server} }
 
 type forCommands struct{ server grpc.ServiceRegistrar }
 
-// RegisterService leaves the description unchanged, because it belongs to generated code.
+// RegisterService registers a copy of the description with wrapped handlers. The original belongs to generated code and must not change.
 func (f forCommands) RegisterService(service *grpc.ServiceDesc, implementation any) {
 	guarded := *service
 	guarded.Methods = slices.Clone(service.Methods)

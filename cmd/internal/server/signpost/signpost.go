@@ -1,4 +1,4 @@
-// Package signpost makes one address enough for every command.
+// Package signpost refers CLI commands to the right port, so that any one address of a cluster works for every command.
 //
 // A process has up to three gRPC ports, and each has only some of the services. A port that lacks the operators' API or
 // the node API refuses the call with UNIMPLEMENTED, and attaches a referral: the addresses that do have the service.
@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// commandHeader marks the calls of commands.
+	// commandHeader marks calls from CLI commands.
 	commandHeader = "skerry-command"
 	// identityHeader has the Identity of a process, in its response to a health check.
 	identityHeader = "skerry-process"
@@ -33,12 +33,12 @@ const (
 	maxAddresses = 16
 )
 
-// Identity lets a command check that an address leads where a referral meant. Behind a load balancer or a forwarded
-// port it may lead to another process, or to another cluster.
+// Identity lets a command check that an address leads to the process that a referral meant. Behind a load balancer or a forwarded
+// port, it may lead to another process or cluster.
 type Identity struct {
 	// Cluster is empty while the process has none.
 	Cluster string
-	// Process is different for each start.
+	// Process is a random id that changes with each start.
 	Process string
 }
 
@@ -51,7 +51,7 @@ func parseIdentity(text string) Identity {
 
 // Referral says where a service is.
 type Referral struct {
-	// From is the process that refers.
+	// From identifies the process that sent the referral.
 	From Identity
 	// Addresses are HOST:PORT. An empty host stands for the host that the command has called.
 	Addresses []string
@@ -59,7 +59,8 @@ type Referral struct {
 	ToNodes bool
 }
 
-// refusal begins like gRPC's own message for an unknown service, which commands of older releases look for.
+// refusal returns the error that carries a referral. Its text starts like gRPC's message for an unknown service, because commands of
+// older releases search for that.
 func (r Referral) refusal(service, explanation string) error {
 	detail := &errdetails.ErrorInfo{Domain: detailDomain, Reason: detailReason, Metadata: map[string]string{
 		"from": r.From.String(), "addresses": strings.Join(r.Addresses, ","),

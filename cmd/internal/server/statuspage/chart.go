@@ -10,7 +10,7 @@ import (
 const (
 	// The size of a chart's coordinates. The browser stretches them.
 	chartWidth, chartHeight = 600, 100
-	// chartGap is the time between two samples from which the line is broken.
+	// chartGap is the time between two samples above which the line shows a gap.
 	chartGap = 5 * sampleInterval / 2
 	// minChartSpan is the shortest time that a chart covers.
 	minChartSpan = time.Minute

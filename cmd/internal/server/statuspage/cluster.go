@@ -15,11 +15,12 @@ import (
 const (
 	// loadSamples is about how many samples of its load each node is asked for.
 	loadSamples = 512
-	// Above these shares, the nodes that are left after the loss of one of three would be overloaded, or near a full disk.
+	// busyCPU is the CPU usage above which two of three nodes could not carry the load. fullDisk is the usage above which a disk is
+	// nearly full.
 	busyCPU, fullDisk = 0.6, 0.8
-	// endedOperations bounds the operations that are shown after their end.
+	// endedOperations limits how many finished operations are shown.
 	endedOperations = 8
-	// movingRefresh is the seconds between two loads of the page while ranges move.
+	// movingRefresh is the page's refresh interval in seconds while ranges move.
 	movingRefresh = 2
 )
 
@@ -32,7 +33,7 @@ type clusterView struct {
 	Operations        []operationView
 }
 
-// verdict answers one question at the top of a page.
+// verdict is a one-line assessment at the top of a page, with its reason and a suggested command.
 type verdict struct{ Severity, Headline, Reason, Command string }
 
 type zone struct {
@@ -42,11 +43,11 @@ type zone struct {
 
 type nodeView struct {
 	*clusterv1.Node
-	// Condition is what an operator has ordered, such as "draining". It is empty for a node that is up.
+	// Condition is the state that an operator has set, such as "draining". It is empty for a node that is up.
 	Condition         string
 	Error             string
 	Replicas, Leaders int
-	// Shares; negative if they are not known.
+	// CPU and Disk are the fractions in use, or negative if unknown.
 	CPU, Disk float64
 	DiskFree  uint64
 }
@@ -105,7 +106,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	return v
 }
 
-// leaderless returns an error if a state lacks what only the directory's leader knows.
+// leaderless returns an error if the cluster state did not come from the directory's leader, and so is incomplete.
 func leaderless(response *adminv1.ClusterStateResponse, err error) error {
 	if err != nil || response.GetState().GetLeaderNodeId() == "" {
 		return errors.New("the directory does not respond; the overview says why")
@@ -156,7 +157,7 @@ func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64) (nodes []no
 	return nodes
 }
 
-// groupsOf lists the data groups. Their sizes are those of the replica that has applied most.
+// groupsOf lists the data groups. Their sizes come from the replica with the highest applied index.
 func groupsOf(status *adminv1.StatusResponse) (groups []*groupView) {
 	byID, applied := map[uint64]*groupView{}, map[uint64]uint64{}
 	for _, group := range status.GetMap().GetGroups() {
@@ -257,7 +258,7 @@ func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {
 	return v
 }
 
-// operationsOf returns those that run, and then the last ones that have ended.
+// operationsOf returns the running operations, followed by the most recent finished ones.
 func operationsOf(all []*clusterv1.Operation) []operationView {
 	var running, ended []operationView
 	for _, o := range all {

@@ -41,7 +41,7 @@ func span(d time.Duration) string {
 	return zeroUnit.ReplaceAllString(output.Span(d), "$1")
 }
 
-// ago writes the age of a moment in Unix nanoseconds, where 0 stands for none.
+// ago formats the time since at, which is in Unix nanoseconds. It returns a dash if at is 0.
 func ago(now time.Time, at int64) string {
 	if at == 0 {
 		return "–"
@@ -58,7 +58,7 @@ func plural(n uint64, thing string) string {
 
 func moment(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") }
 
-// number writes about three digits.
+// number formats a value with about three significant digits.
 func number(x float64) string {
 	switch {
 	case x >= 100:
@@ -73,7 +73,7 @@ func number(x float64) string {
 
 func percent(share float64) string { return fmt.Sprintf("%.0f %%", 100*share) }
 
-// text shows control characters as escapes, so that a name cannot hide or reorder what stands beside it.
+// text escapes control characters, so that a name cannot hide or reorder the text next to it.
 func text(s string) string {
 	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) {
 		return strconv.Quote(s)
@@ -81,7 +81,7 @@ func text(s string) string {
 	return s
 }
 
-// quoted writes a word for bash or zsh.
+// quoted quotes a word for bash or zsh.
 func quoted(word string) string {
 	if text(word) == word {
 		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"

@@ -15,10 +15,10 @@ const (
 	historyLength  = time.Hour
 )
 
-// sample is what all nodes that responded did between two looks.
+// sample is the activity of all responding nodes between two polls.
 type sample struct {
 	at time.Time
-	// Calls a second.
+	// adds and queries are calls per second.
 	adds, queries float64
 	// The 99th percentiles in milliseconds; negative if there was no call.
 	addLatency, queryLatency float64
@@ -30,15 +30,15 @@ type sample struct {
 type history struct {
 	mu      sync.Mutex
 	samples []sample
-	// cpu is the share of its CPUs that each node used between the last two looks.
+	// cpu is the fraction of its CPUs that each node used between the last two polls.
 	cpu map[string]float64
-	// The counters of the last look, by process, and its time.
+	// counters holds the last poll's counters by process id, and looked is the time of that poll.
 	counters map[string]*nodev1.ActivityResponse
 	looked   time.Time
 }
 
 func (p *Pages) collectHistory(ctx context.Context) {
-	// The first looks come sooner, so that a new process soon has something to show.
+	// Poll more often at first, so that a new process soon has data to show.
 	for pause := time.Second; ; pause = min(pause+time.Second, sampleInterval) {
 		select {
 		case <-ctx.Done():
@@ -54,7 +54,7 @@ func (p *Pages) collectHistory(ctx context.Context) {
 	}
 }
 
-// add takes the nodes' counters. A process counts only if the last look had it too, so that a restart makes no spike.
+// add computes a sample from the nodes' counters. It skips processes that were not in the previous poll, so that a restart causes no spike.
 func (h *history) add(now time.Time, nodes []*adminv1.NodeActivity) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// A count is used for countFresh, or for restFactor times as long as it took. It is dropped after countKept without a request.
+	// A count is reused for countFresh, or for restFactor times its duration if that is longer. It is dropped after countKept without use.
 	countFresh, countKept = 10 * time.Second, 10 * time.Minute
 	restFactor            = 20
 	// countWait is how long a page waits for a new count, before it shows the last one.
@@ -29,7 +29,7 @@ const (
 	maxTenantBytes, tenantBytes = 64 << 20, 160
 )
 
-// count has the sizes of all tenants. It is not changed once it is made.
+// count holds the sizes of all tenants. It is immutable once it is complete.
 type count struct {
 	at                 time.Time
 	took               time.Duration
@@ -47,7 +47,7 @@ type inventory struct {
 	mu    sync.Mutex
 	last  *count
 	asked time.Time
-	// done is closed when the count that is due has ended. It is nil while none is due.
+	// done is closed when the pending count finishes. It is nil if none is pending.
 	done chan struct{}
 }
 
@@ -94,7 +94,7 @@ func (p *Pages) countTenants(ctx context.Context) {
 	}
 }
 
-// tally adds up the parts of tenants, within the bound of memory.
+// tally adds up each tenant's sizes from all groups, within the memory limit.
 type tally struct {
 	sizes map[string]*nodev1.TenantSize
 	bytes int
@@ -148,7 +148,7 @@ func (p *Pages) count(ctx context.Context) *count {
 	}
 	c.bySize, c.byGrowth = by((*nodev1.TenantSize).GetObjectBytes), by((*nodev1.TenantSize).GetRecentBytes)
 	c.at = time.Now()
-	if len(c.errors) == 0 { // Time that was spent waiting for a group earns no rest.
+	if len(c.errors) == 0 { // A failed count may have been slow only because of timeouts, so it does not delay the next one.
 		c.took = c.at.Sub(started)
 	}
 	return c

@@ -38,7 +38,7 @@ type finding struct {
 	Remedy                                      []phrase
 }
 
-// phrase is a part of a remedy: words, or a command to copy.
+// phrase is a part of a finding's advice: plain words, followed by a command to copy.
 type phrase struct{ Words, Command string }
 
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
@@ -72,7 +72,7 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	return v
 }
 
-// survey makes the calls of skerry doctor, but all at once and without a second look.
+// survey makes the same calls as skerry doctor, but concurrently and only once.
 func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	status := call(ctx, p.admin.Status, &adminv1.StatusRequest{})
 	state := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// callTimeout bounds the calls of one page, which run side by side. Routers wait 2 s for a node or a group.
+	// callTimeout is the timeout of a page's concurrent calls. It exceeds the 2 s that routers wait for a node or a group.
 	callTimeout = 2500 * time.Millisecond
 	// maxRendering is how many pages are built at a time. Further requests wait for callTimeout.
 	maxRendering = 4
@@ -114,11 +114,11 @@ type route struct {
 	path, template, tab string
 	// private pages are refused to viewers who may not see tenant names.
 	private bool
-	// refresh is the seconds after which the browser loads the page again; 0 for never.
+	// refresh is the page's refresh interval in seconds; 0 means never.
 	refresh int
 }
 
-// frame is what every page has around its content. The function of a page may change it.
+// frame holds the data that the layout of every page needs. A page's build function may change it.
 type frame struct {
 	Tab, Process, Version string
 	// Details reports whether the viewer may see tenant names, queries and settings.
@@ -148,7 +148,7 @@ func (f *frame) badRequest(format string, args ...any) {
 	f.Errors, f.status = append(f.Errors, fmt.Sprintf(format, args...)), http.StatusBadRequest
 }
 
-// Command returns a command line that is aimed at this cluster.
+// Command returns a skerry command line with this cluster's address.
 func (f *frame) Command(args string) string { return "skerry " + args + " -addr " + f.address }
 
 // Param returns a parameter of the request.
@@ -208,11 +208,11 @@ func handle[View any](p *Pages, r route, build func(context.Context, *frame) Vie
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
 		w.WriteHeader(f.status)
-		_, _ = w.Write(page) // The client has gone.
+		_, _ = w.Write(page) // An error means that the client has gone.
 	})
 }
 
-// render parses its template anew. That takes a millisecond, and saves all processes that nobody looks at the memory.
+// render parses the template for each request. That takes a millisecond, and saves memory in processes whose pages are never viewed.
 func render[View any](name string, data document[View]) ([]byte, error) {
 	var page bytes.Buffer
 	err := parse(name).Execute(&page, data)

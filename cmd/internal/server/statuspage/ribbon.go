@@ -28,11 +28,11 @@ const (
 	lightLoad = 0.05
 	// ribbonBins is the number of bars that show where in a hash space the load is.
 	ribbonBins = 128
-	// labelledWidth is the percentage of a ribbon from which a piece has room for its group's id.
+	// labelledWidth is the minimum width, in percent, at which a piece is labelled with its group's id.
 	labelledWidth = 6
 )
 
-// ribbon is a hash space. Positions and widths are percentages of it.
+// ribbon is the drawing of a hash space as a horizontal bar. Positions and widths are percentages.
 type ribbon struct {
 	Name   string
 	Ranges int
@@ -55,7 +55,7 @@ func (p piece) Labelled() bool  { return p.Width >= labelledWidth }
 // fraction returns where a point lies in its hash space, from 0 to 1.
 func fraction(point uint64) float64 { return float64(point) / math.Exp2(64) }
 
-// drawRibbons also sets the load of the groups.
+// drawRibbons returns the ribbons of both hash spaces. It also sets the load of the groups.
 func drawRibbons(source *clusterv1.RangeMap, nodes []*adminv1.NodeActivity, groups []*groupView) []ribbon {
 	m, err := clusterv1.NewMap(source)
 	if err != nil {

@@ -84,7 +84,7 @@ type tenantGroup struct {
 
 type limit struct{ Name, Value, From string }
 
-// tenantParam returns a parameter that names a tenant, or "" after it has noted the mistake.
+// tenantParam returns a parameter that names a tenant. If it is invalid, tenantParam records an error and returns "".
 func (f *frame) tenantParam(name string) string {
 	tenant := f.Param(name)
 	if tenant == "" || !utf8.ValidString(tenant) {

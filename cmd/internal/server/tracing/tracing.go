@@ -1,5 +1,4 @@
-// Package tracing sends spans where OpenTelemetry's standard environment
-// variables say. Without them it is off.
+// Package tracing exports spans as configured by OpenTelemetry's standard environment variables. Without them, tracing is off.
 //
 //	OTEL_SDK_DISABLED=true                        off, whatever else is set
 //	OTEL_TRACES_EXPORTER=none                     off
@@ -24,9 +23,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Start returns where spans go, nil if tracing is off, and what sends the last
-// ones. The version is told with the spans. It does not wait for the receiver;
-// whether that takes spans never holds up a request.
+// Start returns the tracer provider, which is nil if tracing is off, and a function that flushes it. Spans carry the given version.
+// Neither Start nor any request ever waits for the collector.
 func Start(ctx context.Context, env func(string) string, version string, log *zap.Logger) (trace.TracerProvider, func(context.Context) error, error) {
 	nothing := func(context.Context) error { return nil }
 	on, err := wanted(env)
