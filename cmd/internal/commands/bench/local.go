@@ -20,7 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// benchLocal is a command that measures what it starts on this machine, if not a target that runs: its flags.
+// benchLocal holds the flags of the commands that start their own processes on this machine, unless -target is given.
 type benchLocal struct {
 	benchFlags
 	name     string
@@ -48,7 +48,7 @@ func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 	set.StringVar(&f.workDir, "work-dir", "", "`DIR` where the processes' data go; default the system's for temporary files")
 }
 
-// action notes the flags that were given, and runs.
+// action returns an action that records the given flags for the result file, and then calls run.
 func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Streams) error) cli.Action {
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 {
@@ -59,7 +59,7 @@ func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Str
 	}
 }
 
-// measure is action for the parts that the flags make.
+// measure returns an action that measures the targets that parts returns.
 func (f *benchLocal) measure(set *flag.FlagSet, parts func() ([]benchPart, error)) cli.Action {
 	return f.action(set, func(ctx context.Context, std cli.Streams) error {
 		made, err := parts()
@@ -70,7 +70,7 @@ func (f *benchLocal) measure(set *flag.FlagSet, parts func() ([]benchPart, error
 	})
 }
 
-// groupCounts are those of -groups.
+// groupCounts parses -groups.
 func (f *benchLocal) groupCounts() ([]int, error) {
 	var counts []int
 	for text := range strings.SplitSeq(f.groups, ",") {
@@ -103,7 +103,7 @@ func (f *benchLocal) checkLocal() error {
 	return f.check()
 }
 
-// sized has the flags change a size.
+// sized applies -repeat and -duration to a size.
 func (f *benchLocal) sized(size suite.Size) suite.Size {
 	if f.repeat > 0 {
 		size.Repetitions, size.Rounds = f.repeat, f.repeat
@@ -114,7 +114,7 @@ func (f *benchLocal) sized(size suite.Size) suite.Size {
 	return size
 }
 
-// local says what is started.
+// local returns the options for starting local processes with the given number of groups.
 func (f *benchLocal) local(groups int) (local.Options, error) {
 	binary, err := os.Executable()
 	o := local.Options{Executable: binary, Nodes: f.nodes, Groups: groups, StreamGroups: f.streams}
@@ -127,7 +127,7 @@ func (f *benchLocal) local(groups int) (local.Options, error) {
 	return o, err
 }
 
-// localName is the name of a target that is started, if more than one is.
+// localName returns a name for a local target, such as "3 nodes, 4 groups".
 func (f *benchLocal) localName(groups int) string {
 	name := "serve"
 	if f.nodes > 1 {
@@ -136,13 +136,13 @@ func (f *benchLocal) localName(groups int) string {
 	return fmt.Sprintf("%s, %s", name, output.Plural(uint64(groups), "group"))
 }
 
-// part is one target of a command.
+// benchPart is one target of a command, with its workload.
 type benchPart struct {
 	settings generate.Settings
 	options  suite.Options
 }
 
-// runParts measures targets one after the other, into one result.
+// runParts measures the targets one after another, and writes one result file.
 func (f *benchLocal) runParts(ctx context.Context, std cli.Streams, parts []benchPart) error {
 	file := f.file(f.name, parts[0].settings)
 	show := newBenchProgress(std, &f.benchFlags)

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchMixed measures what questions do to others: those call alone first, and then beside the questions.
+// benchMixed measures how queries affect adds and small queries. Those run alone first, and then together with the queries.
 type benchMixed struct {
 	*benchRun
 	readers, writers     orElse[int]
@@ -27,7 +27,7 @@ type benchMixed struct {
 	alone                orElse[time.Duration]
 }
 
-// orElse is a flag that follows another one unless it is given.
+// orElse is a flag whose default is the value of another flag.
 type orElse[T any] struct {
 	parse func(string) (T, error)
 	text  string
@@ -49,7 +49,7 @@ func (o *orElse[T]) or(other T) T {
 	return o.value
 }
 
-// What small questions ask.
+// benchSmallKind is the kind of query that counts as small.
 const benchSmallKind = "tenant-1h-service"
 
 func benchMixedCommand() cli.Command {
@@ -98,10 +98,10 @@ func (f *benchMixed) group(callers int, rate float64) pace.Options {
 	return o
 }
 
-// benchGroup is a group, and the name of its runs.
+// benchGroup is a group of callers, with the name of its runs.
 type benchGroup struct {
 	name string
-	// Whether others are what is measured, and this is what disturbs them.
+	// disturbs marks the background load, whose effect on the other groups is measured.
 	disturbs bool
 	scenario.Group
 }
@@ -138,8 +138,8 @@ func (f *benchMixed) measure(ctx context.Context, m *benchMeasured) error {
 	return nil
 }
 
-// groups are those with callers. As in life, each has connections of its own: what questions disturb is the server, not a
-// connection. What readers ask is still to be said.
+// groups returns the groups that have callers. As in production, each group has its own connections, so that the groups compete only
+// in the server. The readers' kind of query is set later.
 func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []benchGroup, hangUp func(), err error) {
 	var hangUps []func()
 	hangUp = func() {
@@ -158,7 +158,7 @@ func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []
 	}{
 		{"", true, nil, f.group(f.readers.or(f.callers), f.rate), addresses, nil},
 		{"slow ", true, nil, f.group(f.slow, 0), slow, slowly(f.slowRate)},
-		{"write", false, nil, f.group(f.writers.or(f.callers), f.writeRate), nil, nil}, // the session's
+		{"write", false, nil, f.group(f.writers.or(f.callers), f.writeRate), nil, nil}, // uses the session's connections
 		{"small", false, small, f.group(f.small, f.smallRate), addresses, nil},
 	} {
 		if group.options.Callers == 0 {
@@ -175,7 +175,7 @@ func (f *benchMixed) groups(addresses []string, small *scenario.Kind) (groups []
 	return groups, hangUp, nil
 }
 
-// together measures groups at the same time. Readers ask a kind of question; without one there are none.
+// together measures the groups concurrently. The readers send queries of the kind asked, which is nil in the phase without readers.
 func (f *benchMixed) together(ctx context.Context, m *benchMeasured, groups []benchGroup, asked *scenario.Kind, length time.Duration) error {
 	blocks, step := m.session.Added(), "alone"
 	if asked != nil {
@@ -208,10 +208,10 @@ func (f *benchMixed) together(ctx context.Context, m *benchMeasured, groups []be
 	return err
 }
 
-// The least that gRPC takes: a server can send no more than that ahead of the reader.
+// slowWindowBytes is the smallest flow-control window that gRPC accepts. The server can send at most this much ahead of the reader.
 const slowWindowBytes = 64 << 10
 
-// slowly are options of a connection that takes so many bytes a second.
+// slowly returns dial options for a connection that reads at most rate bytes per second.
 func slowly(rate int) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithInitialWindowSize(slowWindowBytes), grpc.WithInitialConnWindowSize(slowWindowBytes), grpc.WithReadBufferSize(0),
@@ -225,19 +225,19 @@ func slowly(rate int) []grpc.DialOption {
 	}
 }
 
-// slowConn reads no faster than a rate. As of any connection of gRPC's, only one goroutine reads.
+// slowConn limits the read rate of a connection. It needs no lock, because gRPC reads a connection from one goroutine.
 type slowConn struct {
 	net.Conn
 	rate int // bytes a second
 	free time.Time
 }
 
-// Read waits until what was read earlier has had its time.
+// Read first sleeps until the rate allows more data.
 func (c *slowConn) Read(into []byte) (int, error) {
 	time.Sleep(time.Until(c.free))
-	// Small pieces keep the rate even, and waits short.
+	// Small reads keep the rate even and the sleeps short.
 	n, err := c.Conn.Read(into[:min(len(into), max(1, c.rate/50))])
-	// Waits last a little too long, which is made up for; what was not read in longer breaks is not.
+	// Allow up to 100 ms of catching up, because sleeps overshoot. Longer idle periods earn no extra credit.
 	if earliest := time.Now().Add(-100 * time.Millisecond); c.free.Before(earliest) {
 		c.free = earliest
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchMove is the command's flags.
+// benchMove holds the flags of bench move.
 type benchMove struct {
 	benchLocal
 	blocks           uint64
@@ -27,7 +27,7 @@ rates. They do the same for -duration before each move, so that both can be comp
 longest time without an answer. At the end all blocks that were ever acknowledged must be there.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // so that all segments move
+			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // one stream group, so that a move affects all segments
 			f.declareLocal(set, 1, "2")
 			set.Uint64Var(&f.blocks, "blocks", 20_000, "`N` blocks that are loaded first")
 			set.StringVar(&f.data, "data", "", "`FILE` with -target: a result of an earlier command there: its workload, and what is there")

@@ -19,8 +19,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// benchProgress shows how far measurements are: on a terminal each second, elsewhere
-// now and then. It is safe for concurrent use: several targets are measured at once.
+// benchProgress prints the progress of measurements: every second on a terminal, and less often otherwise. It is safe for concurrent
+// use, because several targets can be measured at once.
 type benchProgress struct {
 	std   cli.Streams
 	quiet bool
@@ -55,8 +55,8 @@ func (p *benchProgress) clear() {
 	}
 }
 
-// benchSteps says what begins, and how far it is, or for how long it goes on if nobody says that. It is safe for
-// concurrent use.
+// benchSteps prints the start of each step and its progress. For a step that reports no progress, it prints the elapsed time. It is
+// safe for concurrent use.
 type benchSteps struct {
 	*benchProgress
 	prefix string
@@ -64,11 +64,11 @@ type benchSteps struct {
 	naming sync.Mutex
 	name   string
 	since  time.Time
-	// When somebody last said how far it is.
+	// heard is the time of the last progress report.
 	heard time.Time
 }
 
-// steps says so until stop is called.
+// steps returns a benchSteps that prints until stop is called.
 func (p *benchProgress) steps(prefix string) (s *benchSteps, stop func()) {
 	s = &benchSteps{benchProgress: p, prefix: prefix}
 	done := make(chan struct{})
@@ -111,7 +111,7 @@ func (s *benchSteps) progress(now pace.Progress) {
 	s.of(name)(now)
 }
 
-// still says for how long a step goes on of which nothing else is heard.
+// still prints the elapsed time of a step that has reported no progress for two seconds.
 func (s *benchSteps) still() {
 	s.naming.Lock()
 	name, since, silent := s.name, s.since, time.Since(s.heard)
@@ -146,7 +146,7 @@ func milliseconds(d *pace.Distribution, share float64) string {
 	return fmt.Sprintf("%.3g ms", float64(d.At(share))/1000)
 }
 
-// Details that come first, in this order; others follow by name.
+// benchDetails lists the details that are printed first, in this order. The others follow, sorted by name.
 var benchDetails = []string{"jobs", "sources", "results", "working_ms", "stop_ms", "start_ms"}
 
 func detailNames(details map[string]uint64) []string {
@@ -206,7 +206,7 @@ func writeBench(w io.Writer, f *result.File) error {
 	return errors.Join(steps.Write(w), writeRounds(w, f.Rounds))
 }
 
-// writeRounds sums up the details of steps that were done several times.
+// writeRounds prints a summary of the steps that were repeated.
 func writeRounds(w io.Writer, rounds []result.Rounds) error {
 	if len(rounds) == 0 {
 		return nil
@@ -221,7 +221,7 @@ func writeRounds(w io.Writer, rounds []result.Rounds) error {
 	return table.Write(w)
 }
 
-// writeFailures shows by code what failed, and how long that took.
+// writeFailures prints the number and the duration of failed calls, by gRPC code.
 func writeFailures(w io.Writer, runs []result.Run) error {
 	table := output.NewGrid("FAILED", "TARGET", "CODE", "CALLS", "P50", "P99", "MAX")
 	for i := range runs {
@@ -239,7 +239,7 @@ func writeFailures(w io.Writer, runs []result.Run) error {
 	return table.Write(w)
 }
 
-// writeEffects shows what questions did to others.
+// writeEffects prints how the background load affected other calls.
 func writeEffects(w io.Writer, effects []result.Effect) error {
 	if len(effects) == 0 {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchPids is the value of -pid: processes on this machine, by the name of their target, which may be missing if there is only one.
+// benchPids is the value of -pid: local process IDs by target name. The name may be empty if there is only one target.
 type benchPids map[string][]int
 
 func (p benchPids) String() string { return "" }
@@ -33,7 +33,7 @@ func (p benchPids) Set(text string) error {
 	return nil
 }
 
-// check demands that each process is seen and belongs to a target.
+// check verifies that each process exists and belongs to a target.
 func (p benchPids) check(targets benchTargets) error {
 	known := map[string]bool{"": len(targets) < 2}
 	for _, target := range targets {
@@ -53,14 +53,15 @@ func (p benchPids) check(targets benchTargets) error {
 }
 
 func took(pid int) usage.Usage {
-	u, _ := usage.Measure(pid, "") // only folders have errors
+	u, _ := usage.Measure(pid, "") // Measure fails only on a directory, and none is given
 	return u
 }
 
-// has tells whether processes of a target are known.
+// has reports whether -pid names any process of the target.
 func (p benchPids) has(target string) bool { return len(p[target])+len(p[""]) > 0 }
 
-// watch begins a step of a target. done ends it, and tells what its processes took, if any are known.
+// watch starts measuring a step. The returned function ends the step, and fills in the resource usage of the target's processes if
+// they are known.
 func (p benchPids) watch(step result.Step) (done func() *result.Step) {
 	pids := slices.Concat(p[step.Target], p[""])
 	began, measurer, machine := time.Now(), usage.CPUSeconds(os.Getpid()), usage.MachineCPUSeconds()
@@ -79,7 +80,7 @@ func (p benchPids) watch(step result.Step) (done func() *result.Step) {
 			step.PeakMemoryBytes += now.Peak
 			step.CPUSeconds += now.CPU
 		}
-		// What the measurer and others take the server does not get.
+		// Also record the CPU time of the benchmark and of other processes, because it was not available to the server.
 		measurer = usage.CPUSeconds(os.Getpid()) - measurer
 		others := max(0, usage.MachineCPUSeconds()-machine-measurer-step.CPUSeconds)
 		step.Details["measurer_cpu_ms"], step.Details["others_cpu_ms"] = uint64(1000*measurer), uint64(1000*others)

@@ -21,7 +21,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchRun is a command that measures one thing at targets that run.
+// benchRun is a command that runs one kind of measurement against running targets.
 type benchRun struct {
 	benchFlags
 	addr     string
@@ -37,7 +37,7 @@ type benchRun struct {
 	quiet    time.Duration
 	slots    int
 	pids     benchPids
-	// Looks at further flags, if set.
+	// validate is optional, and checks the flags that are specific to the command.
 	validate func() error
 
 	mu   sync.Mutex
@@ -81,14 +81,14 @@ func (r *benchRun) command(summary, detail string, more func(*flag.FlagSet), mea
 	}
 }
 
-// benchMeasured is one target while it is measured.
+// benchMeasured is the state of one target during a measurement.
 type benchMeasured struct {
 	*benchRun
 	target   *result.Target
 	g        *generate.Generator
 	session  *scenario.Session
 	progress func(pace.Progress)
-	// Of this repetition.
+	// repetition is the number of the current repetition.
 	repetition int
 }
 
@@ -140,7 +140,7 @@ func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(contex
 	return r.finish(ctx, std, r.file, err)
 }
 
-// given are the targets of -target, or that of -addr.
+// given returns the targets from -target, or else the one from -addr.
 func (r *benchRun) given() (benchTargets, error) {
 	if len(r.targets) > 0 {
 		return r.targets, nil
@@ -154,7 +154,7 @@ func (r *benchRun) given() (benchTargets, error) {
 
 func (r *benchRun) check() error {
 	o := r.paced(nil)
-	o.Calls = 1 // some commands end otherwise
+	o.Calls = 1 // satisfies Validate for the commands that have no -duration
 	if r.repeat < 0 || r.repeat > 1000 {
 		return flags.Usagef("-repeat is %d: want 1 to 1000", r.repeat)
 	}
@@ -170,7 +170,7 @@ func (r *benchRun) check() error {
 	return r.validate()
 }
 
-// known is the workload, and the earlier result that it comes from.
+// known returns the workload settings. With -data, it also returns the earlier result that they come from.
 func (r *benchRun) known() (generate.Settings, *result.File, error) {
 	if r.data == "" {
 		settings, err := r.settings(r.blocks)
@@ -236,7 +236,7 @@ func (m *benchMeasured) noteStep(step *result.Step) {
 	m.file.Steps = append(m.file.Steps, *step)
 }
 
-// watch notes what the target's processes take while something is measured, if -pid names them.
+// watch calls measure, and records the resource usage of the target's processes if -pid names them.
 func (m *benchMeasured) watch(step string, measure func() error) error {
 	if !m.pids.has(m.target.Name) {
 		return measure()
@@ -284,7 +284,7 @@ func (r *benchRun) kindFlag(set *flag.FlagSet) {
 	set.Var(&r.kinds, "kind", "`NAME` kind of question; repeat the flag or separate several with commas; default all. For blocks tenant-1h-service, tenant-24h, tenant-7d-rare and tenants-6h; for labels labels-24h")
 }
 
-// chosen are the kinds of -kind.
+// chosen returns the kinds of query that -kind selects.
 func (m *benchMeasured) chosen(labels bool) ([]scenario.Kind, error) {
 	var chosen []scenario.Kind
 	found := 0

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
-// benchScale is the command's flags.
+// benchScale holds the flags of bench scale.
 type benchScale struct {
 	benchLocal
 	blocks           string
@@ -127,7 +127,7 @@ func (f *benchScale) parts() ([]benchPart, error) {
 				o.Steps, o.Growth, o.AddRate, o.AskRate = []string{suite.Load, suite.Grow}, f.growth, f.addRate, f.askRate
 				o.Local.Nodes -= f.growth.Early
 			}
-			// Nothing is to go while it is measured, however many days there are.
+			// Turn retention off, so that no block expires during the measurement, however many days the workload spans.
 			o.Local.Args = append(o.Local.Args, "-metastore.index.cleanup-interval", "0")
 			parts = append(parts, benchPart{settings, o})
 		}

@@ -32,7 +32,7 @@ measures an empty metastore that runs on this machine instead, once, under the s
 `
 
 const (
-	// clientCPUs is the least that quotas must leave to the benchmark itself.
+	// clientCPUs is the minimum number of CPUs that the quotas must leave for the benchmark itself.
 	clientCPUs = 0.25
 	// scaleOutNodesMax bounds the processes on one machine.
 	scaleOutNodesMax = 99
@@ -90,7 +90,7 @@ func (f *benchScale) scaleOut(ctx context.Context, std cli.Streams, set *flag.Fl
 	return f.finish(ctx, std, file, err)
 }
 
-// scaleOutDefaults sets the flags whose defaults differ here, and refuses those that have no meaning.
+// scaleOutDefaults applies the defaults of the scale-out mode, and rejects the flags that do not apply to it.
 func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 	given := map[string]bool{}
 	set.Visit(func(one *flag.Flag) { given[one.Name] = true })
@@ -176,7 +176,7 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 	return nil
 }
 
-// writeScaling shows the medians. The columns of load are in CPUs.
+// writeScaling prints the medians of the scale-out runs. The utilization columns are in CPUs.
 func writeScaling(w io.Writer, rows []result.Scaling) error {
 	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH", "JOBS BY LEVEL")
 	cpus := func(n float64) string { return fmt.Sprintf("%.3f CPU", n) }

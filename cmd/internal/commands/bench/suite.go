@@ -20,7 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
-// benchSuite is the command's flags.
+// benchSuite holds the flags of bench suite.
 type benchSuite struct {
 	benchLocal
 	size   *flags.Choice
@@ -64,7 +64,7 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	})
 }
 
-// parts are the target, or what is started, once for each number of groups.
+// parts returns the given -target, or else one local target for each number in -groups.
 func (f *benchSuite) parts() ([]benchPart, error) {
 	size, err := f.chosenSize()
 	if err != nil {
@@ -103,7 +103,7 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 	return parts, nil
 }
 
-// chosenSize is -size as other flags change it.
+// chosenSize returns the -size preset, adjusted by the other flags.
 func (f *benchSuite) chosenSize() (suite.Size, error) {
 	size := f.sized(suite.Sizes()[f.size.Value])
 	if f.workload.Days == 0 {
@@ -112,8 +112,8 @@ func (f *benchSuite) chosenSize() (suite.Size, error) {
 	return size, f.checkLocal()
 }
 
-// runEngines measures storage engines, one after the other. If there are several each has a process of its own:
-// what one leaves in memory would be the other's.
+// runEngines measures storage engines one after another. If there are several, each runs in its own process, so that one engine's
+// memory does not count for the next.
 func (f *benchSuite) runEngines(ctx context.Context, std cli.Streams) error {
 	engines, err := suite.ParseEngines(f.engine)
 	if err != nil {
@@ -155,7 +155,7 @@ func (f *benchSuite) runEngines(ctx context.Context, std cli.Streams) error {
 	return f.finish(ctx, std, file, err)
 }
 
-// runEngineApart has another process of this binary do it, and takes over its result.
+// runEngineApart measures an engine in a child process, and appends its results to into.
 func (f *benchSuite) runEngineApart(ctx context.Context, std cli.Streams, engine string, into *result.File) error {
 	binary, err := os.Executable()
 	if err != nil {
@@ -168,9 +168,9 @@ func (f *benchSuite) runEngineApart(ctx context.Context, std cli.Streams, engine
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "result.json")
 	args := append([]string{"bench", "suite"}, f.args...)
-	args = append(args, "-engine="+engine, "-out="+path) // the last of a flag counts
+	args = append(args, "-engine="+engine, "-out="+path) // the last value of a repeated flag wins
 	command := exec.CommandContext(ctx, binary, args...)
-	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) } // it has a folder to remove
+	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) } // let the child remove its directory
 	command.WaitDelay = local.StopLimit
 	command.Stderr = std.Err
 	failed := command.Run()

@@ -20,42 +20,41 @@ const (
 	NodeA = "aaaaaaaa-1111"
 	NodeB = "bbbbbbbb-2222"
 	NodeC = "cccccccc-3333"
-	NodeD = "cccccccc-4444" // begins as C does
-	NodeE = "dddddddd-5555" // removed; its address is A's now
+	NodeD = "cccccccc-4444" // has the same ID prefix as NodeC
+	NodeE = "dddddddd-5555" // a removed node, whose address NodeA now uses
 )
 
-// Cluster is a directory's leader that takes its time: what is asked of it
-// happens step by step, one each time somebody looks.
+// Cluster is a fake directory leader. Requested changes take effect gradually: each ClusterState call runs one of the Steps.
 type Cluster struct {
 	mutex sync.Mutex
 	State *nodev1.ClusterStateResponse
 	Steps []func()
-	// Answers Status.
+	// StatusFault, if set, is the error that Status returns.
 	StatusFault error
-	// Answers ClusterState instead of the state.
+	// Fault, if set, is the error that ClusterState and several other calls return.
 	Fault error
-	// Faults of the looks to come, one each; nil for an answer.
+	// Faults holds the errors of the next ClusterState calls, one per call. A nil entry lets the call succeed.
 	Faults []error
 	Wanted []*nodev1.OperateRequest
-	// Looks to come at which the directory has no leader.
+	// Leaderless is the number of upcoming ClusterState calls that report no directory leader.
 	Leaderless int
-	// Without blocks of their own.
+	// Tenants lists tenants that exist but have no blocks.
 	Tenants []string
-	// The router finds nothing wrong.
+	// Well makes Status report a healthy cluster.
 	Well bool
-	// Transfers wait for long.
+	// Late makes TransferStatus report overdue transfers.
 	Late bool
-	// Dead letters are not recovered.
+	// Letters makes GetDLQStatus report dead letters that are stuck.
 	Letters bool
-	// No object store is set.
+	// ObjectsUnset makes GetDLQStatus report that no object store is configured.
 	ObjectsUnset bool
-	// Since when blocks of group 2 are due for compaction.
+	// DueSince is the time since which blocks of group 2 have been due for compaction.
 	DueSince int64
-	// Compaction of group 3 is.
+	// Paused makes CompactionStatus report that compaction is paused in group 3.
 	Paused bool
 }
 
-// Heal makes that nothing is wrong.
+// Heal makes the cluster report a healthy state.
 func (f *Cluster) Heal() {
 	f.Well, f.Late, f.Paused = true, false, false
 	f.State.Findings, f.State.Plan = nil, nil
@@ -70,7 +69,7 @@ func (f *Cluster) Heal() {
 	}
 }
 
-// NewCluster has nodes NodeA to NodeE and groups 1 to 3.
+// NewCluster returns a fake cluster with the nodes NodeA to NodeE and the groups 1 to 3.
 func NewCluster() *Cluster {
 	node := func(id, at, zone, version string, state clusterv1.NodeState) *clusterv1.Node {
 		return &clusterv1.Node{
@@ -93,7 +92,7 @@ func NewCluster() *Cluster {
 		node(NodeA, "n1", "z1", "v1.2.3", up), node(NodeB, "n2", "z2", "v1.2.3", up), node(NodeC, "n3", "z3", "v1.2.3", up),
 		node(NodeD, "n4", "", "\x1b[2Jv9", up), node(NodeE, "n1", "z1", "v1.0.0", removed),
 	}
-	nodes[1].StateReason = "node " + NodeB // it came by itself
+	nodes[1].StateReason = "node " + NodeB // the node set its own state
 	nodes[2].StateReason, nodes[4].MaxFormat = "ops@box:\n\x1b[2J", 1
 	report := func(group, id, lead, term, applied uint64) *nodev1.GroupReplica {
 		return &nodev1.GroupReplica{
@@ -122,7 +121,7 @@ func NewCluster() *Cluster {
 				MapVersion: 7, Disk: disk(62, nodev1.DiskReport_LEVEL_NORMAL, nodev1.DiskReport_HEALTH_GOOD),
 				Replicas: []*nodev1.GroupReplica{report(1, 1, 1, 9, 100), report(2, 4, 4, 5, 900)},
 			}},
-			// Fell silent when it led group 2.
+			// NodeB stopped sending heartbeats while it led group 2.
 			{NodeId: NodeB, SilentFor: int64(90 * time.Second), Report: &nodev1.NodeReport{
 				MapVersion: 3, Disk: disk(1, nodev1.DiskReport_LEVEL_NORMAL, nodev1.DiskReport_HEALTH_GOOD), Replicas: []*nodev1.GroupReplica{report(2, 5, 5, 4, 800)},
 			}},
@@ -162,7 +161,7 @@ func (f *Cluster) ClusterState(context.Context, *adminv1.ClusterStateRequest) (*
 	}
 	answer := proto.Clone(f.State).(*nodev1.ClusterStateResponse)
 	if f.Leaderless > 0 {
-		// What a router says without the directory.
+		// This is a router's response while the directory has no leader.
 		f.Leaderless--
 		answer.LeaderNodeId, answer.Operations, answer.Plan = "", nil, nil
 		return &adminv1.ClusterStateResponse{State: answer}, nil
@@ -233,7 +232,7 @@ func (f *Cluster) operate(request *nodev1.OperateRequest, outcome *nodev1.Operat
 		}
 	case *nodev1.OperateRequest_Merge:
 		f.begin(outcome, false)
-		f.Steps = nil // it never ends
+		f.Steps = nil // a merge never ends in this fake
 	case *nodev1.OperateRequest_RemoveGroup:
 		f.removeGroup(action.RemoveGroup, request.GetDryRun(), outcome)
 	case *nodev1.OperateRequest_Move:
@@ -266,7 +265,7 @@ func (f *Cluster) operate(request *nodev1.OperateRequest, outcome *nodev1.Operat
 	return nil
 }
 
-// carryOut takes leaders or replicas from a node, one a step.
+// carryOut schedules the steps that move leaders or replicas off a node, one per step.
 func (f *Cluster) carryOut(id string, state clusterv1.NodeState) {
 	if state == clusterv1.NodeState_NODE_STATE_UP {
 		return
@@ -294,7 +293,7 @@ func (f *Cluster) node(id string) *clusterv1.Node {
 	return f.State.Map.Nodes[slices.IndexFunc(f.State.Map.Nodes, func(n *clusterv1.Node) bool { return n.NodeId == id })]
 }
 
-// replicaOf is a group's replica on a node, or another one than the leader's.
+// replicaOf returns the group's replica on a node. If node is empty, it returns a replica other than the leader.
 func (f *Cluster) replicaOf(id uint64, node string) uint64 {
 	leader, term := uint64(0), uint64(0)
 	for _, live := range f.State.Nodes {
@@ -314,7 +313,7 @@ func (f *Cluster) replicaOf(id uint64, node string) uint64 {
 	return 0
 }
 
-// lead makes a replica the leader, in everybody's eyes.
+// lead makes all nodes report the replica as the group's leader.
 func (f *Cluster) lead(group, replica uint64) {
 	for _, live := range f.State.Nodes {
 		for _, report := range live.GetReport().GetReplicas() {
@@ -326,7 +325,7 @@ func (f *Cluster) lead(group, replica uint64) {
 	}
 }
 
-// begin begins an operation that ends after some steps.
+// begin starts an operation that ends after two steps.
 func (f *Cluster) begin(outcome *nodev1.OperateResponse, fails bool) {
 	outcome.OperationId = uint64(6 + len(f.State.Operations))
 	operation := &clusterv1.Operation{OperationId: outcome.OperationId, State: clusterv1.Operation_STATE_RUNNING}

@@ -22,8 +22,7 @@ const (
 	badLetter   = "dlq-rejected/7/anonymous/01JGJFGR480W3GE1R70W3GE1R9/meta.pb"
 )
 
-// GetDLQStatus shows two nodes, of which one has no object store; dead letters wait
-// if the cluster says so.
+// GetDLQStatus reports two nodes, one of which has no object store. It reports stuck dead letters if Cluster.Letters is set.
 func (f *Router) GetDLQStatus(context.Context, *adminv1.GetDLQStatusRequest) (*adminv1.GetDLQStatusResponse, error) {
 	f.Cluster.mutex.Lock()
 	defer f.Cluster.mutex.Unlock()
@@ -91,7 +90,7 @@ func (f *Router) GetDLQEntry(_ context.Context, request *adminv1.GetDLQEntryRequ
 	return &adminv1.GetDLQEntryResponse{Entry: entry}, nil
 }
 
-// fakeDLQPage is what one call changes of three rejected entries.
+// fakeDLQPage simulates one page of a retry or a purge, in a queue with three rejected entries.
 func fakeDLQPage(keys []string, after string) (entries uint64, next string, faults []*nodev1.DLQFault) {
 	if len(keys) == 0 && after == "" {
 		return 2, badLetter, nil

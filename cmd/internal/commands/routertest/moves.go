@@ -12,7 +12,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// LetMove has the cluster use the data format from which on ranges can move.
+// LetMove activates the first data format that supports moving ranges.
 func (f *Cluster) LetMove() {
 	f.State.Map.Cluster.ActiveVersion = clusterv1.FeatureMoves.Format()
 	for _, node := range f.State.Map.Nodes {
@@ -20,7 +20,7 @@ func (f *Cluster) LetMove() {
 	}
 }
 
-// startMove begins a move. That of range 3 is given up.
+// startMove starts a move. A move of range 3 always fails.
 func (f *Cluster) startMove(want *nodev1.MoveAction, dryRun bool, outcome *nodev1.OperateResponse) error {
 	i := slices.IndexFunc(f.State.Map.Ranges, func(r *clusterv1.Range) bool { return r.RangeId == want.GetRangeId() })
 	if i < 0 {
@@ -48,7 +48,7 @@ func (f *Cluster) startMove(want *nodev1.MoveAction, dryRun bool, outcome *nodev
 	return nil
 }
 
-// copyOn has a move go on to its end.
+// copyOn schedules the remaining steps of a move.
 func (f *Cluster) copyOn(o *clusterv1.Operation) {
 	f.Steps = []func(){
 		func() {
@@ -65,7 +65,7 @@ func (f *Cluster) copyOn(o *clusterv1.Operation) {
 	}
 }
 
-// decide puts the new range in place; the move ends later.
+// decide updates the map with the outcome of a move, and schedules the end of the operation.
 func (f *Cluster) decide(o *clusterv1.Operation, fault string) {
 	o.State, o.Error, o.Progress = clusterv1.Operation_STATE_MOVED, fault, nil
 	if fault != "" {
@@ -108,7 +108,7 @@ func (f *Cluster) control(want *nodev1.ControlOperationAction, dryRun bool, outc
 	return nil
 }
 
-// removeGroup removes a group at once when all of its ranges have left; -keep has it stay.
+// removeGroup schedules the removal of a group's ranges, and then of the group. A request with Keep cancels the removal.
 func (f *Cluster) removeGroup(want *nodev1.RemoveGroupAction, dryRun bool, outcome *nodev1.OperateResponse) {
 	i := slices.IndexFunc(f.State.Map.Groups, func(g *clusterv1.Group) bool { return g.GroupId == want.GetGroupId() })
 	group := f.State.Map.Groups[i]

@@ -17,14 +17,14 @@ import (
 // Now is the groups' log time.
 const Now = 1_735_787_045_000_000_000
 
-// Ago is a moment before Now.
+// Ago returns the time d before Now.
 func Ago(d time.Duration) int64 { return Now - int64(d) }
 
-// asked tells whether a request is about a group of the fake cluster: 2 is busy,
-// 3 is idle and paused, 4 does not answer.
+// asked reports whether a request covers a group. In the fake cluster, group 2 is busy, group 3 is idle and paused, and group 4 does
+// not respond.
 func asked(ids []uint64, group uint64) bool { return len(ids) == 0 || slices.Contains(ids, group) }
 
-// GroupFault is why a group does not answer.
+// GroupFault is the error text of the group that does not respond.
 const GroupFault = "group 4: node bbbb:\n\x1b[2Jconnection refused"
 
 func (f *Router) CompactionStatus(_ context.Context, request *adminv1.CompactionStatusRequest) (*adminv1.CompactionStatusResponse, error) {
@@ -79,7 +79,7 @@ func (f *Router) ListTombstones(_ context.Context, request *adminv1.ListTombston
 	return answer, nil
 }
 
-// TransferStatus shows outboxes of group 2; what is young is always there.
+// TransferStatus reports the outboxes of group 2. There is always one recent transfer, and overdue ones if Cluster.Late is set.
 func (f *Router) TransferStatus(_ context.Context, request *adminv1.TransferStatusRequest) (*adminv1.TransferStatusResponse, error) {
 	f.Cluster.mutex.Lock()
 	defer f.Cluster.mutex.Unlock()
@@ -137,7 +137,7 @@ func fakeQuestion(group uint64, days int, until int64) *nodev1.RetentionQuestion
 	}
 }
 
-// ApproveRetention lets go what ended before the moment that it asks about, in one group.
+// ApproveRetention approves a pending deletion in group 2, if the request names the tenant acme, a period of 7 days and the time Now.
 func (f *Router) ApproveRetention(_ context.Context, request *adminv1.ApproveRetentionRequest) (*adminv1.ApproveRetentionResponse, error) {
 	answer, approval := &adminv1.ApproveRetentionResponse{}, request.GetApproval()
 	for group := uint64(2); group <= 4; group++ {
@@ -156,7 +156,7 @@ func (f *Router) ApproveRetention(_ context.Context, request *adminv1.ApproveRet
 	return answer, nil
 }
 
-// UndoRetention is too late for a part.
+// UndoRetention reports that some index shards were restored, and that it was too late for one.
 func (f *Router) UndoRetention(_ context.Context, request *adminv1.UndoRetentionRequest) (*adminv1.UndoRetentionResponse, error) {
 	return &adminv1.UndoRetentionResponse{Groups: []*adminv1.GroupUndone{
 		{GroupId: 2, Outcome: &raftlogv1.RetentionUndone{IndexShards: 12, Late: 1, Oldest: 1_732_978_800}},
@@ -184,8 +184,7 @@ func (f *Router) ControlCompaction(_ context.Context, request *adminv1.ControlCo
 	return answer, nil
 }
 
-// PollCompactionJobs makes a job of each five segments of a shard, and replaces
-// them by what comes back.
+// PollCompactionJobs creates a job for every five segments of a shard. When a job completes, its results replace the segments.
 func (f *Router) PollCompactionJobs(_ context.Context, request *metastorev1.PollCompactionJobsRequest) (*metastorev1.PollCompactionJobsResponse, error) {
 	f.mutex.Lock()
 	defer f.mutex.Unlock()

@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// DescribePlacement knows three datasets of tenant acme, and 2,500 of tenant many.
+// DescribePlacement reports two datasets of the tenant "acme", and 2,500 of the tenant "many".
 func (f *Router) DescribePlacement(_ context.Context, request *adminv1.DescribePlacementRequest) (*adminv1.DescribePlacementResponse, error) {
 	if f.Fault != nil {
 		return nil, f.Fault

@@ -1,4 +1,4 @@
-// Package routertest has a router whose cluster is made up, and nodes that wait for one, for tests of commands.
+// Package routertest provides fakes for the tests of commands: a router with a made-up cluster, and nodes that wait to join a cluster.
 package routertest
 
 import (
@@ -25,8 +25,7 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// Router keeps blocks in memory. Some tenants make it misbehave: see
-// misbehave.
+// Router is a fake router that keeps blocks in memory. Some tenant names trigger failures; see misbehave.
 type Router struct {
 	metastorev1.UnimplementedTenantServiceServer
 	unserved
@@ -34,13 +33,14 @@ type Router struct {
 
 	mutex  sync.Mutex
 	blocks map[blockKey]*metastorev1.BlockMeta
-	// Of compaction jobs under way, by name, and the segments that jobs have had.
+	// tokens holds the tokens of running compaction jobs, by job name. taken marks the segments that were assigned to a job.
 	tokens map[string]uint64
 	taken  map[string]bool
 	token  uint64
 }
 
-// unserved is what no fake has a method for; those of Cluster take precedence.
+// unserved supplies the admin methods that the fakes do not implement. It is embedded one level deeper than Cluster, so that Cluster's
+// methods take precedence.
 type unserved struct {
 	adminv1.UnimplementedAdminServiceServer
 }
@@ -56,7 +56,7 @@ func Start() (addr string, stop func(), err error) {
 	return StartOf(NewCluster())
 }
 
-// StartOf serves the cluster given.
+// StartOf is like Start, but serves the given cluster.
 func StartOf(cluster *Cluster) (addr string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -147,7 +147,7 @@ func (f *Router) QueryMetadataLabels(ctx context.Context, request *metastorev1.Q
 	return answer, nil
 }
 
-// explain says what a query cost, to those who ask.
+// explain sends a made-up query cost in the trailer, if the client asked for it.
 func explain(ctx context.Context) {
 	if len(metadata.ValueFromIncomingContext(ctx, router.ExplainHeader)) == 0 {
 		return
@@ -173,7 +173,7 @@ func explain(ctx context.Context) {
 	}
 }
 
-// checkSelector knows only that braces are needed.
+// checkSelector checks only that the selector starts with a brace.
 func checkSelector(selector string) error {
 	if !strings.HasPrefix(selector, "{") {
 		return status.Errorf(codes.InvalidArgument, "selector %q does not parse", selector)
@@ -181,7 +181,7 @@ func checkSelector(selector string) error {
 	return nil
 }
 
-// find returns blocks of the tenants, and segments, that touch the time span.
+// find returns the segments and the given tenants' blocks that overlap the time range.
 func (f *Router) find(tenants []string, start, end int64) []*metastorev1.BlockMeta {
 	f.mutex.Lock()
 	defer f.mutex.Unlock()
@@ -255,7 +255,7 @@ func (f *Router) Status(context.Context, *adminv1.StatusRequest) (*adminv1.Statu
 	}, nil
 }
 
-// misbehave answers for tenants whose names ask for trouble.
+// misbehave returns malformed blocks or an error for special tenant names, such as "hostile" and "slow".
 func misbehave(ctx context.Context, tenants []string) ([]*metastorev1.BlockMeta, error) {
 	switch strings.Join(tenants, ",") {
 	case "hostile":

@@ -20,17 +20,17 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// WaitingNode is a node as init sees it.
+// WaitingNode is a fake node that waits for skerry init.
 type WaitingNode struct {
 	nodev1.UnimplementedNodeServiceServer
 	Address string
 
 	mu     sync.Mutex
 	Says   *nodev1.HelloResponse
-	Refuse error         // of Found
-	Slow   time.Duration // of Found
+	Refuse error         // the error that Found returns
+	Slow   time.Duration // the delay before Found responds
 	Founds int
-	// Joins has the node enter the cluster by itself, just before Found arrives.
+	// Joins simulates a node that joins the cluster by itself just before the Found call arrives.
 	Joins bool
 }
 
@@ -66,7 +66,7 @@ func (n *WaitingNode) Found(ctx context.Context, request *nodev1.FoundRequest) (
 	return &nodev1.FoundResponse{}, nil
 }
 
-// StartWaitingNode serves until the test ends.
+// StartWaitingNode starts a WaitingNode that serves until the test ends.
 func StartWaitingNode(t *testing.T, change func(*clusterv1.Node)) *WaitingNode {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
