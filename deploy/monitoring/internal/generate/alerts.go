@@ -13,17 +13,17 @@ var alertSource []byte
 
 const runbooks = "https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md"
 
-// What leaders tell is missing for a moment when they change. That must not end an alert, and begin it again.
+// Metrics that only leaders export disappear briefly during a leader change. keepFiring prevents alerts from flapping then.
 const keepFiring = "2m"
 
-// rule is an alert as Prometheus reads it.
+// rule is an alerting rule in Prometheus' file format.
 type rule struct {
 	Alert, Expr, For    string
 	KeepFiringFor       string `yaml:"keep_firing_for"`
 	Labels, Annotations map[string]string
 }
 
-// rules returns the worst first: later ones look at whether earlier ones fire.
+// rules returns the rules ordered by severity, critical first, because later rules check whether earlier ones are firing.
 func rules() (all []rule, err error) {
 	var source map[string][]struct{ Alert, Expr, For, Summary string }
 	if err := decode(alertSource, &source); err != nil {

@@ -8,10 +8,10 @@ import (
 //go:embed dashboards.yaml
 var dashboardSource []byte
 
-// dashboard and panel are explained in dashboards.yaml.
+// The fields of dashboard and panel are documented in dashboards.yaml.
 type dashboard struct {
 	UID, Title string
-	// It has a variable for the group.
+	// Group adds a dashboard variable that selects a group.
 	Group bool
 	Rows  []struct {
 		Title  string
@@ -30,7 +30,7 @@ type object = map[string]any
 
 const (
 	gridWidth = 24
-	// A label that Prometheus does not attach leaves its variable empty, which matches series without the label.
+	// If Prometheus does not attach one of these labels, its variable is empty, which matches series without that label.
 	inCluster   = `cluster=~"$cluster"`
 	inNamespace = inCluster + `, namespace=~"$namespace"`
 	chosen      = inNamespace + `, job="$job"`
@@ -41,7 +41,7 @@ var (
 	heights    = map[string]int{"stat": 4, "table": 6, "": 8}
 )
 
-// model is the dashboard in Grafana's JSON model.
+// model returns the dashboard in Grafana's JSON model.
 func (d dashboard) model() object {
 	var panels []object
 	y := 0
@@ -68,7 +68,7 @@ func (d dashboard) model() object {
 	}
 	if d.Group {
 		group := variable("group", "skerry_group_leader{"+chosen+"}")
-		group["current"] = object{"text": "2", "value": "2"} // the first one with data
+		group["current"] = object{"text": "2", "value": "2"} // group 2 is the first data group
 		variables = append(variables, group)
 	}
 	return object{
@@ -98,7 +98,7 @@ func variable(label, series string) object {
 func (p panel) model() object {
 	var targets []object
 	for i, shown := range p.Show {
-		// A stat of a range would show the last value there was, however old.
+		// Stats and tables use instant queries. With a range query, a stat would show the last known value, however old.
 		targets = append(targets, object{
 			"refId": string(rune('A' + i)), "datasource": datasource, "expr": expand(shown[1], chosen), "legendFormat": shown[0],
 			"instant": p.Kind != "", "range": p.Kind == "",
@@ -129,7 +129,8 @@ func (p panel) model() object {
 	return m
 }
 
-// thresholds begin with grey, which Grafana takes when there is no data: what is not known must not look well.
+// thresholds returns the panel's colour steps. The base colour, which Grafana uses when there is no data, is grey so that missing data
+// does not look healthy.
 func (p panel) thresholds() object {
 	const belowAll = -1000
 	steps := []object{{"color": "#6e7079", "value": nil}, {"color": p.Colors[0], "value": belowAll}}

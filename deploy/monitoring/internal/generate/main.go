@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The Helm chart replaces this text by the job of its release.
+// anySkerry is the default job selector. The Helm chart replaces this text with the job of its release.
 const anySkerry = `job=~".*skerry.*"`
 
 func main() {
@@ -29,7 +29,7 @@ func main() {
 	}
 }
 
-// files returns all that is generated, by name.
+// files returns the content of all generated files, by path.
 func files(folder, chart string) (map[string][]byte, error) {
 	if chart == "" {
 		return nil, errors.New("-chart is required: run go generate ./deploy/monitoring")

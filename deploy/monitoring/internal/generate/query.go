@@ -11,7 +11,7 @@ var (
 	short    = strings.NewReplacer("$scope", "cluster, namespace, job", "[$i]", "[$__rate_interval]", ", }", "}", ", )", ")")
 )
 
-// expand makes PromQL of a query of the sources, with a selector on each metric.
+// expand translates a query from the shorthand of the YAML sources into PromQL, and adds the selector to each metric.
 func expand(query, selector string) string {
 	query = quantile.ReplaceAllString(query, "histogram_quantile(0.$1, sum by (le, $3) (rate($2[$$i])))")
 	query = metric.ReplaceAllString(query, "$1{"+strings.ReplaceAll(selector, "$", "$$")+", $2}")
