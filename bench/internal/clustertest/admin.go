@@ -17,10 +17,10 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// attemptTimeout bounds a question to one node: it may be stopped.
+// attemptTimeout limits one call to one node, because the node may be paused.
 const attemptTimeout = 1500 * time.Millisecond
 
-// dial connects to a node, past the network's faults.
+// dial connects to a node directly, bypassing the fault proxy.
 func (c *Cluster) dial(address string) (*grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -38,7 +38,7 @@ func (c *Cluster) dial(address string) (*grpc.ClientConn, error) {
 	return conn, err
 }
 
-// NodeClient is the node API of a node, past the network's faults.
+// NodeClient returns a client for a node's internal API, which bypasses the fault proxy.
 func (c *Cluster) NodeClient(n *Node) (nodev1.NodeServiceClient, error) {
 	conn, err := c.dial(n.API())
 	if err != nil {
@@ -47,7 +47,7 @@ func (c *Cluster) NodeClient(n *Node) (nodev1.NodeServiceClient, error) {
 	return nodev1.NewNodeServiceClient(conn), nil
 }
 
-// ID is the node id that a running node has now.
+// ID returns the current node ID of a running node.
 func (c *Cluster) ID(ctx context.Context, n *Node) (string, error) {
 	client, err := c.NodeClient(n)
 	if err != nil {
@@ -59,8 +59,8 @@ func (c *Cluster) ID(ctx context.Context, n *Node) (string, error) {
 	return answer.GetNode().GetNodeId(), err
 }
 
-// asked asks the admin API of nodes that run, in turn, until one answers or
-// refuses, or the context ends.
+// asked calls the admin API of the running nodes in random order. It retries until the call succeeds, fails with a permanent error, or
+// the context ends.
 func (c *Cluster) asked(ctx context.Context, call func(context.Context, adminv1.AdminServiceClient) error) error {
 	last := errors.New("no node runs")
 	for {
@@ -94,7 +94,7 @@ func (c *Cluster) asked(ctx context.Context, call func(context.Context, adminv1.
 	}
 }
 
-// State is the cluster as the directory's leader sees it.
+// State returns the cluster state as the directory's leader sees it.
 func (c *Cluster) State(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
 	var answer *adminv1.ClusterStateResponse
 	err := c.asked(ctx, func(ctx context.Context, admin adminv1.AdminServiceClient) (err error) {
@@ -104,8 +104,7 @@ func (c *Cluster) State(ctx context.Context) (*nodev1.ClusterStateResponse, erro
 	return answer.GetState(), err
 }
 
-// Operate changes the cluster. What nobody answered is asked again, as another
-// request.
+// Operate sends an admin operation to the cluster. If there is no response, it sends the operation again as a new request.
 func (c *Cluster) Operate(ctx context.Context, operation *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	var answer *adminv1.OperateResponse
 	err := c.asked(ctx, func(ctx context.Context, admin adminv1.AdminServiceClient) (err error) {

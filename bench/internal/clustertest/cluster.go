@@ -20,64 +20,61 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/clustertest/faultproxy"
 )
 
-// ClusterOptions are what a cluster consists of. Zero values of numbers are
-// replaced by small defaults.
+// ClusterOptions configure a cluster. Numbers that are zero get small defaults.
 type ClusterOptions struct {
-	// Folder of all that the processes write. Must exist.
+	// Dir is the directory for all files that the processes write. It must exist.
 	Dir string
-	// The command; see Build.
+	// Binary is the path of the skerry binary; see Build.
 	Binary string
-	// Nodes that found the cluster, 1, 3 or 5; and places for nodes that may join it
-	// later, besides these. Default 3 and 0.
+	// Founders is the number of initial nodes: 1, 3 (the default) or 5. Spares is the number of extra nodes that may join later.
 	Founders, Spares int
-	// Data groups. Default 2.
+	// Groups is the number of data groups. The default is 2.
 	Groups int
-	// Raft's unit of time. Default 20 ms.
+	// RTT is the value of -raft.rtt, Raft's unit of time. The default is 20 ms.
 	RTT time.Duration
-	// Size of each node's own file system; 0 for plain folders.
+	// DiskBytes is the size of each node's own file system. With 0, nodes use plain directories.
 	DiskBytes int64
-	// How many files each node may open; 0 for as many as the test.
+	// OpenFiles is each node's limit on open files. With 0, nodes inherit the test's limit.
 	OpenFiles int
-	// Further arguments of all nodes.
+	// Args holds extra arguments for all nodes.
 	Args []string
 }
 
-// Cluster is some places for nodes and one router, each with an address of its
-// own, behind one Network. Methods may be called concurrently unless they say
-// otherwise.
+// Cluster is a set of nodes and one router. Each has its own IP address, and they communicate through one faultproxy.Network. Methods
+// are safe for concurrent use unless noted otherwise.
 type Cluster struct {
 	options ClusterOptions
 	Network *faultproxy.Network
-	// Founders first.
+	// Nodes lists the initial nodes first, and then the spares.
 	Nodes  []*Node
 	Router *Process
-	// The router's public API.
+	// RouterAddress is the address of the router's public API.
 	RouterAddress string
 	scrapes       *scrapes
-	// Several nodes have started with a clock that was ahead, or soon became so.
+	// startedAhead is set once several nodes had a clock that was ahead at their start, or soon after it.
 	startedAhead atomic.Bool
 
 	mu    sync.Mutex
 	conns map[string]*grpc.ClientConn
 }
 
-// RouterHost is the router in the network.
+// RouterHost is the router's host name in the Network.
 const RouterHost = "router"
 
-// clusters counts those of this process: each has addresses of its own.
+// clusters counts the clusters of this process, so that each gets its own IP addresses.
 var clusters atomic.Uint32
 
-// hostsEach bounds the addresses of a cluster.
+// hostsEach is the number of IP addresses reserved for each cluster.
 const hostsEach = 16
 
-// addresses returns the prefix of the cluster's addresses, and the first host in
-// it.
+// addresses returns the /24 prefix and the first host number for a new cluster. The prefix (127.64-191.x) is derived from the process
+// ID, so that concurrent test runs do not share addresses.
 func addresses() (prefix [3]byte, first int) {
 	pid, count := os.Getpid(), int(clusters.Add(1)-1)
 	return [3]byte{127, byte(64 + (pid>>8)%128), byte(pid)}, 1 + count%15*hostsEach
 }
 
-// NewCluster prepares a cluster: nothing runs yet. Close must be called.
+// NewCluster prepares a cluster without starting any process. The caller must call Close.
 func NewCluster(options ClusterOptions) (*Cluster, error) {
 	if options.Founders == 0 {
 		options.Founders = 3
@@ -106,8 +103,7 @@ func NewCluster(options ClusterOptions) (*Cluster, error) {
 	return c, nil
 }
 
-// NewRouter prepares a router with an address of its own, and returns where it will
-// serve the public API. Whoever starts it ends it.
+// NewRouter prepares a router with its own IP, and also returns the address of its public API. The caller starts and stops it.
 func (c *Cluster) NewRouter(name string, ip netip.Addr) (*Process, string) {
 	c.Network.Name(ip, name)
 	public, http := fmt.Sprintf("%s:%d", ip, publicPort), fmt.Sprintf("%s:%d", ip, httpPort)
@@ -117,15 +113,15 @@ func (c *Cluster) NewRouter(name string, ip netip.Addr) (*Process, string) {
 	}, public
 }
 
-// StartRouter starts the router with the addresses that the nodes have now, as a name in DNS would give them. After
-// enough moves no node is left at the addresses that the router was first given.
+// StartRouter starts the router with the nodes' current addresses, as a DNS name would provide them. The original list could be
+// completely stale, because faults change the nodes' addresses.
 func (c *Cluster) StartRouter() error {
 	c.Router.Args[slices.Index(c.Router.Args, "-join")+1] = joinList(c.Nodes, nil)
 	return c.Router.Start()
 }
 
-// joinList is the addresses of nodes but one, for -join. All are named there, not only the
-// founders: they may all have left the cluster one day.
+// joinList returns the -join value: the addresses of all given nodes except but. Callers pass the spares too, because all initial
+// nodes may eventually leave the cluster.
 func joinList(nodes []*Node, but *Node) string {
 	var list []string
 	for _, n := range nodes {
@@ -136,8 +132,7 @@ func joinList(nodes []*Node, but *Node) string {
 	return strings.Join(list, ",")
 }
 
-// Found starts the founders, makes them a cluster, starts the router and waits
-// until all serve.
+// Found starts the initial nodes, creates the cluster, starts the router, and waits until all are ready.
 func (c *Cluster) Found(ctx context.Context) error {
 	if err := c.startFounders(); err != nil {
 		return err
@@ -149,8 +144,7 @@ func (c *Cluster) Found(ctx context.Context) error {
 	return c.serve(ctx)
 }
 
-// Resume starts the founders on the data that they have, and the router, and waits
-// until all serve.
+// Resume starts the initial nodes on their existing data, starts the router, and waits until all are ready.
 func (c *Cluster) Resume(ctx context.Context) error {
 	if err := c.startFounders(); err != nil {
 		return err
@@ -179,7 +173,7 @@ func (c *Cluster) serve(ctx context.Context) error {
 	return c.Router.AwaitReady(ctx)
 }
 
-// Public is the addresses at which clients find the founders and the router.
+// Public returns the client addresses of the router and the initial nodes.
 func (c *Cluster) Public() []string {
 	list := []string{c.RouterAddress}
 	for _, n := range c.Nodes[:c.options.Founders] {
@@ -188,7 +182,7 @@ func (c *Cluster) Public() []string {
 	return list
 }
 
-// Processes are all of them, whether they run or not.
+// Processes returns the processes of the router and all nodes, including stopped ones.
 func (c *Cluster) Processes() []*Process {
 	list := []*Process{c.Router}
 	for _, n := range c.Nodes {
@@ -197,8 +191,8 @@ func (c *Cluster) Processes() []*Process {
 	return list
 }
 
-// Close kills everything and takes the disks away. Logs stay. An error is one of the
-// metrics, too: they are read each second, in whatever state the processes are.
+// Close kills all processes and removes the disks, but keeps the logs. It also returns any error from the metrics scrapes, which run
+// every second during the cluster's life.
 func (c *Cluster) Close() error {
 	var faults []error
 	if c.scrapes != nil {
@@ -206,7 +200,7 @@ func (c *Cluster) Close() error {
 	}
 	for _, n := range c.Nodes {
 		if n.Disk != nil {
-			faults = append(faults, n.Disk.Thaw()) // nobody dies while a write hangs
+			faults = append(faults, n.Disk.Thaw()) // a process cannot be killed while it hangs in a write
 		}
 		faults = append(faults, n.Process.Kill())
 	}
@@ -227,8 +221,7 @@ func (c *Cluster) Close() error {
 	return errors.Join(faults...)
 }
 
-// Crashes are the panics and the like of all processes, but for those that the
-// disk caused.
+// Crashes returns the panics and data races of all processes, except those that a disk fault caused.
 func (c *Cluster) Crashes() ([]string, error) {
 	var found []string
 	for _, p := range c.Processes() {
@@ -245,8 +238,8 @@ func (c *Cluster) Crashes() ([]string, error) {
 	return found, nil
 }
 
-// ofDisk tells whether a failing disk explains a crash. Pebble does not get to say so if it cannot
-// begin a log: it panics without the lock that it then releases.
+// ofDisk reports whether a disk fault explains a crash. rotateWAL is listed because Pebble hides the cause when it cannot create a WAL
+// file: while it panics, it releases a lock that it does not hold.
 func ofDisk(crash string) bool {
 	for _, cause := range []string{"no space left on device", "read-only file system", "input/output error", "structure needs cleaning", "pebble/v2.(*DB).rotateWAL("} {
 		if strings.Contains(crash, cause) {

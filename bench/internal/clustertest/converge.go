@@ -13,12 +13,11 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// quiet is how long nothing may be applied before a cluster counts as idle: calls
-// whose clients left may still take effect.
+// quiet is how long no entry may be applied before the cluster counts as idle. Calls can still take effect after their clients have
+// disconnected.
 const quiet = time.Second
 
-// AwaitConverged waits until Converged has nothing to say and nothing is applied
-// any more, and returns what was in the way last if that takes longer.
+// AwaitConverged waits until Converged succeeds and no more entries are applied. On a timeout it returns the last problem it saw.
 func (c *Cluster) AwaitConverged(ctx context.Context, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -49,16 +48,15 @@ func (c *Cluster) AwaitConverged(ctx context.Context, patience time.Duration) er
 	}
 }
 
-// Converged tells what is not as it ought to be in a cluster without faults and
-// without load: the directory is valid and wants nothing that is not so, all nodes
-// that are not removed live, and all replicas of a group have the same members,
-// have applied the same and own what the directory says.
+// Converged checks that the cluster is in the steady state expected without faults and load. The directory must be valid and have no
+// pending changes. All nodes must be alive or removed. The replicas of a group must agree on their members and their applied index,
+// and own the ranges that the directory assigns to the group.
 func (c *Cluster) Converged(ctx context.Context) error {
 	_, err := c.converged(ctx)
 	return err
 }
 
-// converged also returns what the groups have applied.
+// converged is like Converged, and also returns each group's applied index.
 func (c *Cluster) converged(ctx context.Context) (map[uint64]uint64, error) {
 	state, err := c.State(ctx)
 	if err != nil {
@@ -91,7 +89,7 @@ func (c *Cluster) converged(ctx context.Context) (map[uint64]uint64, error) {
 	return c.replicasAgree(ctx, m)
 }
 
-// nodesUp demands that each node is UP and alive, or removed, and counts.
+// nodesUp checks that each node is either UP and alive, or removed. It returns the number of UP nodes.
 func nodesUp(state *nodev1.ClusterStateResponse) (int, error) {
 	alive := map[string]bool{}
 	for _, node := range state.GetNodes() {
@@ -112,8 +110,7 @@ func nodesUp(state *nodev1.ClusterStateResponse) (int, error) {
 	return up, nil
 }
 
-// wanted demands that the directory has what it strives for: a group is active and
-// has as many voters as there should be.
+// wanted checks that a group is active and has its target number of voters.
 func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	voters := m.GetCluster().GetSettings().GetReplicationFactor()
 	if voters == 0 {
@@ -142,12 +139,11 @@ func wanted(m *clusterv1.RangeMap, group *clusterv1.Group, up int) error {
 	return nil
 }
 
-// logTimeAhead is more than log time follows wrong clocks in hours of faults, and less than the delay of
-// tombstones.
+// logTimeAhead is how far a group's log time may be ahead of real time. It is more than the drift that hours of clock faults cause,
+// and less than the deletion delay of tombstones.
 const logTimeAhead = 10 * time.Minute
 
-// replicasAgree compares what the nodes say with the map, and with each other. It
-// returns what the groups have applied.
+// replicasAgree compares the nodes' reports with the map and with each other. It returns each group's applied index.
 func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map[uint64]uint64, error) {
 	told := map[uint64][]*nodev1.GroupReplica{}
 	nodes := map[string]nodev1.NodeServiceClient{}
@@ -168,7 +164,8 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 		names := nodev1.Names{ClusterID: m.GetCluster().GetClusterId(), NodeID: answer.GetNodeId()}
 		nodes[names.NodeID] = nodev1.NamedClient(conn, names, false)
 		for _, replica := range answer.GetReplicas() {
-			// The directory deletes nothing by its log time, and takes it from the clocks when all nodes start.
+			// The directory group takes its log time from the clocks when all nodes restart. That is harmless, because it deletes
+			// nothing based on log time.
 			excused := replica.GetGroupId() == clusterv1.DirectoryGroup && c.startedAhead.Load()
 			if ahead := time.Until(time.Unix(0, replica.GetLogTime())); ahead > logTimeAhead && !excused {
 				return nil, fmt.Errorf("group %d has followed a wrong clock: its log time is %s ahead", replica.GetGroupId(), ahead)
@@ -199,7 +196,7 @@ func (c *Cluster) replicasAgree(ctx context.Context, m *clusterv1.RangeMap) (map
 	return applied, nil
 }
 
-// membersAgree compares the members that a group has with those of the directory.
+// membersAgree compares a group's Raft membership with the directory's record.
 func membersAgree(ctx context.Context, group *clusterv1.Group, client nodev1.NodeServiceClient) error {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -217,7 +214,7 @@ func membersAgree(ctx context.Context, group *clusterv1.Group, client nodev1.Nod
 	return nil
 }
 
-// placed is the replica of a group that the directory gives to a node, 0 for none.
+// placed returns the ID of the group's replica that the directory assigns to a node, or 0 if there is none.
 func placed(m *clusterv1.RangeMap, groupID uint64, nodeID string) uint64 {
 	for _, group := range m.GetGroups() {
 		if group.GetGroupId() == groupID {

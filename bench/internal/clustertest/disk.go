@@ -13,26 +13,23 @@ import (
 	"unsafe"
 )
 
-// Disk is a file system of its own, in a file, so that it can be full, stall,
-// fail or lose its power without anybody else noticing. It takes root, loop
-// devices and the usual commands; see NewDisk. Methods may be called
-// concurrently.
+// Disk is a separate file system in an image file. It can fill up, stall, fail or lose power without affecting anything else. It needs
+// root, loop devices, mkfs.ext4 and mount. Methods are safe for concurrent use.
 type Disk struct {
-	// Where it is mounted.
+	// Path is the mount point.
 	Path  string
 	image string
 
 	mu      sync.Mutex
 	mounted bool
 	frozen  bool
-	quicken func() error // ends Slow; nil unless it lasts
+	quicken func() error // ends Slow; nil while the disk is not slow
 }
 
-// ErrNoDisk is wrapped by errors of NewDisk on machines that cannot do it.
+// ErrNoDisk means that this machine cannot create a Disk. NewDisk wraps it.
 var ErrNoDisk = errors.New("file systems cannot be made here")
 
-// NewDisk makes an empty ext4 of some size below a folder, which may be in
-// memory, and mounts it. Close must be called.
+// NewDisk creates and mounts an empty ext4 file system under dir, which may be on a tmpfs. The caller must call Close.
 func NewDisk(dir string, bytes int64) (*Disk, error) {
 	d := &Disk{Path: filepath.Join(dir, "mnt"), image: filepath.Join(dir, "image")}
 	if os.Getuid() != 0 {
@@ -50,7 +47,7 @@ func NewDisk(dir string, bytes int64) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Sparse: it takes what is written.
+	// The image is a sparse file, so only written blocks take space.
 	if err := errors.Join(file.Truncate(bytes), file.Close()); err != nil {
 		return nil, err
 	}
@@ -70,7 +67,7 @@ func run(name string, args ...string) error {
 	return nil
 }
 
-// Mount mounts the disk, as it was left by Unmount or Fail.
+// Mount mounts the disk, with the content that it had when it was unmounted or failed.
 func (d *Disk) Mount() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -82,8 +79,7 @@ func (d *Disk) Mount() error {
 	return err
 }
 
-// Unmount takes the disk away; nobody may use it. After Lose, what was not synced
-// is lost.
+// Unmount unmounts the disk, which must not be in use. After Lose, unsynced data is discarded.
 func (d *Disk) Unmount() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -95,23 +91,21 @@ func (d *Disk) Unmount() error {
 	return err
 }
 
-// Fail makes the disk refuse all reads and writes from now on, those to open
-// files, too. What was written before is written out first. Unmount and Mount
-// repair it.
+// Fail makes all further reads and writes fail, including those on open files. Earlier writes are flushed first. Unmount followed by
+// Mount repairs the disk.
 //
-// It must not lie: a sync that ends well while a journal is aborted (by "mount -o
-// remount,abort", or a shutdown that does not freeze) may have written nothing, one
-// in ten does.
-func (d *Disk) Fail() error { return d.control("shut down", shutdownRequest) } // freezes, shuts down, thaws
+// The shutdown freezes the file system first, so that no sync falsely reports success. When ext4 aborts its journal without a freeze
+// (as with "mount -o remount,abort"), about one in ten concurrent syncs succeeds without writing anything. See TestDiskFails.
+func (d *Disk) Fail() error { return d.control("shut down", shutdownRequest) } // the kernel freezes, shuts down and thaws the file system
 
-// Of Linux' linux/fs.h: FS_IOC_SHUTDOWN, FIFREEZE and FITHAW.
+// The ioctl numbers FS_IOC_SHUTDOWN, FIFREEZE and FITHAW, from linux/fs.h.
 const (
 	shutdownRequest = 0x8004587d
 	freezeRequest   = 0xc0045877
 	thawRequest     = 0xc0045878
 )
 
-// control asks the kernel for something that is done to a whole file system.
+// control sends an ioctl that applies to the whole file system.
 func (d *Disk) control(what string, request uintptr) error {
 	dir, err := os.Open(d.Path)
 	if err != nil {
@@ -125,9 +119,8 @@ func (d *Disk) control(what string, request uintptr) error {
 	return nil
 }
 
-// Lose is a loss of power: what was not synced is never written. All who used the
-// disk must be dead, since syncs lie from now on, see Fail. Unmount and Mount
-// bring it back.
+// Lose simulates a power loss: unsynced data is never written. Kill all processes that use the disk first, because syncs may now
+// falsely report success (see Fail). Unmount followed by Mount repairs the disk.
 func (d *Disk) Lose() error { return run("mount", "-o", "remount,abort", d.Path) }
 
 // Freeze makes all writes hang, until Thaw.
@@ -142,7 +135,7 @@ func (d *Disk) Freeze() error {
 	return err
 }
 
-// Thaw lets writes go on. On a disk that is not frozen it does nothing.
+// Thaw lets writes continue. It does nothing if the disk is not frozen.
 func (d *Disk) Thaw() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,11 +147,11 @@ func (d *Disk) Thaw() error {
 	return err
 }
 
-// slowGap is how long a slow disk takes writes between two times that it does not.
+// slowGap is how long a slow disk accepts writes between two freezes.
 const slowGap = time.Millisecond
 
-// Slow lets nearly each write and its sync take up to so long, until Quicken: the disk is
-// frozen again and again. Nothing else may freeze or thaw it meanwhile.
+// Slow delays nearly every write and sync by up to the given duration, until Quicken is called. It works by freezing the disk
+// repeatedly, so nothing else may call Freeze or Thaw in the meantime.
 func (d *Disk) Slow(by time.Duration) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -192,7 +185,7 @@ func (d *Disk) Slow(by time.Duration) error {
 	return nil
 }
 
-// Quicken ends Slow. On a disk that is not slow it does nothing.
+// Quicken ends Slow. It does nothing if the disk is not slow.
 func (d *Disk) Quicken() error {
 	d.mu.Lock()
 	quicken := d.quicken
@@ -204,7 +197,7 @@ func (d *Disk) Quicken() error {
 	return quicken()
 }
 
-// Free is the number of bytes that can be written.
+// Free returns the number of bytes that can still be written.
 func (d *Disk) Free() (int64, error) {
 	var stat syscall.Statfs_t
 	if err := syscall.Statfs(d.Path, &stat); err != nil {
@@ -215,7 +208,7 @@ func (d *Disk) Free() (int64, error) {
 
 func (d *Disk) ballast() string { return filepath.Join(d.Path, "ballast") }
 
-// Fill leaves so many bytes free, about.
+// Fill fills the disk until about leave bytes are free.
 func (d *Disk) Fill(leave int64) error {
 	free, err := d.Free()
 	if err != nil || free <= leave {
@@ -236,7 +229,7 @@ func (d *Disk) Fill(leave int64) error {
 	return nil
 }
 
-// Empty takes away what Fill put there.
+// Empty deletes the file that Fill created.
 func (d *Disk) Empty() error {
 	if err := os.Remove(d.ballast()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -244,7 +237,7 @@ func (d *Disk) Empty() error {
 	return nil
 }
 
-// Close takes the disk away for ever. Nobody may use it.
+// Close unmounts and deletes the disk, which must not be in use.
 func (d *Disk) Close() error {
 	return errors.Join(d.Quicken(), d.Thaw(), d.Unmount(), os.RemoveAll(d.image), os.RemoveAll(d.Path))
 }

@@ -1,6 +1,5 @@
-// Package clustertest runs clusters of real processes on one machine, to be
-// killed, stopped, cut off and starved of disk, and to be judged by what their
-// clients see.
+// Package clustertest runs clusters of real processes on one machine. Tests kill and pause the processes, partition the network and
+// fill the disks, and then check what the clients observed.
 //
 //	workload ──► history: what was promised, what was seen
 //	   │
@@ -10,9 +9,8 @@
 //	   └─► faultproxy ─► node 127.x.y.11 ─► file system of its own
 //	                  ─► node 127.x.y.12 ─► …
 //
-// Each process has an address of its own, which it also dials from, so that the
-// proxy tells who calls whom. Used by tests, and by long runs by hand; it does
-// not import testing and is no part of the command.
+// Each process listens on and dials from its own IP address, so that the proxy can identify both ends of a connection. The package is
+// for tests and manual long runs. It does not import testing, and is not linked into the skerry binary.
 package clustertest
 
 import (
@@ -28,12 +26,11 @@ import (
 // Process is a node, a router or another command that a test runs.
 type Process = subprocess.Process
 
-// faultsTag makes the command read faults of its clock from a file; see
-// ClockFileVariable.
+// faultsTag is the build tag that makes the binary read a clock offset from a file; see ClockFileVariable.
 const faultsTag = "skerry_faults"
 
-// Build compiles the command, with hooks for faults and further build tags, into a
-// folder and returns the binary's path. A test run should do it once.
+// Build compiles the skerry binary into dir, with fault hooks and any extra build tags, and returns its path. Call it once per test
+// run.
 func Build(ctx context.Context, dir string, tags ...string) (string, error) {
 	binary := filepath.Join(dir, "skerry")
 	command := exec.CommandContext(ctx, "go", "build", "-tags", strings.Join(append(tags, faultsTag), ","), "-o", binary, "github.com/skerrydb/skerry/cmd/skerry")

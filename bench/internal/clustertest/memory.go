@@ -13,17 +13,17 @@ import (
 	"github.com/skerrydb/skerry/bench/usage/cgroup"
 )
 
-// Memory is a control group below that of this process, which limits the memory of
-// those in it: the kernel kills who needs more. See Process.Memory.
+// Memory is a child of this process's control group, with a memory limit. The kernel kills a process that exceeds the limit. See
+// Process.Memory.
 type Memory struct{ folder string }
 
-// ErrNoMemory is wrapped by errors of NewMemory on machines that cannot do it.
+// ErrNoMemory means that this machine cannot limit memory. NewMemory wraps it.
 var ErrNoMemory = errors.New("memory cannot be limited here")
 
-// memories counts the groups of this process.
+// memories counts the control groups created so far, to give each a unique name.
 var memories atomic.Uint32
 
-// NewMemory makes a group with so many bytes. Close must be called.
+// NewMemory creates a control group with the given memory limit. The caller must call Close.
 func NewMemory(bytes int64) (*Memory, error) {
 	fault := errors.New("no control groups")
 	for _, own := range cgroup.Groups(os.DirFS("/")) {
@@ -32,7 +32,7 @@ func NewMemory(bytes int64) (*Memory, error) {
 			continue
 		}
 		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} {
-			// Not created: a version that does not have it, or a group that may not limit.
+			// Do not create the file. It is missing in the other cgroup version, and in a group without the memory controller.
 			file, err := os.OpenFile(filepath.Join(m.folder, name), os.O_WRONLY, 0)
 			if err != nil {
 				fault = err
@@ -48,16 +48,16 @@ func NewMemory(bytes int64) (*Memory, error) {
 	return nil, fmt.Errorf("%w: %w", ErrNoMemory, fault)
 }
 
-// Command runs a command in the group from its first moment on.
+// Command returns a command that enters the control group before it executes the program.
 func (m *Memory) Command(path string, args []string) *exec.Cmd {
 	const enter = `echo $$ >"$0" && exec "$@"`
 	return exec.Command("/bin/sh", append([]string{"-c", enter, filepath.Join(m.folder, "cgroup.procs"), path}, args...)...)
 }
 
-// Close takes the group away. All in it must have ended.
+// Close removes the control group. All its processes must have exited.
 func (m *Memory) Close() error {
 	var err error
-	for range 100 { // the kernel lets go of the dead a moment later
+	for range 100 { // the kernel needs a moment to remove exited processes from the group
 		if err = os.Remove(m.folder); err == nil || errors.Is(err, os.ErrNotExist) {
 			return nil
 		}

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// Ports of each address. Those of the node and Raft APIs move up by portsEach
-// whenever the node's addresses change.
+// The ports on each node's IP. The node API and Raft ports increase by portsEach on every Node.Move.
 const (
 	publicPort = 20000 + iota
 	httpPort
@@ -23,22 +22,22 @@ const (
 	portsEach = 10
 )
 
-// Node is a place for a node: an address, a disk and a process. Methods may be
-// called concurrently, but for those that start and stop the process.
+// Node is a slot for a node: an IP address, a disk and a process. Methods are safe for concurrent use, except those that start and
+// stop the process.
 type Node struct {
-	// Also what the network calls it.
+	// Name is also the node's host name in the Network.
 	Name    string
 	IP      netip.Addr
 	Process *Process
-	// nil without a file system of its own.
+	// Disk is nil if the node uses a plain directory.
 	Disk *Disk
 
 	cluster *Cluster
-	folder  string // of what is not on the disk
-	data    string // the data directory, without a Disk
+	folder  string // holds the files that are not on the Disk
+	data    string // the data directory if there is no Disk
 
 	mu         sync.Mutex
-	generation int // of its addresses
+	generation int // number of address changes so far
 	started    time.Time
 	clockOff   time.Duration
 }
@@ -79,21 +78,21 @@ func (n *Node) address(port int) string {
 	return n.at(port, n.generation)
 }
 
-// Public is where the node serves clients.
+// Public returns the address at which the node serves clients.
 func (n *Node) Public() string { return n.address(publicPort) }
 
-// API is where the node serves the node API, without a proxy.
+// API returns the direct address of the node API, which bypasses the proxy.
 func (n *Node) API() string { return n.address(apiPort) }
 
-// Ports are all addresses at which the node listens, without proxies.
+// Ports returns all addresses on which the node itself listens.
 func (n *Node) Ports() []string {
 	return []string{n.Public(), n.API(), n.address(httpPort), n.address(raftPort)}
 }
 
-// Advertised is where others reach the node API.
+// Advertised returns the proxy address at which other processes reach the node API.
 func (n *Node) Advertised() string { return n.address(advertisedAPIPort) }
 
-// listen has the network pass on what is for the present addresses.
+// listen sets up the proxy for the node's current addresses.
 func (n *Node) listen() error {
 	for advertised, target := range map[int]int{advertisedAPIPort: apiPort, advertisedRaftPort: raftPort} {
 		if _, err := n.cluster.Network.Listen(n.Name, n.address(advertised), n.address(target)); err != nil {
@@ -103,8 +102,7 @@ func (n *Node) listen() error {
 	return nil
 }
 
-// Move changes the addresses of the node and Raft APIs, from the next start on.
-// Nobody listens at the old ones then.
+// Move changes the addresses of the node and Raft APIs, effective at the next start. The old addresses then stop working.
 func (n *Node) Move() error {
 	n.mu.Lock()
 	n.generation++
@@ -112,7 +110,7 @@ func (n *Node) Move() error {
 	return n.listen()
 }
 
-// DataDir is the node's data directory.
+// DataDir returns the node's data directory.
 func (n *Node) DataDir() string {
 	if n.Disk != nil {
 		return filepath.Join(n.Disk.Path, "data")
@@ -120,8 +118,7 @@ func (n *Node) DataDir() string {
 	return n.data
 }
 
-// Swap gives two nodes each other's data, from the next start on: as pods that come back
-// with each other's addresses. Neither process may run.
+// Swap exchanges the data of two stopped nodes. This simulates pods that restart with each other's addresses.
 func (n *Node) Swap(other *Node) error {
 	if n.Process.Running() || other.Process.Running() {
 		return fmt.Errorf("%s or %s runs", n.Name, other.Name)
@@ -131,7 +128,7 @@ func (n *Node) Swap(other *Node) error {
 	return nil
 }
 
-// Start begins a life of the node. An empty one joins the cluster or waits for it.
+// Start starts the node's process. A node without data joins the cluster, or waits until the cluster is created.
 func (n *Node) Start() error {
 	n.Process.Args = append([]string{
 		"node", "-data-dir", n.DataDir(), "-node.address", n.API(), "-node.advertise-address", n.Advertised(),
@@ -148,10 +145,10 @@ func (n *Node) Start() error {
 	return n.Process.Start()
 }
 
-// stopPatience is what a node may take to stop: its own limit, and some.
+// stopPatience is the timeout for a graceful stop: the node's own shutdown limit plus a margin.
 const stopPatience = 20 * time.Second
 
-// Stop ends the process as operators do. Any end but a good one is an error.
+// Stop stops the process gracefully. It returns an error unless the process exits cleanly.
 func (n *Node) Stop() error {
 	err := n.Process.Terminate(stopPatience)
 	if errors.Is(err, os.ErrProcessDone) {
@@ -163,7 +160,7 @@ func (n *Node) Stop() error {
 	return nil
 }
 
-// Wipe removes the node's data, for good. The process must not run.
+// Wipe deletes the node's data. The process must not be running.
 func (n *Node) Wipe() error {
 	if n.Process.Running() {
 		return fmt.Errorf("%s runs", n.Name)
@@ -171,25 +168,22 @@ func (n *Node) Wipe() error {
 	return os.RemoveAll(n.DataDir())
 }
 
-// Blackout makes the node lose its power, with all that it did not sync. It stays
-// down. Only with a Disk.
+// Blackout simulates a power loss, which discards all unsynced data. The node stays down. It requires a Disk.
 func (n *Node) Blackout() error {
 	return errors.Join(n.Process.Kill(), n.Disk.Lose(), n.Replug())
 }
 
-// Replug ends the process and repairs a disk that failed. The node stays down.
+// Replug kills the process and remounts a failed disk. The node stays down.
 func (n *Node) Replug() error {
 	return errors.Join(n.Process.Kill(), n.Disk.Unmount(), n.Disk.Mount())
 }
 
-// ClockFileVariable names, in the environment, the file that holds by how much a
-// process's clock is off, in builds for tests.
+// ClockFileVariable is the environment variable that names a file with the process's clock offset. Only test builds read it.
 const ClockFileVariable = "SKERRY_FAULT_CLOCK_FILE"
 
 func (n *Node) clockFile() string { return filepath.Join(n.folder, "clock") }
 
-// SetClock lets the clock of the node be off by an amount, within 100 ms and
-// through restarts.
+// SetClock offsets the node's clock. The offset takes effect within 100 ms, and persists across restarts.
 func (n *Node) SetClock(off time.Duration) error {
 	n.mu.Lock()
 	n.clockOff = off
@@ -199,7 +193,7 @@ func (n *Node) SetClock(off time.Duration) error {
 	return errors.Join(os.WriteFile(temporary, []byte(off.String()), 0o644), os.Rename(temporary, n.clockFile()))
 }
 
-// noteClocks records if several nodes that have started lately have a clock that is ahead.
+// noteClocks sets startedAhead if several recently started nodes have a clock that is ahead.
 func (c *Cluster) noteClocks() {
 	count := 0
 	for _, n := range c.Nodes {

@@ -12,20 +12,20 @@ import (
 	"strings"
 )
 
-// FirstRelease is the commit of the release that today's build must get on with: its
-// nodes, its routers and its data directories.
+// FirstRelease is the commit of the first release. The current build must stay compatible with its nodes, routers and data
+// directories.
 const FirstRelease = "9f6c8a22c3e85abd78c375e45ff4b189c9a0f486"
 
-// SecondFormat is the commit that data directories of data format 2 are known by.
+// SecondFormat is the reference commit for data format 2.
 const SecondFormat = "37a34fdb60adec2b6f87616cf22e354d5dd15c2a"
 
-// ThirdFormat is the same of data format 3.
+// ThirdFormat is the reference commit for data format 3.
 const ThirdFormat = "30279173d834741811903ac40f5c8281c9adf688"
 
-// FourthFormat is the same of data format 4.
+// FourthFormat is the reference commit for data format 4.
 const FourthFormat = "65df3a4af14e25870b4153db83752b309d586e38"
 
-// FifthFormat is the same of data format 5.
+// FifthFormat is the reference commit for data format 5.
 const FifthFormat = "574400e9bc8a60d97bda201c6097ffe3a4931653"
 
 // SixthFormat is the last commit of data format 6.
@@ -34,21 +34,20 @@ const SixthFormat = "6d5dc30b26312581f6443a9bfa1ebd6bd5e0a1f2"
 // FixedGroups is the last commit at which the number of groups did not follow the number of nodes. It has data format 7.
 const FixedGroups = "5bc69330e65ddcad49584c9814bbc9575ae664df"
 
-// releases are those that tests run beside today's build.
+// releases lists the old commits that tests run alongside the current build.
 var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups}
 
-// runsToday tells whether a process lives, and its binary is none of BuildRelease.
+// runsToday reports whether a process is running the current build, and not an old release.
 func runsToday(p *Process) bool {
 	old := func(release string) bool { return strings.Contains(filepath.Base(p.Binary()), release) }
 	return p.Running() && !slices.ContainsFunc(releases, old)
 }
 
-// ErrNoRelease is wrapped by errors of BuildRelease where there is nothing to build
-// from.
+// ErrNoRelease means that the source of an old release is not available. BuildRelease wraps it.
 var ErrNoRelease = errors.New("the release's source cannot be had")
 
-// BuildRelease compiles the command as it was at a commit of this repository, and
-// returns the binary's path. It is built once and kept in the user's cache folder.
+// BuildRelease compiles the skerry binary at a commit of this repository, and returns its path. The binary is cached in the user's
+// cache directory.
 func BuildRelease(ctx context.Context, commit string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -72,7 +71,7 @@ func BuildRelease(ctx context.Context, commit string) (string, error) {
 	if _, err := in(ctx, source, "go", "list", "-deps", "./cmd/skerry"); err != nil {
 		return "", fmt.Errorf("%w: %w", ErrNoRelease, err)
 	}
-	// Whoever builds it at the same time puts the same there.
+	// Build to a temporary name and rename. Concurrent builds are harmless, because they produce the same binary.
 	unfinished := fmt.Sprintf("%s.%d", path, os.Getpid())
 	defer os.Remove(unfinished)
 	// Without inlining and debug information the build takes a third less time.
@@ -82,8 +81,8 @@ func BuildRelease(ctx context.Context, commit string) (string, error) {
 	return path, os.Rename(unfinished, path)
 }
 
-// checkOut writes the files of a commit of the repository around the working folder.
-// There is none in a tarball, and a shallow clone lacks old commits.
+// checkOut checks out a commit of the repository that contains the working directory. It fails in a source tarball, and in a shallow
+// clone that lacks the commit.
 func checkOut(ctx context.Context, commit, into string) error {
 	repository, err := in(ctx, ".", "git", "rev-parse", "--show-toplevel")
 	if err != nil {
@@ -99,12 +98,12 @@ func checkOut(ctx context.Context, commit, into string) error {
 	return err
 }
 
-// in runs a command in a folder and returns what it writes.
+// in runs a command in a directory and returns its standard output.
 func in(ctx context.Context, folder, name string, args ...string) (string, error) {
 	command := exec.CommandContext(ctx, name, args...)
 	command.Dir = folder
-	// No workspace, no vendoring: the release's module says what is built. GOGC speeds the compiler up.
-	// The caller's other flags stay, so that libraries that it has compiled are taken from the build cache.
+	// Disable workspaces and vendoring, so that the release's go.mod decides what is built. GOGC speeds up the compiler. Keep the
+	// caller's other flags, so that libraries it has already compiled come from the build cache.
 	flags := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=readonly -buildvcs=false"
 	command.Env = append(os.Environ(), "GOWORK=off", flags, "GOGC=800", "GOMEMLIMIT=2GiB")
 	output, err := command.Output()

@@ -16,18 +16,18 @@ import (
 
 const (
 	scrapeInterval = time.Second
-	// What is hung or cut off by a fault does not answer; that is no fault of its own.
+	// A scrape that times out is not an error, because an injected fault may have paused the process or cut it off.
 	scrapeTimeout = 10 * time.Second
 )
 
-// scrapes reads the metrics of all processes, whatever state they are in. Who answers must
-// answer whole. The first release does not while deletions are due, and never will.
+// scrapes reads the metrics of all processes every second, during faults too. Any response must be complete. Old releases are skipped,
+// because the first release returns incomplete metrics while deletions are due.
 type scrapes struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
 	mu     sync.Mutex
-	faults []error // the first of each process
+	faults []error // the first error of each process
 }
 
 func scrape(processes []*Process) *scrapes {
@@ -40,7 +40,7 @@ func scrape(processes []*Process) *scrapes {
 	return s
 }
 
-// end returns what was wrong.
+// end stops scraping and returns the errors found.
 func (s *scrapes) end() error {
 	s.cancel()
 	s.running.Wait()
@@ -72,7 +72,7 @@ func (s *scrapes) follow(ctx context.Context, p *Process) {
 	}
 }
 
-// scrapeOnce returns what is wrong with an answer, nil if there is none.
+// scrapeOnce returns an error if the metrics are invalid or incomplete. Getting no response at all is not an error.
 func scrapeOnce(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
@@ -87,7 +87,7 @@ func scrapeOnce(ctx context.Context, url string) error {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
-		return nil // it died meanwhile
+		return nil // the process died during the scrape
 	}
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("answered %d: %.2000s", response.StatusCode, body)
@@ -97,7 +97,7 @@ func scrapeOnce(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
-	// What fails is left out, and counted.
+	// The handler omits metrics that it fails to collect, and counts these failures.
 	for _, m := range families["promhttp_metric_handler_errors_total"].GetMetric() {
 		if m.GetCounter().GetValue() > 0 {
 			return errors.New("some could not be told: the log says which")

@@ -12,8 +12,8 @@ import (
 	"sync"
 )
 
-// CheckStores requires that the replicas of each group hold the same at one log index. Then it stops all nodes, and
-// requires sound stores. The cluster should have converged.
+// CheckStores checks that the replicas of each group hold the same data at the same log index. It then stops all nodes and checks the
+// integrity of their stores. The cluster should have converged first.
 func (c *Cluster) CheckStores(ctx context.Context) error {
 	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Process.Running() })
 	if len(running) == 0 {
@@ -22,7 +22,7 @@ func (c *Cluster) CheckStores(ctx context.Context) error {
 	return errors.Join(compareReplicas(ctx, running[0]), c.checkStores(ctx, running))
 }
 
-// compareReplicas runs skerry check replicas. A replica that the cluster has replaced for a difference counts as one.
+// compareReplicas runs skerry check replicas. It also fails if the cluster has already replaced a replica because it differed.
 func compareReplicas(ctx context.Context, through *Node) error {
 	output, err := runSkerry(ctx, through.Process.Path, "check", "replicas", "-addr", through.API(), "-wait-timeout", "2m", "-o", "json")
 	if err != nil {
@@ -43,7 +43,7 @@ func compareReplicas(ctx context.Context, through *Node) error {
 	return nil
 }
 
-// Run runs a skerry command, and returns its standard output. An error has the end of all that it wrote.
+// Run runs a skerry command and returns its standard output. An error includes the last part of the command's output.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	return runSkerry(ctx, c.options.Binary, args...)
 }
@@ -57,7 +57,8 @@ func runSkerry(ctx context.Context, binary string, args ...string) (string, erro
 	return string(output), err
 }
 
-// checkStores checks the stores of all nodes, and compares those of the nodes that ran: a removed node keeps what it had.
+// checkStores checks the stores of all nodes. It compares only the stores of the nodes that were running, because a removed node keeps
+// stale data.
 func (c *Cluster) checkStores(ctx context.Context, running []*Node) error {
 	var stopping sync.WaitGroup
 	faults := make([]error, len(c.Nodes))
@@ -94,7 +95,7 @@ func (c *Cluster) checkStores(ctx context.Context, running []*Node) error {
 	return errors.Join(faults...)
 }
 
-// stateHash is a row of: skerry inspect hash.
+// stateHash is a row in the output of skerry inspect hash.
 type stateHash struct {
 	Group   uint64 `json:"group"`
 	Applied uint64 `json:"applied"`
@@ -114,7 +115,7 @@ func (c *Cluster) hashes(ctx context.Context, n *Node) ([]stateHash, error) {
 	return hashes, nil
 }
 
-// sameStates demands that replicas which have applied the same are the same.
+// sameStates checks that replicas with the same applied index have the same state hash.
 func sameStates(group uint64, byNode map[string]stateHash) error {
 	byState := map[uint64]string{}
 	for _, h := range byNode {

@@ -8,23 +8,22 @@ import (
 	"strconv"
 )
 
-// Ports of a stranger, beside those of the node whose address it has.
+// A Stranger's client and HTTP ports differ from those of the node whose IP it takes.
 const (
 	strangerPublicPort = publicPort + 6 + iota
 	strangerHTTPPort
 )
 
-// Stranger is a node of another cluster, which has the same groups and ranges, at the
-// addresses where others know a node: as pods get addresses that were in use. The
-// node's process must not run meanwhile. Clients do not find it there.
+// Stranger is a node of another cluster, with the same groups and ranges, that listens on a stopped node's internal addresses. This
+// simulates a pod that gets a reused IP. It does not take over the node's client address.
 type Stranger struct {
 	Process *Process
-	// Where it serves clients of its own cluster.
+	// Public is the address at which the stranger serves the clients of its own cluster.
 	Public string
 	folder string
 }
 
-// Stranger starts one at the node's addresses. Its data begins empty.
+// Stranger starts an empty Stranger at the node's addresses. The node's process must not be running.
 func (n *Node) Stranger() (*Stranger, error) {
 	folder, err := os.MkdirTemp(n.folder, "stranger-")
 	if err != nil {
@@ -44,5 +43,5 @@ func (n *Node) Stranger() (*Stranger, error) {
 	return s, s.Process.Start()
 }
 
-// Leave ends it, with its data.
+// Leave kills the stranger and deletes its data.
 func (s *Stranger) Leave() error { return errors.Join(s.Process.Kill(), os.RemoveAll(s.folder)) }

@@ -1,9 +1,9 @@
-// Package drill has a real Prometheus watch real clusters that are broken, one fault each. The alerts of
-// deploy/monitoring must name the fault, no other alert may fire, and all must end once the fault is mended. It runs
-// only when it is asked for:
+// Package drill tests the alerts of deploy/monitoring with a real Prometheus and real clusters, each with one injected fault. The
+// alerts for that fault must fire, no other alert may fire, and all must resolve once the fault is fixed. The tests run only on
+// request:
 //
 //	go test ./bench/internal/clustertest/drill -v -timeout 1h -parallel 3 -drill.prometheus "$(which prometheus)"
 //
-// Alerts wait for minutes, so the times in the rules are divided by -drill.speed. The cluster's own times are not: at
-// speed 30 a restart of three seconds looks like one of a minute and a half.
+// Alerts take minutes to fire, so the durations in the rules are divided by -drill.speed. The cluster's own timing is unchanged: at
+// speed 30, a restart of three seconds looks to the rules like one of 90 seconds.
 package drill

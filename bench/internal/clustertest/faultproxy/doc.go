@@ -1,20 +1,16 @@
-// Package faultproxy is the network between processes of one machine, with
-// faults: it listens on the addresses that processes advertise, passes
-// connections on to where they really listen, and holds, delays, slows or cuts
-// what flows.
+// Package faultproxy injects network faults between processes on one machine. It listens on the addresses that the processes
+// advertise, and forwards connections to their real addresses. It can hold, delay, throttle or reset the traffic.
 //
 //	caller 127.0.0.11 ──► advertised address of 12 ──► where 12 listens
 //	                        │ out:  11 → 12 ──► queue ──► rule ──►
 //	                        └ back: 11 ◄── rule ◄── queue ◄── 12 → 11
 //
-// Who calls is told by the source address, so each process dials from an address
-// of its own. Rules are about bytes from one host to another, whoever dialled,
-// and apply at once to what is open.
+// The proxy identifies a caller by its source address, so each process must dial from its own IP. A rule applies to all bytes from one
+// host to another, no matter which side dialed. It takes effect immediately, also on open connections.
 //
-// A dropped flow is what TCP makes of a dead wire: nobody learns that it is
-// dead, the sender may write until buffers are full, closing is not seen, and
-// once the rule goes everything arrives, late and in order. Bytes are never lost
-// inside a connection: no real network does that to TCP.
+// A dropped flow behaves like TCP over a broken link. Neither side gets an error, the sender can write until the buffers are full, and
+// a close is not delivered. When the rule is removed, all data arrives late and in order. As with real TCP, bytes are never lost
+// within a connection.
 //
-// It never looks into what it passes on, and is used by tests only.
+// The proxy never inspects the data. Only tests use it.
 package faultproxy

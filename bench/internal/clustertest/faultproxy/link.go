@@ -11,17 +11,16 @@ import (
 )
 
 const (
-	// Bytes that a link holds for each direction: chunkBytes × queuedChunks and
-	// two more chunks at most, beside the kernel's buffers.
+	// In each direction a link buffers at most queuedChunks + 2 chunks of chunkBytes, in addition to the kernel's buffers.
 	chunkBytes   = 32 << 10
 	queuedChunks = 16
-	// How finely a rate is kept.
-	ratePieces = 20 // a second
-	// Until a target that does not answer counts as down.
+	// A rate-limited flow is written in this many pieces.
+	ratePieces = 20 // per second
+	// A target that does not accept a connection within dialTimeout counts as down.
 	dialTimeout = 10 * time.Second
 )
 
-// link is one connection: the caller's end, and ours to the target.
+// link is one proxied connection. It consists of the caller's connection to the proxy, and the proxy's connection to the target.
 type link struct {
 	out               Flow // from the caller to the target's host
 	outPath, backPath *path
@@ -34,16 +33,16 @@ type link struct {
 	dead   bool
 }
 
-// chunk is what was read at once. The last one says how the sender ended.
+// chunk is the data of one read. The last chunk also records how the sender ended the connection.
 type chunk struct {
 	came time.Time
 	data []byte
-	end  error // io.EOF if it closed, another if the connection broke
+	end  error // io.EOF after a clean close, or another error if the connection broke
 }
 
-// run passes bytes in both directions until both ended, or until reset.
+// run forwards bytes in both directions, until both have ended or the link is reset.
 func (l *link) run() {
-	defer l.reset() // what ended in order is closed by now, so that this is no more than tidying
+	defer l.reset() // does nothing after a clean close
 	if !l.outPath.await(time.Now(), l.done) || !l.dial() {
 		return
 	}
@@ -54,8 +53,7 @@ func (l *link) run() {
 	l.close()
 }
 
-// dial connects to the target, from the caller's address: logs on the other side
-// name who really called.
+// dial connects to the target from the caller's IP, so that the target's logs show the real caller.
 func (l *link) dial() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	var watch sync.WaitGroup
@@ -83,7 +81,7 @@ func (l *link) dial() bool {
 	return l.callee.SetLinger(-1) == nil
 }
 
-// lingerZero makes a close in the middle of a dial a reset.
+// lingerZero sets SO_LINGER to 0, so that an aborted dial resets the connection.
 func lingerZero(_, _ string, raw syscall.RawConn) error {
 	var set error
 	err := raw.Control(func(fd uintptr) {
@@ -116,7 +114,7 @@ func (l *link) read(from *net.TCPConn, queue chan<- chunk) {
 	}
 }
 
-// write delivers what was read, as the flow's rule wants it.
+// write delivers the queued chunks according to the flow's rule.
 func (l *link) write(to *net.TCPConn, queue <-chan chunk, p *path) {
 	for {
 		var c chunk
@@ -142,8 +140,7 @@ func (l *link) write(to *net.TCPConn, queue <-chan chunk, p *path) {
 	}
 }
 
-// deliver writes data no faster than the rule allows; a drop in the middle holds
-// the rest.
+// deliver writes data at the rule's rate. If the rule changes to Drop partway, the remaining data is held.
 func (l *link) deliver(to *net.TCPConn, data []byte, p *path) bool {
 	for len(data) > 0 {
 		rule, changed := p.get()
@@ -169,7 +166,7 @@ func (l *link) deliver(to *net.TCPConn, data []byte, p *path) bool {
 	return true
 }
 
-// close ends both connections in order.
+// close closes both connections cleanly.
 func (l *link) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,7 +179,7 @@ func (l *link) close() {
 	l.callee.Close()
 }
 
-// reset ends both connections at once; both sides learn of it.
+// reset aborts both connections, so that both sides get a TCP reset.
 func (l *link) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,12 +9,11 @@ import (
 	"time"
 )
 
-// maxLinks bounds open connections; more are reset. Held ones stay until a rule
-// lets them go, and callers dial again meanwhile.
+// maxLinks limits the open connections; further ones are reset. The limit is needed because held connections stay open until the rule
+// changes, while callers keep dialing.
 const maxLinks = 4096
 
-// Network passes connections between hosts. All methods may be called
-// concurrently.
+// Network forwards connections between hosts. It is safe for concurrent use.
 type Network struct {
 	mu        sync.Mutex
 	hosts     map[netip.Addr]string
@@ -23,7 +22,7 @@ type Network struct {
 	listeners []net.Listener
 	closed    bool
 
-	running sync.WaitGroup // listeners and links
+	running sync.WaitGroup // the goroutines of listeners and links
 }
 
 // New returns a network without hosts. Close must be called.
@@ -31,16 +30,15 @@ func New() *Network {
 	return &Network{hosts: map[netip.Addr]string{}, paths: map[Flow]*path{}, links: map[*link]bool{}}
 }
 
-// Name names the host that dials from an address. Others are called by their
-// addresses.
+// Name assigns a host name to a source IP. A host without a name is identified by its IP.
 func (n *Network) Name(address netip.Addr, host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hosts[address] = host
 }
 
-// Listen passes connections to an advertised address on to where the host really
-// listens, which need not be up yet. It returns the address, for port 0.
+// Listen forwards connections from the advertised address to target, which need not be listening yet. It returns the actual listen
+// address, which is useful with port 0.
 func (n *Network) Listen(host, advertised, target string) (string, error) {
 	listener, err := net.Listen("tcp", advertised)
 	if err != nil {
@@ -64,7 +62,7 @@ func (n *Network) accept(listener net.Listener, host, target string) {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			// Out of descriptors, most likely: some may come free.
+			// The process is probably out of file descriptors. Wait for some to be released.
 			time.Sleep(10 * time.Millisecond)
 			continue
 		}
@@ -99,7 +97,7 @@ func (n *Network) admit(conn *net.TCPConn, host, target string) {
 	})
 }
 
-// path finds or makes the state of a flow. The lock is held.
+// path returns the state of a flow, and creates it if necessary. The caller holds the lock.
 func (n *Network) path(flow Flow) *path {
 	p := n.paths[flow]
 	if p == nil {
@@ -129,8 +127,7 @@ func (n *Network) Partition(a, b []string) {
 	n.OneWay(b, a)
 }
 
-// OneWay drops everything from some hosts to others; the other direction stays
-// as it is.
+// OneWay drops all traffic from one set of hosts to another. The opposite direction is unchanged.
 func (n *Network) OneWay(from, to []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -141,7 +138,7 @@ func (n *Network) OneWay(from, to []string) {
 	}
 }
 
-// Heal lets everything pass. What was held arrives now.
+// Heal removes all rules. Data that was held is now delivered.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -150,8 +147,8 @@ func (n *Network) Heal() {
 	}
 }
 
-// Cut resets the open connections between two hosts, whoever dialled, and
-// returns their number. New ones follow the rules.
+// Cut resets all open connections between two hosts, no matter which side dialed, and returns their number. It does not affect new
+// connections.
 func (n *Network) Cut(a, b string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -169,18 +166,17 @@ func (n *Network) cut(flow Flow) int {
 	return count
 }
 
-// Stats tells what became of a flow.
+// Stats holds the counters of a flow.
 type Stats struct {
 	// Bytes that were delivered.
 	Bytes int64
-	// Deliveries that wait because the flow is dropped, one for each connection and
-	// direction at most.
+	// Held counts the deliveries that are waiting because of a Drop rule: at most one per connection and direction.
 	Held int
-	// Open connections that From dialled.
+	// Links counts the open connections that Flow.From dialed.
 	Links int
 }
 
-// Stats counts what flowed so far, and what is open.
+// Stats returns the current counters of a flow.
 func (n *Network) Stats(flow Flow) Stats {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -196,7 +192,7 @@ func (n *Network) Stats(flow Flow) Stats {
 	return stats
 }
 
-// Close resets everything and waits until nothing runs any more.
+// Close closes all listeners, resets all connections, and waits for the goroutines to exit.
 func (n *Network) Close() {
 	n.mu.Lock()
 	n.closed = true

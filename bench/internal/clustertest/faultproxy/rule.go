@@ -5,18 +5,17 @@ import (
 	"time"
 )
 
-// Mode is what happens to a flow.
+// Mode is the action that a rule applies to a flow.
 type Mode int
 
 const (
 	// Pass lets bytes through, after Delay and no faster than Rate.
 	Pass Mode = iota
-	// Drop holds them, with ends of connections, until the rule changes.
+	// Drop holds all bytes, and any close of a connection, until the rule changes.
 	Drop
-	// Reset resets open connections that carry the flow, in either direction, and
-	// new ones.
+	// Reset resets all open and new connections between the two hosts, no matter which side dialed.
 	Reset
-	// Refuse resets new connections that From dials; open ones go on.
+	// Refuse resets new connections that Flow.From dials. Open connections are not affected.
 	Refuse
 )
 
@@ -34,26 +33,25 @@ func (m Mode) String() string {
 	return "unknown"
 }
 
-// Rule says what happens to a flow. The zero value lets everything pass.
+// Rule describes the fault that is applied to a flow. The zero value lets all traffic pass.
 type Rule struct {
 	Mode Mode
-	// How much later bytes arrive. What is under way is bounded, so a delay bounds
-	// the throughput, too.
+	// Delay is the added latency. Buffers are limited, so a delay also limits the throughput.
 	Delay time.Duration
-	// Bytes per second of each connection; 0 for no limit.
+	// Rate limits each connection to this many bytes per second. 0 means no limit.
 	Rate int
 }
 
-// Flow is the bytes from one host to another.
+// Flow identifies the traffic from one host to another.
 type Flow struct{ From, To string }
 
-// path is the state of a flow. Links hold on to it.
+// path is the state of a flow, shared by all its links.
 type path struct {
 	mu      sync.Mutex
 	rule    Rule
 	changed chan struct{} // closed when the rule is replaced
-	bytes   int64         // delivered
-	held    int           // chunks, ends and dials that wait for the rule to change
+	bytes   int64         // bytes delivered so far
+	held    int           // number of chunks, closes and dials that wait for the rule to change
 }
 
 func newPath() *path { return &path{changed: make(chan struct{})} }
@@ -66,15 +64,14 @@ func (p *path) set(rule Rule) {
 	p.changed = make(chan struct{})
 }
 
-// get returns the rule, and what is closed when it is not valid any more.
+// get returns the current rule, and a channel that is closed when the rule is replaced.
 func (p *path) get() (Rule, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.rule, p.changed
 }
 
-// await returns when something that came at a time may be delivered: true, or
-// false if done was closed before.
+// await waits until the rule allows the delivery of data that was received at the time came. It returns false if done is closed first.
 func (p *path) await(came time.Time, done <-chan struct{}) bool {
 	for {
 		rule, changed := p.get()
@@ -94,7 +91,7 @@ func (p *path) await(came time.Time, done <-chan struct{}) bool {
 	}
 }
 
-// wait returns false if done was closed first.
+// wait blocks until the rule changes or the timer is due. It returns false if done is closed first.
 func (p *path) wait(rule Rule, changed <-chan struct{}, due <-chan time.Time, done <-chan struct{}) bool {
 	if rule.Mode == Drop {
 		p.count(0, 1)

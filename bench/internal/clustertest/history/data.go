@@ -5,82 +5,79 @@ import (
 	"slices"
 )
 
-// Datum names what is added. Serials of a lane should be dense: memory is
-// proportional to the highest one.
+// Datum identifies one unit of added data. The serials of a lane should be dense, because the checker's memory grows with the highest
+// serial.
 type Datum struct {
-	// What queries ask for, such as a tenant.
+	// Lane is the unit that a query selects, such as a tenant.
 	Lane uint32
-	// The number in the lane.
+	// Serial is the datum's sequence number within its lane.
 	Serial uint32
 }
 
 // Add is an attempt to add a datum. Attempts may be repeated.
 type Add struct {
 	Datum
-	// Data of one lane and point are promised to be read from one consistent state:
-	// an answer that has one has all that were acknowledged before that one was
-	// first tried. 0 for no such promise.
+	// Point groups the data of a lane that a query must read from one consistent state. If a response contains a datum, it must also
+	// contain all data of the same Point that were acknowledged before that datum's first attempt. 0 means that there is no such
+	// guarantee.
 	Point        uint32
 	Call, Return int64
 }
 
-// Query is an answered query for one lane.
+// Query is a successful query for one lane.
 type Query struct {
 	Lane         uint32
 	Call, Return int64
-	// It asked for the serials from First to Last, and may have been answered with
-	// others.
+	// The query asked for the serials First to Last. The response may contain other serials too.
 	First, Last uint32
-	// Serials, with repetitions.
+	// Found lists the serials in the response, including duplicates.
 	Found []uint32
 }
 
-// Data is a history of data. Methods may be called concurrently; Check judges
-// what was recorded before.
+// Data is a history of adds and queries. It is safe for concurrent use. Check covers the calls recorded before it starts.
 type Data struct {
 	adds    log[Add]
 	queries log[Query]
 }
 
-// Add records an attempt.
+// Add records an attempt to add a datum.
 func (d *Data) Add(a Add) { d.adds.record(a) }
 
-// Query records an answer.
+// Query records a successful query.
 func (d *Data) Query(q Query) { d.queries.record(q) }
 
-// Report is a verdict, and how much it stands on.
+// Report is the result of a check, with the number of observations that it is based on.
 type Report struct {
 	Violations
-	// Data tried, and those acknowledged.
+	// The number of data items that were attempted, and of those that were acknowledged.
 	Data, Acknowledged int
 	Queries            int
-	// Pairs of a query and a datum it asked for, found and not.
+	// Found and Absent count how often a query did and did not find a datum that it asked for.
 	Found, Absent int
 }
 
-// state is what the history says about a datum.
+// state summarizes the history of one datum.
 type state struct {
-	called int64 // first attempt; math.MaxInt64 if there was none
-	acked  int64 // first acknowledgement; math.MaxInt64 if there was none
-	last   int64 // attempt
-	// When the first query ended that found it; math.MaxInt64 if none did.
+	called int64 // time of the first attempt; math.MaxInt64 if there was none
+	acked  int64 // time of the first acknowledgement; math.MaxInt64 if there was none
+	last   int64 // time of the last attempt
+	// seen is the earliest end of a query that found the datum, or math.MaxInt64 if none did.
 	seen  int64
 	point uint32
-	found int32 // in the query that is looked at
+	found int32 // occurrences in the query being checked
 }
 
-// visible is when the datum was there for sure, for all who began later.
+// visible returns the time after which every new query must find the datum.
 func (s *state) visible() int64 { return min(s.acked, s.seen) }
 
 type judge struct {
 	lanes  map[uint32][]state
 	report Report
-	// For the query that is looked at: the latest first attempt of what was found,
-	// by point.
+	// latest holds, for each point, the latest first attempt among the data that the current query found.
 	latest map[uint32]int64
 }
 
-// Rules that Check looks for.
+// The kinds of violation that Data.Check reports.
 const (
 	RuleLost      = "acknowledged, not found"
 	RuleEarly     = "found before it was added"
@@ -90,10 +87,9 @@ const (
 	RuleBackwards = "recorded wrongly"
 )
 
-// Check judges the history. A register that only ever goes from absent to
-// present is linearizable exactly if it is so for each datum alone: there is a
-// moment after its first attempt, not after its acknowledgement, that no query
-// contradicts.
+// Check checks that the history is linearizable. Each datum is a register that only changes from absent to present, so it can be
+// checked on its own. There must be a time between its first attempt and its acknowledgement at which the change is consistent with
+// all queries.
 func (d *Data) Check() Report {
 	j := &judge{lanes: map[uint32][]state{}, latest: map[uint32]int64{}}
 	queries := d.queries.list()
@@ -120,7 +116,7 @@ func (d *Data) Check() Report {
 	return j.report
 }
 
-// states returns those of a lane, with room for some serials.
+// states returns the states of a lane, extended to cover the given serials.
 func (j *judge) states(lane uint32, serials ...uint32) []state {
 	states := j.lanes[lane]
 	if len(serials) == 0 {
@@ -144,7 +140,7 @@ func (j *judge) add(a Add) {
 	}
 }
 
-// see notes what was found, and what could not have been.
+// see records the data that a query found, and reports any that had not been added yet.
 func (j *judge) see(q *Query) {
 	if q.Return < q.Call {
 		j.report.add(RuleBackwards, "query ended at %s, before it began at %s", at(q.Return), at(q.Call))
@@ -189,7 +185,7 @@ func (j *judge) judge(q *Query) {
 	}
 }
 
-// absent judges that a query did not find what it asked for.
+// absent checks whether a query was allowed to miss a datum that it asked for.
 func (j *judge) absent(q *Query, datum Datum, s *state) {
 	switch {
 	case q.Call > s.acked:

@@ -1,18 +1,15 @@
-// Package history judges what clients of a cluster saw: calls with the times
-// when they began and ended, and what was answered. It knows nothing of how the
-// cluster works, only what it promises:
+// Package history checks what the clients of a cluster observed: their calls, with start times, end times and responses. It knows only
+// the cluster's guarantees, and nothing about its implementation:
 //
 //	add ├──────────┤ acknowledged
 //	                     ├ query ┤ must find it, once
 //	 ├ query ┤ must not ├ query ┤ may; if it does, every later query must
 //
-// A datum is what is added, and what is found, once: data, not blocks, since
-// compaction replaces blocks by others with the same data.
+// The checks track data items (see Datum) instead of blocks, because compaction replaces blocks with others that hold the same data.
+// Each datum must be found exactly once.
 //
-// Two judges look at the same history. Check and Jobs.Check take time linear in
-// its size, but for sorting, and are exact for what they claim: data only ever
-// appear. Porcupine's general checker with the models here is slow, and there to
-// check the checkers.
+// There are two checkers. Data.Check and Jobs.Check run in linear time, apart from sorting, and are exact because data is never
+// removed. Porcupine's general linearizability checker is slow, and is used only to test those two.
 package history
 
 import (
@@ -22,21 +19,19 @@ import (
 	"time"
 )
 
-// Unknown is the end of a call whose outcome nobody knows: it may take effect at
-// any time after its begin, or never.
+// Unknown is the end time of a call with an unknown outcome. Such a call may take effect at any time after its start, or never.
 const Unknown int64 = -1
 
-// Clock gives the times of a history: nanoseconds since its start, not bent by
-// changes of the system's clock. One history has one clock.
+// Clock provides the timestamps of a history, as monotonic nanoseconds since its start. A history must use a single Clock.
 type Clock struct{ start time.Time }
 
 // NewClock starts a clock.
 func NewClock() Clock { return Clock{time.Now()} }
 
-// Now is the time of an event.
+// Now returns the current timestamp.
 func (c Clock) Now() int64 { return int64(time.Since(c.start)) }
 
-// Violation is one broken promise.
+// Violation is one violation of a guarantee.
 type Violation struct {
 	Rule   string
 	Detail string
@@ -44,10 +39,10 @@ type Violation struct {
 
 func (v Violation) String() string { return v.Rule + ": " + v.Detail }
 
-// shownViolations bounds what is kept of a hopeless history, for each rule.
+// shownViolations limits the number of violations that are kept for each rule.
 const shownViolations = 20
 
-// Violations are the first ones of each rule, and the number of all.
+// Violations holds the first few violations of each rule, and the total count.
 type Violations struct {
 	First []Violation
 	Count int
@@ -65,7 +60,7 @@ func (v *Violations) add(rule, format string, args ...any) {
 	}
 }
 
-// at shows a time.
+// at formats a timestamp.
 func at(t int64) string {
 	switch t {
 	case Unknown:
@@ -76,7 +71,7 @@ func at(t int64) string {
 	return time.Duration(t).String()
 }
 
-// log is a list that many append to.
+// log is an append-only list that is safe for concurrent use.
 type log[T any] struct {
 	mu      sync.Mutex
 	entries []T
@@ -88,7 +83,7 @@ func (l *log[T]) record(entry T) {
 	l.entries = append(l.entries, entry)
 }
 
-// list is what was recorded by now.
+// list returns the entries recorded so far.
 func (l *log[T]) list() []T {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -7,33 +7,32 @@ import (
 	"slices"
 )
 
-// Grant is a job that a worker was given.
+// Grant is the assignment of a job to a worker.
 type Grant struct {
 	Job   string
 	Token uint64
-	// Whose tokens grow together, such as a Raft group's; "" if unknown. Those of
-	// one job always do.
+	// Counter names the source of the token, such as a Raft group, or is "" if unknown. Tokens from one counter must increase, and so
+	// must the tokens of one job.
 	Counter      string
 	Call, Return int64
 }
 
-// Completion is a reported success, an attempt each.
+// Completion is one attempt by a worker to report a job's success.
 type Completion struct {
 	Job          string
 	Token        uint64
 	Call, Return int64
 }
 
-// Sighting is an answer that held what a completion made.
+// Sighting is a query response that contained the result of a completion.
 type Sighting struct {
 	Job          string
-	Token        uint64 // of the completion
+	Token        uint64 // the token of the completion
 	Call, Return int64
 }
 
-// Jobs is a history of compaction jobs. Methods may be called concurrently;
-// Check judges what was recorded before. Grants that nobody heard of, since an
-// answer was lost, are no part of it, and need not be.
+// Jobs is a history of compaction jobs. It is safe for concurrent use. Check covers the calls recorded before it starts. Grants whose
+// response was lost are not recorded, and the checks do not need them.
 type Jobs struct {
 	grants      log[Grant]
 	completions log[Completion]
@@ -46,10 +45,10 @@ func (j *Jobs) Grant(g Grant) { j.grants.record(g) }
 // Complete records that a worker reported a success.
 func (j *Jobs) Complete(c Completion) { j.completions.record(c) }
 
-// See records that an answer held a completion's result.
+// See records that a response contained a completion's result.
 func (j *Jobs) See(s Sighting) { j.sightings.record(s) }
 
-// Rules that Jobs.Check looks for.
+// The kinds of violation that Jobs.Check reports.
 const (
 	RuleTokenTwice   = "token given twice"
 	RuleTokenOrder   = "tokens do not grow"
@@ -59,23 +58,23 @@ const (
 	RuleResultUnborn = "result that nobody reported"
 )
 
-// JobsReport is a verdict, and how much it stands on.
+// JobsReport is the result of a check, with the number of observations that it is based on.
 type JobsReport struct {
 	Violations
 	Jobs, Grants, Completions int
-	// Jobs whose result was seen, and those that were given more than once.
+	// Results counts the jobs whose result was seen. Regranted counts the jobs that were assigned more than once.
 	Results, Regranted int
 }
 
-// job is all about one job.
+// job holds all recorded events of one job.
 type job struct {
 	grants      []Grant
 	completions []Completion
-	seen        map[uint64]int64 // by token, when the first answer ended
+	seen        map[uint64]int64 // by token: the earliest end of a query that saw the result
 }
 
-// Check judges the history. Owners are told apart by tokens: whoever has an old
-// one lost the job, and a job is done once, by the token that owned it.
+// Check checks the history. Tokens identify a job's owner: a worker with an old token has lost the job. A job may be completed only
+// once, and only with the current token.
 func (j *Jobs) Check() JobsReport {
 	r := JobsReport{Grants: len(j.grants.list()), Completions: len(j.completions.list())}
 	byJob, byCounter := j.collect()
@@ -139,12 +138,11 @@ func (r *JobsReport) once(name string, grants []Grant) {
 	}
 }
 
-// order demands that a grant that began after another one ended has a larger
-// token.
+// order checks that a grant that started after another one ended has a larger token.
 func (r *JobsReport) order(what string, grants []Grant) {
 	byCall := slices.SortedFunc(slices.Values(grants), func(a, b Grant) int { return cmp.Compare(a.Call, b.Call) })
 	byReturn := slices.SortedFunc(slices.Values(grants), func(a, b Grant) int { return cmp.Compare(a.Return, b.Return) })
-	var last Grant // the largest token among those that ended before the call
+	var last Grant // the grant with the largest token among those that ended before the current grant started
 	ended := 0
 	for _, g := range byCall {
 		for ; ended < len(byReturn) && byReturn[ended].Return < g.Call; ended++ {
@@ -159,7 +157,7 @@ func (r *JobsReport) order(what string, grants []Grant) {
 	}
 }
 
-// winner judges the completion whose result was seen.
+// winner checks the completion whose result was seen.
 func (r *JobsReport) winner(name string, one *job, token uint64) {
 	called, done := int64(math.MaxInt64), one.seen[token]
 	for _, c := range one.completions {
@@ -179,7 +177,7 @@ func (r *JobsReport) winner(name string, one *job, token uint64) {
 		case g.Call > done:
 			r.add(RuleGivenAgain, "job %s: done with token %d by %s, given with token %d at %s", name, token, at(done), g.Token, at(g.Call))
 		case g.Token > token:
-			// Whichever of both came first, the second one was wrong.
+			// This is wrong in either order: a stale result was accepted, or a completed job was assigned again.
 			r.add(RuleFenced, "job %s: the result of token %d was taken, reported at %s; token %d was given in [%s, %s]",
 				name, token, at(called), g.Token, at(g.Call), at(g.Return))
 		}

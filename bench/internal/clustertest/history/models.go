@@ -12,10 +12,10 @@ import (
 // registerOp is one call about one datum.
 type registerOp struct {
 	datum Datum
-	add   bool // else a query
+	add   bool // false for a query
 }
 
-// registerModel is a register for each datum, from absent to present.
+// registerModel models each datum as a register that changes once, from absent to present.
 var registerModel = porcupine.Model{
 	Partition: partition(func(op porcupine.Operation) any { return op.Input.(registerOp).datum }),
 	Init:      func() any { return false },
@@ -33,8 +33,8 @@ var registerModel = porcupine.Model{
 	},
 }
 
-// Operations is the history for porcupine: one operation for each attempt, and
-// one for each datum that a query asked for or found.
+// Operations converts the history for porcupine. There is one operation for each add attempt, and one for each datum that a query
+// asked for or found.
 func (d *Data) Operations() []porcupine.Operation {
 	var ops []porcupine.Operation
 	known := map[Datum]bool{}
@@ -59,21 +59,21 @@ func (d *Data) Operations() []porcupine.Operation {
 	return ops
 }
 
-// jobOp is one event of a job's life.
+// jobOp is a grant or a completion of a job.
 type jobOp struct {
 	job   string
 	token uint64
-	done  bool // a completion that was taken, else a grant
+	done  bool // true for an accepted completion, false for a grant
 }
 
-// jobState is what a job is in.
+// jobState is the state of a job in jobModel.
 type jobState struct {
-	token uint64 // of its owner, or of one before; lost grants leave no trace
+	token uint64 // the last recorded token; it may be stale, because grants whose response was lost are not recorded
 	done  bool
 }
 
-// jobModel has one owner at a time, told by a growing token, and one completion
-// by the owner, after which nothing happens any more.
+// jobModel models a job with one owner at a time, identified by an increasing token. Only the owner can complete the job, and no event
+// may follow the completion.
 var jobModel = porcupine.Model{
 	Partition: partition(func(op porcupine.Operation) any { return op.Input.(jobOp).job }),
 	Init:      func() any { return jobState{} },
@@ -96,8 +96,8 @@ var jobModel = porcupine.Model{
 	},
 }
 
-// Operations is the history for porcupine. Completions whose result was never
-// seen are no part of it: they may have been refused.
+// Operations converts the history for porcupine. It omits completions whose result was never seen, because they may have been
+// rejected.
 func (j *Jobs) Operations() []porcupine.Operation {
 	byJob, _ := j.collect()
 	var ops []porcupine.Operation
@@ -126,7 +126,7 @@ func forever(end int64) int64 {
 	return end
 }
 
-// partition splits a history into those that have nothing to do with each other.
+// partition splits a history into independent histories, one per key.
 func partition(key func(porcupine.Operation) any) func([]porcupine.Operation) [][]porcupine.Operation {
 	return func(history []porcupine.Operation) [][]porcupine.Operation {
 		byKey := map[any][]porcupine.Operation{}

@@ -16,14 +16,15 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// flipping returns a fault that flips one bit in a file of a stopped node, and starts the node. The file's name ends with
-// the suffix. The node may serve, stop a replica, or end with a message; the workload sees to it that no response is wrong.
+// flipping returns a fault that stops a node, flips one bit in a file with the given suffix, and restarts the node. The node may then
+// keep serving, stop a replica, or exit with an error message. The workload checks that no response is wrong.
 func flipping(suffix string) func(context.Context, *Nemesis) (string, func() error, error) {
 	return func(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		if _, _, err := n.expendable(ctx); err != nil {
 			return "", nil, err
 		}
-		// All nodes are UP, so any of them may lose its disk. Only those that were sent a snapshot have one.
+		// All nodes are UP, so any of them may lose its disk. Pick a node that has such a file. A node has a snapshot file only if it
+		// got a replica after the group's log was truncated. That takes about 65,000 entries, so short runs have none.
 		nodes := n.some(len(n.ids))
 		at := slices.IndexFunc(nodes, func(node *clustertest.Node) bool {
 			return n.id(ctx, node) != "" && len(filesOf(node.DataDir(), suffix)) > 0
@@ -43,7 +44,7 @@ func flipping(suffix string) func(context.Context, *Nemesis) (string, func() err
 	}
 }
 
-// stop ends a node in order. It is a fault if that fails.
+// stop stops a node gracefully, and records a failure if the node does not exit cleanly.
 func (n *Nemesis) stop(node *clustertest.Node) error {
 	if err := node.Stop(); err != nil {
 		n.fault("%v\n%s", err, node.Process.Tail(20))
@@ -53,7 +54,7 @@ func (n *Nemesis) stop(node *clustertest.Node) error {
 
 // filesOf lists the files below a folder whose names end with a suffix.
 func filesOf(dir, suffix string) (paths []string) {
-	// A running node deletes files meanwhile, so errors are passed over.
+	// Ignore errors, because a running node may delete files during the walk.
 	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Type().IsRegular() && strings.HasSuffix(path, suffix) {
 			paths = append(paths, path)
@@ -63,7 +64,7 @@ func filesOf(dir, suffix string) (paths []string) {
 	return paths
 }
 
-// flipBit flips a bit in some file below a folder, and returns where. Zeros at the end of a file are unused space.
+// flipBit flips a bit in a random file under dir, and returns the location. It avoids trailing zeros, which are unused space.
 func (n *Nemesis) flipBit(dir, suffix string) (string, error) {
 	paths := filesOf(dir, suffix)
 	for _, i := range n.random.Perm(len(paths)) {
@@ -87,8 +88,8 @@ func (n *Nemesis) flipBit(dir, suffix string) (string, error) {
 	return "", nothing("the node has no file that ends with %s", suffix)
 }
 
-// repairDamage does what the manual says. A node is replaced if it has ended, has a replica that failed, or does not pass
-// skerry inspect check. Otherwise the bit was not in use, or the cluster has repaired the damage, and the node stays.
+// repairDamage follows the manual: it replaces the node if the node has exited, has a failed replica, or fails skerry inspect check.
+// Otherwise the bit was unused or the cluster has repaired the damage, and the node is kept.
 func (n *Nemesis) repairDamage(ctx context.Context, node *clustertest.Node, id string) error {
 	why := n.failedReplica(ctx, node)
 	stopped := node.Stop()

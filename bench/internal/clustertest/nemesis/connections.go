@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// Connections that a leak opens to each port: more than a node takes that may open
-// OpenFiles files.
+// leakedEach is the number of connections that the leak opens to each port. That is more than a node accepts when its limit on open
+// files is OpenFiles.
 const (
 	leakedEach = 300
 	OpenFiles  = 1024
 )
 
-// preface begins an HTTP/2 connection, with empty settings.
+// preface is the HTTP/2 client preface, followed by an empty SETTINGS frame.
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 
-// leakConnections lets clients open connections to all ports of a node and forget them.
+// leakConnections opens many connections to all ports of a node, and leaves them idle.
 func leakConnections(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1)[0]
 	var leaked []net.Conn
@@ -29,7 +29,7 @@ func leakConnections(ctx context.Context, n *Nemesis) (string, func() error, err
 	}
 	dialer := net.Dialer{Timeout: second}
 	for _, address := range hit.Ports() {
-		until := time.Now().Add(2 * second) // a node that is down or hangs is left alone
+		until := time.Now().Add(2 * second) // give up on a node that is down or hangs
 		for range leakedEach {
 			c, err := dialer.DialContext(ctx, "tcp", address)
 			if err != nil || time.Now().After(until) {
@@ -40,7 +40,7 @@ func leakConnections(ctx context.Context, n *Nemesis) (string, func() error, err
 			}
 			leaked = append(leaked, c)
 			if address == hit.Public() || address == hit.API() {
-				_, _ = c.Write([]byte(preface)) // turned away ones fail
+				_, _ = c.Write([]byte(preface)) // fails if the node rejected the connection
 			}
 		}
 	}

@@ -8,13 +8,13 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
 )
 
-// Free bytes of a disk below which nodes refuse blocks, and stop their replicas.
+// A node rejects new blocks below LowBytes of free disk space, and stops its replicas below FullBytes.
 const (
 	LowBytes  = 96 << 20
 	FullBytes = 48 << 20
 )
 
-// disk is the disk of some member.
+// disk picks a random member, which must have its own file system.
 func (n *Nemesis) disk() (*clustertest.Node, error) {
 	hit := n.some(1)[0]
 	if hit.Disk == nil {
@@ -23,13 +23,12 @@ func (n *Nemesis) disk() (*clustertest.Node, error) {
 	return hit, nil
 }
 
-// emptied frees the disk, and starts the node if it ended for lack of space.
+// emptied returns an undo function that frees the disk space, and restarts the node if it has exited.
 func emptied(node *clustertest.Node) func() error {
 	return func() error { return errors.Join(node.Disk.Empty(), start(node)) }
 }
 
-// fillDisk leaves so much that the node must act, but little enough for it to
-// matter.
+// fillDisk leaves so little free space that the node must react, but enough that writes still succeed.
 func fillDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit, err := n.disk()
 	if err != nil {
@@ -38,7 +37,7 @@ func fillDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, emptied(hit), hit.Disk.Fill(FullBytes/2 + n.random.Int64N(LowBytes-FullBytes/2))
 }
 
-// fillDiskUp leaves nothing: writes fail before the node can act.
+// fillDiskUp fills the disk completely, so that writes fail before the node can react.
 func fillDiskUp(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit, err := n.disk()
 	if err != nil {
@@ -47,7 +46,7 @@ func fillDiskUp(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, emptied(hit), hit.Disk.Fill(0)
 }
 
-// freezeDisk lets writes hang: the node ends by itself, if that takes long.
+// freezeDisk makes all writes hang. If that lasts long enough, the node exits by itself.
 func freezeDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit, err := n.disk()
 	if err != nil {
@@ -62,7 +61,7 @@ func freezeDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, undo, hit.Disk.Freeze()
 }
 
-// slowDisk lets each sync take long, but end: the node goes on, and should not lead.
+// slowDisk delays every sync. The node keeps running, and should give up its leaderships.
 func slowDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit, err := n.disk()
 	if err != nil {
@@ -73,12 +72,12 @@ func slowDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 		if err := hit.Disk.Quicken(); err != nil {
 			return err
 		}
-		return n.settleExit(hit) // on a busy machine it may have hung for too long
+		return n.settleExit(hit) // on a busy machine a sync may have taken so long that the node exits
 	}
 	return fmt.Sprintf("%s by %v", hit.Name, by), undo, hit.Disk.Slow(by)
 }
 
-// losePower takes all that was not synced.
+// losePower kills a node and discards its unsynced writes.
 func losePower(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit, err := n.disk()
 	if err != nil {
@@ -87,8 +86,7 @@ func losePower(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, hit.Start, hit.Blackout()
 }
 
-// failDisk lets all writes fail: the node must end by itself, or at least not
-// acknowledge anything.
+// failDisk makes all writes fail. The node must exit, or at least acknowledge no more writes.
 func failDisk(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit, err := n.disk()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/clustertest/faultproxy"
 )
 
-// class is what a fault breaks. Two of one class would undo each other.
+// class is the component that a fault affects. Two faults of one class must not overlap, because they would undo each other.
 type class int
 
 const (
@@ -30,13 +30,13 @@ func (c class) together(other class) bool {
 type kind struct {
 	name  string
 	class class
-	// It may not happen during another fault: it judges how nodes bear it.
+	// alone prevents overlap with other faults, because this fault checks how the nodes react to it.
 	alone bool
-	// It takes long, so only long runs draw it, and those that name it.
+	// long marks a slow fault. It is used only in long runs, or if Options.Kinds names it.
 	long bool
-	// How long it lasts.
+	// The minimum and maximum duration of the fault.
 	least, most time.Duration
-	// It returns whom it hit and how to undo it.
+	// strike injects the fault. It returns a description of the target, and a function that undoes the fault.
 	strike func(context.Context, *Nemesis) (on string, undo func() error, err error)
 }
 
@@ -122,7 +122,7 @@ func killRouter(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return clustertest.RouterHost, n.cluster.StartRouter, n.cluster.Router.Kill()
 }
 
-// pause stops a process, or two.
+// pause sends SIGSTOP to one or two nodes.
 func pause(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1 + n.random.IntN(2))
 	undo := func() error { return each(hit, func(node *clustertest.Node) error { return node.Process.Continue() }) }
@@ -134,7 +134,7 @@ func (n *Nemesis) heal() error {
 	return nil
 }
 
-// partition splits the members in two, with the router on either side.
+// partition splits the members into two sides, and puts the router on a random side.
 func partition(_ context.Context, n *Nemesis) (string, func() error, error) {
 	all := n.some(len(n.ids))
 	at := 1 + n.random.IntN(len(all)-1)
@@ -148,7 +148,7 @@ func partition(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return fmt.Sprintf("%v | %v", a, b), n.heal, nil
 }
 
-// oneWay lets some not be heard by the others.
+// oneWay drops the traffic from some members to the others, but not in the opposite direction.
 func oneWay(_ context.Context, n *Nemesis) (string, func() error, error) {
 	all := n.some(len(n.ids))
 	at := 1 + n.random.IntN(len(all)-1)
@@ -157,7 +157,7 @@ func oneWay(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return fmt.Sprintf("%v -> %v", a, b), n.heal, nil
 }
 
-// bridge leaves one member that both sides reach.
+// bridge partitions the members, except for one member that both sides can reach.
 func bridge(_ context.Context, n *Nemesis) (string, func() error, error) {
 	all := n.some(len(n.ids))
 	if len(all) < 3 {
@@ -169,7 +169,7 @@ func bridge(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return fmt.Sprintf("%v | %v by %s", a, b, all[0].Name), n.heal, nil
 }
 
-// cutRouterOff takes some nodes from the router, or all.
+// cutRouterOff disconnects the router from some or all nodes.
 func cutRouterOff(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1 + n.random.IntN(len(n.ids)))
 	router := []string{clustertest.RouterHost}
@@ -184,7 +184,7 @@ func cutRouterOff(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return names(hit), n.heal, nil
 }
 
-// slowNetwork delays what a node says to all others.
+// slowNetwork delays the traffic from one node to all others.
 func slowNetwork(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1)
 	rule := faultproxy.Rule{Delay: n.between(5*ms, 150*ms)}
@@ -205,10 +205,10 @@ func resetConnections(_ context.Context, n *Nemesis) (string, func() error, erro
 	return "all", nil, nil
 }
 
-// readyPatience bounds what a node may take to serve again while all others do.
+// readyPatience is how long a restarted node may take to become ready while all other nodes are healthy.
 const readyPatience = 30 * second
 
-// restartAll is what an upgrade does.
+// restartAll restarts all nodes one at a time, as a rolling upgrade does.
 func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(len(n.ids))
 	for _, node := range hit {
@@ -231,7 +231,7 @@ func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return names(hit), nil, nil
 }
 
-// move restarts a node at other addresses.
+// move restarts a node with new addresses.
 func move(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1)[0]
 	if n.random.IntN(2) == 0 {
@@ -242,7 +242,7 @@ func move(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, hit.Start, errors.Join(hit.Process.Kill(), hit.Move())
 }
 
-// visit lets a node of another cluster take the address of a dead one.
+// visit kills a node, and starts a node of another cluster at its address.
 func visit(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1)[0]
 	if err := hit.Process.Kill(); err != nil {
@@ -260,7 +260,7 @@ func visit(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return hit.Name, func() error { return errors.Join(stranger.Leave(), start(hit)) }, nil
 }
 
-// jumpClock lets one clock be ahead, or some behind, by hours.
+// jumpClock sets one clock ahead, or several clocks back, by up to several hours.
 func jumpClock(_ context.Context, n *Nemesis) (string, func() error, error) {
 	if n.random.IntN(2) == 0 {
 		return setClocks(n.some(1), n.between(0, n.options.Ahead))
@@ -268,12 +268,13 @@ func jumpClock(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return setClocks(n.some(1+n.random.IntN(len(n.ids))), n.between(-3*time.Hour, 0))
 }
 
-// advanceClocks lets several clocks be ahead alike, up to all.
+// advanceClocks sets two or more clocks ahead by the same amount.
 func advanceClocks(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return setClocks(n.some(2+n.random.IntN(len(n.ids))), n.between(0, n.options.Ahead))
 }
 
-// restartAhead kills all nodes, and starts them with their clocks hours ahead. To them it looks like a long stop.
+// restartAhead kills all nodes, and starts them with their clocks hours ahead. To the nodes this looks like a long outage. No data
+// group's log time may follow the clocks, and an add that is repeated, however old, must not be stored twice.
 func restartAhead(_ context.Context, n *Nemesis) (string, func() error, error) {
 	all := n.members()
 	if err := each(all, kill); err != nil {

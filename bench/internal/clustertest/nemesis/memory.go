@@ -9,10 +9,10 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
 )
 
-// littleBytes are what a node must manage with, its files' pages included.
+// littleBytes is the memory limit under which a node must keep running. It includes the page cache.
 const littleBytes = 200 << 20
 
-// limitMemory restarts a node with little memory. It must not be killed for it.
+// limitMemory restarts a node under a low memory limit. The node must not be OOM-killed.
 func limitMemory(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(1)[0]
 	memory, err := clustertest.NewMemory(littleBytes)
@@ -23,7 +23,7 @@ func limitMemory(_ context.Context, n *Nemesis) (string, func() error, error) {
 		return hit.Name, nil, err
 	}
 	undo := func() error {
-		// Nobody else kills it meanwhile.
+		// No other fault kills the node in the meantime, so a SIGKILL came from the OOM killer.
 		if end := hit.Process.End(); end != nil && strings.Contains(end.Error(), "signal: killed") {
 			n.fault("%s was killed for %d MiB of memory\n%s", hit.Name, littleBytes>>20, hit.Process.Tail(40))
 		}

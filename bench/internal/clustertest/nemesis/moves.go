@@ -10,10 +10,10 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// moving is the kind that also happens beside others.
+// moving names the fault that moves a range. It also runs alongside other faults.
 const moving = "move range"
 
-// moveBeside lets a range move during every second fault.
+// moveBeside starts a range move during about half of all faults.
 func (n *Nemesis) moveBeside(ctx context.Context, fault kind) error {
 	all := n.kinds()
 	at := slices.IndexFunc(all, func(k kind) bool { return k.name == moving })
@@ -29,7 +29,7 @@ func moveRange(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return on, nil, err
 }
 
-// startMove begins to move some range to some other group.
+// startMove starts moving a random range to another random group.
 func (n *Nemesis) startMove(ctx context.Context) (operation uint64, on string, err error) {
 	state, err := n.state(ctx)
 	if err != nil {
@@ -65,7 +65,7 @@ func (n *Nemesis) control(ctx context.Context, operation uint64, action nodev1.C
 	}})
 }
 
-// pauseMove stops a move somewhere on its way.
+// pauseMove starts a move, and pauses it after a random delay.
 func pauseMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	operation, on, err := n.startMove(ctx)
 	if err != nil {
@@ -75,7 +75,7 @@ func pauseMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return on, func() error { return n.resume(ctx) }, n.control(ctx, operation, nodev1.ControlOperationAction_ACTION_PAUSE)
 }
 
-// stopWithin is about what a move takes.
+// stopWithin is roughly the duration of a move.
 const stopWithin = 300 * ms
 
 func cancelMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
@@ -87,7 +87,7 @@ func cancelMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return on, nil, n.control(ctx, operation, nodev1.ControlOperationAction_ACTION_CANCEL)
 }
 
-// resume lets all moves go on that are paused. What nobody hears is said again by tend.
+// resume resumes all paused moves. If a request fails, tend retries it later.
 func (n *Nemesis) resume(ctx context.Context) error {
 	state, err := n.state(ctx)
 	for _, operation := range state.GetOperations() {

@@ -1,12 +1,12 @@
-// Package nemesis does to a cluster what machines, networks, disks, clocks and
-// operators do, in an order that a seed decides, while others use it.
+// Package nemesis injects faults into a cluster under load: failures of machines, networks, disks and clocks, and actions of
+// operators. A seed determines their order.
 //
 //	deck of all kinds ─► strike ─► hold ─► undo ─► pause ─► next
 //	                       └─ at times something of another class meanwhile,
 //	                          and a range that moves to another group
 //
-// A majority of each group's disks stays whole, or the cluster is recovered with the help of the bucket. So nothing
-// that was acknowledged may be lost, and once all is undone everything must work again.
+// The faults leave a majority of each group's disks intact, or else the cluster is recovered from the bucket. So no acknowledged write
+// may be lost, and the cluster must work again once all faults are undone.
 package nemesis
 
 import (
@@ -27,44 +27,45 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Options of a nemesis.
+// Options configure a Nemesis.
 type Options struct {
-	// Decides the order of faults, whom they hit and for how long. What is there to
-	// be hit is not decided by it: two runs are alike, not equal.
+	// Seed determines the order, the targets and the durations of faults. It does not control the timing of the processes, so two runs
+	// with one seed are similar but not identical.
 	Seed uint64
-	// Kinds of faults to draw from; empty for all, but without Long only for the quick ones.
+	// Kinds names the faults to use. If it is empty, all quick faults are used, and with Long the slow ones too.
 	Kinds []string
 	Long  bool
-	// Gets a line of JSON for each fault; nil for none.
+	// Log, if not nil, receives one line of JSON for each fault.
 	Log io.Writer
-	// Mean pause between two faults. Default 700 ms.
+	// Pause is the mean pause between two faults. The default is 700 ms.
 	Pause time.Duration
-	// How far clocks may be ahead. Default 30 hours: longer than groups remember blocks that
-	// were replaced, since clocks must not make them forget.
+	// Ahead is the maximum forward offset of a clock. The default of 30 hours is longer than groups remember replaced blocks. This
+	// tests that a wrong clock cannot make a group forget them.
 	Ahead time.Duration
-	// The cluster rebalances by itself while it is struck.
+	// Rebalance turns on automatic rebalancing during the faults.
 	Rebalance bool
-	// With Rebalance: nodes join until all places are taken and leave until three are left, again and again, so that
-	// the cluster creates and removes groups.
+	// Scale repeatedly grows the cluster to use all spare nodes and shrinks it to three, so that it creates and removes groups. It
+	// requires Rebalance.
 	Scale bool
-	// With Rebalance: a folder in which it makes backups meanwhile. It also compares its replicas then.
+	// Backups is a directory for scheduled backups during the faults. It also turns on scheduled replica comparisons. It requires
+	// Rebalance.
 	Backups string
-	// The folder with the objects of all blocks; empty for none. A recovery needs it.
+	// Bucket is the directory that holds the objects of all blocks, or empty. The recover fault needs it.
 	Bucket string
-	// With Bucket: it is called before the index is set back, and its result once the index is complete again.
+	// BeginRecovery is called before a recovery rolls the index back. The function that it returns is called once the index is
+	// complete again. It is needed only with Bucket.
 	BeginRecovery func() (end func())
 }
 
-// Nemesis strikes a cluster. Its methods must not be called concurrently, but for
-// Counts and Faults.
+// Nemesis injects faults into a cluster. Only Counts and Faults are safe for concurrent use.
 type Nemesis struct {
 	cluster *clustertest.Cluster
 	options Options
 	random  *rand.Rand
 	begun   time.Time
 	deck    []kind
-	ids     map[*clustertest.Node]string   // of the members
-	owed    map[string]clusterv1.NodeState // what the directory must still be told
+	ids     map[*clustertest.Node]string   // the current members and their node IDs
+	owed    map[string]clusterv1.NodeState // node state changes that the directory has not accepted yet, by node ID
 	scaling scaling
 
 	mu     sync.Mutex
@@ -72,7 +73,7 @@ type Nemesis struct {
 	faults []string
 }
 
-// New returns a nemesis of a cluster whose first nodes have founded it.
+// New returns a Nemesis for a cluster. founders is the number of the cluster's initial nodes.
 func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis, error) {
 	if options.Pause == 0 {
 		options.Pause = 700 * time.Millisecond
@@ -96,7 +97,7 @@ func New(cluster *clustertest.Cluster, founders int, options Options) (*Nemesis,
 	return n, nil
 }
 
-// Kinds are the names of all faults.
+// Kinds returns the names of all faults.
 func Kinds() []string {
 	var names []string
 	for _, k := range kinds() {
@@ -105,15 +106,15 @@ func Kinds() []string {
 	return names
 }
 
-// Counts are the faults so far, by kind. Those that came to nothing, since
-// somebody refused or nothing was there to be hit, are counted as such.
+// Counts returns the number of faults so far, by kind. Faults that had no effect, because the cluster refused or there was no target,
+// are counted separately.
 func (n *Nemesis) Counts() map[string]int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return maps.Clone(n.counts)
 }
 
-// Faults are what nodes did that nothing explains.
+// Faults returns the misbehaviour of nodes that no injected fault explains.
 func (n *Nemesis) Faults() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -156,8 +157,8 @@ func (n *Nemesis) write(e event) {
 	}
 }
 
-// Run strikes until the context ends, and returns with everything undone but what
-// operators did. An error is one of the tools, not of the cluster.
+// Run injects faults until the context ends. When it returns, all faults are undone except the actions of operators. An error means
+// that the test tools failed, not the cluster.
 func (n *Nemesis) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := errors.Join(n.tend(ctx), n.rebalancing(ctx, true), n.scale(ctx)); err != nil {
@@ -171,7 +172,7 @@ func (n *Nemesis) Run(ctx context.Context) error {
 	return nil
 }
 
-// draw takes the next kind: each comes once before any comes twice.
+// draw returns the next kind of fault from a shuffled deck, so that each kind occurs once before any repeats.
 func (n *Nemesis) draw() kind {
 	if len(n.deck) == 0 {
 		n.deck = n.kinds()
@@ -182,7 +183,7 @@ func (n *Nemesis) draw() kind {
 	return k
 }
 
-// kinds are those to draw from.
+// kinds returns the kinds of fault that the options enable.
 func (n *Nemesis) kinds() []kind {
 	return slices.DeleteFunc(kinds(), func(k kind) bool {
 		scales := k.name == "join" || k.name == "decommission" || k.name == "create group"
@@ -196,8 +197,7 @@ func (n *Nemesis) kinds() []kind {
 	})
 }
 
-// companions is how many strikes there are for each one that has another in its
-// midst.
+// On average, one in companions faults overlaps with a second fault.
 const companions = 2
 
 func (n *Nemesis) strike(ctx context.Context, k kind) error {
@@ -225,7 +225,7 @@ func (n *Nemesis) strike(ctx context.Context, k kind) error {
 	return err
 }
 
-// companion is a fault that may happen while one of a class lasts.
+// companion picks a random fault that may overlap with a fault of the given class.
 func (n *Nemesis) companion(beside class) kind {
 	var all []kind
 	for _, k := range n.kinds() {
@@ -239,7 +239,7 @@ func (n *Nemesis) companion(beside class) kind {
 	return all[n.random.IntN(len(all))]
 }
 
-// begin returns how to undo it; nil if it came to nothing.
+// begin injects a fault and returns its undo function, or nil if the fault had no effect.
 func (n *Nemesis) begin(ctx context.Context, k kind) (func() error, error) {
 	on, undo, err := k.strike(ctx, n)
 	e := event{Fault: k.name, On: on}
@@ -265,15 +265,14 @@ func (n *Nemesis) count(name string) {
 	n.counts[name]++
 }
 
-// nothingError says why a fault came to nothing.
+// nothingError explains why a fault had no effect.
 type nothingError struct{ why string }
 
 func (e *nothingError) Error() string { return e.why }
 
 func nothing(format string, args ...any) error { return &nothingError{fmt.Sprintf(format, args...)} }
 
-// Heal undoes what is left, so that the cluster has no excuse any more: everything
-// runs, every node is wanted, or gone.
+// Heal undoes all remaining faults. Afterwards every member is running, and removed nodes have been cleaned up.
 func (n *Nemesis) Heal(ctx context.Context) error {
 	n.cluster.Network.Heal()
 	for _, node := range n.cluster.Nodes {
@@ -289,7 +288,7 @@ func (n *Nemesis) Heal(ctx context.Context) error {
 	return errors.Join(n.tend(ctx), n.rebalancing(ctx, false))
 }
 
-// repair makes a machine whole.
+// repair undoes the clock and disk faults of a node.
 func (n *Nemesis) repair(node *clustertest.Node) error {
 	err := node.SetClock(0)
 	if node.Disk != nil {
@@ -298,24 +297,24 @@ func (n *Nemesis) repair(node *clustertest.Node) error {
 	return err
 }
 
-// between draws a duration.
+// between returns a random duration in the given range.
 func (n *Nemesis) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(n.random.Int64N(int64(most-least)+1))
 }
 
-// members are the places of nodes that belong to the cluster, in order.
+// members returns the nodes that belong to the cluster, sorted by name.
 func (n *Nemesis) members() []*clustertest.Node {
 	return slices.SortedFunc(maps.Keys(n.ids), func(a, b *clustertest.Node) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// some are so many members, in any order.
+// some returns up to count random members.
 func (n *Nemesis) some(count int) []*clustertest.Node {
 	all := n.members()
 	n.random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:min(count, len(all))]
 }
 
-// spare is a place without a node, nil if there is none.
+// spare returns a node slot that is not a member, or nil if there is none.
 func (n *Nemesis) spare() *clustertest.Node {
 	for _, node := range n.cluster.Nodes {
 		if _, member := n.ids[node]; !member {

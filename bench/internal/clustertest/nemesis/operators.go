@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// How long an operator tries.
+	// operatePatience is how long an admin call is retried.
 	operatePatience = 4 * second
-	// Bounds of what operators make: each is work for the machine that all share.
+	// These limits on new groups and ranges keep the load on the single test machine low.
 	groupsMax, rangesMax = 7, 24
-	// Members that stay, at least.
+	// membersMin is the size below which the cluster is never shrunk.
 	membersMin = 3
 )
 
-// operate does what an operator does, and reports a refusal as nothing.
+// operate sends an admin operation. If the cluster refuses or is unavailable, it returns a nothingError.
 func (n *Nemesis) operate(ctx context.Context, request *nodev1.OperateRequest) error {
 	_, err := n.ask(ctx, request)
 	return err
 }
 
-// ask is operate with the answer.
+// ask is like operate, and also returns the response.
 func (n *Nemesis) ask(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, operatePatience)
 	defer cancel()
@@ -46,7 +46,7 @@ func (n *Nemesis) ask(ctx context.Context, request *nodev1.OperateRequest) (*nod
 	return nil, nothing("%v", err)
 }
 
-// state is what operators see; whoever sees nothing does nothing.
+// state returns the cluster state. If the state is unavailable it returns a nothingError, so that the fault is skipped.
 func (n *Nemesis) state(ctx context.Context) (*nodev1.ClusterStateResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, operatePatience)
 	defer cancel()
@@ -79,7 +79,7 @@ func transferLeader(ctx context.Context, n *Nemesis) (string, func() error, erro
 		n.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TransferLeader{TransferLeader: action}})
 }
 
-// wanted is a member that the directory wants as it is.
+// wanted picks a random member whose state in the directory is UP.
 func (n *Nemesis) wanted(ctx context.Context, state *nodev1.ClusterStateResponse) (*clustertest.Node, string, error) {
 	for _, node := range n.some(len(n.ids)) {
 		if id := n.id(ctx, node); id != "" && stateOf(state, id) == clusterv1.NodeState_NODE_STATE_UP {
@@ -117,13 +117,13 @@ func drain(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return "", nil, err
 	}
-	// Whether it was heard or not, it must be undone.
+	// The drain may take effect even if the call fails, so always schedule its reversal.
 	n.owed[id] = clusterv1.NodeState_NODE_STATE_UP
 	undo := func() error { return n.pay(ctx) }
 	return node.Name, undo, n.setState(ctx, id, clusterv1.NodeState_NODE_STATE_DRAINING)
 }
 
-// pay tells the directory what it has not heard yet. What fails stays owed.
+// pay sends the pending node state changes to the directory. A change that fails stays pending.
 func (n *Nemesis) pay(ctx context.Context) error {
 	for id, state := range n.owed {
 		err := n.setState(ctx, id, state)
@@ -164,8 +164,7 @@ func decommission(ctx context.Context, n *Nemesis) (string, func() error, error)
 	return node.Name, nil, n.setState(ctx, id, clusterv1.NodeState_NODE_STATE_DECOMMISSIONING)
 }
 
-// replace destroys a node's disk, says so, and starts an empty node in its place,
-// or in another one.
+// replace destroys a node's disk, marks the node as lost, and starts an empty node in the same or another slot.
 func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	node, id, err := n.expendable(ctx)
 	if err != nil {
@@ -178,7 +177,7 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	n.owed[id] = clusterv1.NodeState_NODE_STATE_LOST
 	undo := func() error {
 		if err := n.pay(ctx); err != nil || n.owed[id] != 0 {
-			return err // the join comes later, or not at all
+			return err // the directory has not accepted the loss yet; a later fault may add a node
 		}
 		_, _, err := join(ctx, n)
 		return err
@@ -186,8 +185,8 @@ func replace(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	return node.Name, undo, nil
 }
 
-// expendable is a member whose disk may go: every group has all its replicas, and nobody is
-// lost whom the directory still counts.
+// expendable picks a member whose disk can be destroyed safely: every group must have all its replicas, and no earlier loss may be
+// pending. Two of three copies then remain. At least one has each acknowledged write, and together they can elect a leader.
 func (n *Nemesis) expendable(ctx context.Context) (*clustertest.Node, string, error) {
 	if len(n.owed) > 0 {
 		return nil, "", nothing("the directory has not heard of all that happened")
@@ -202,7 +201,7 @@ func (n *Nemesis) expendable(ctx context.Context) (*clustertest.Node, string, er
 	return n.wanted(ctx, state)
 }
 
-// whole demands that every group has all its replicas: then one disk may go.
+// whole checks that every group has all its replicas, both in the directory and in its own Raft membership.
 func whole(state *nodev1.ClusterStateResponse) error {
 	members := map[uint64]*nodev1.GroupReplica{}
 	for _, node := range state.GetNodes() {
@@ -261,7 +260,7 @@ func merge(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		}
 	}
 	if len(fit) == 0 {
-		return split(ctx, n) // for the next one
+		return split(ctx, n) // create a pair of ranges for the next merge
 	}
 	r := fit[n.random.IntN(len(fit))]
 	return fmt.Sprintf("range %d of group %d", r.GetRangeId(), r.GetGroupId()), nil,
@@ -279,7 +278,7 @@ func createGroup(ctx context.Context, n *Nemesis) (string, func() error, error) 
 	return "", nil, n.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1}}})
 }
 
-// id is the node id of a member, empty while it cannot be asked.
+// id returns a member's node ID, or "" if the ID is not known yet and the node does not respond.
 func (n *Nemesis) id(ctx context.Context, node *clustertest.Node) string {
 	if n.ids[node] == "" && node.Process.Running() {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)

@@ -7,8 +7,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// changePlaces lets two members or more come back with each other's addresses, as a
-// scheduler of pods does.
+// changePlaces restarts two or more members with each other's addresses, as a pod scheduler may do.
 func changePlaces(_ context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(2 + n.random.IntN(len(n.ids)-1))
 	if err := each(hit, kill); err != nil {
@@ -23,8 +22,7 @@ func changePlaces(_ context.Context, n *Nemesis) (string, func() error, error) {
 	return names(hit), func() error { return each(hit, start) }, nil
 }
 
-// emptyDisk destroys a node's disk and starts an empty node at its addresses. Only then an
-// operator says that the old one is lost.
+// emptyDisk destroys a node's disk, and starts an empty node at the same addresses. The old node is marked as lost only afterwards.
 func emptyDisk(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	node, id, err := n.expendable(ctx)
 	if err != nil {

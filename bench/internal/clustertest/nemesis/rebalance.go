@@ -11,11 +11,11 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// tide is how long groups seem to be near their limit, and then far from it.
+// tide is the interval at which the group-adds setting alternates between a low and a high value.
 const tide = 30 * time.Second
 
-// rebalancing has the cluster rebalance by itself, or cease to. The load stays the same, so what a group can take
-// changes instead: streams spread, and come back. What nobody hears is said again with the next call.
+// rebalancing turns automatic rebalancing on or off. The load is constant, so it varies the groups' capacity instead, which makes the
+// cluster spread the streams and gather them again. If the request fails, the next call repeats it.
 func (n *Nemesis) rebalancing(ctx context.Context, on bool) error {
 	if !n.options.Rebalance {
 		return nil

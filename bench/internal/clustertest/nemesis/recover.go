@@ -14,14 +14,15 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// Recovering is the kind of fault that needs a bucket.
+// Recovering names the fault that loses a majority and recovers the cluster. It needs a bucket.
 const Recovering = "recover"
 
-// recoverTimeout bounds a recovery with its catch-up.
+// recoverTimeout limits a recovery, including its catch-up from the bucket.
 const recoverTimeout = 5 * time.Minute
 
-// loseMajority kills a majority of the directory, and recovers a new cluster from the other nodes and the bucket. Then
-// the lost nodes return with their disks while clients still call them. They must end, and join empty.
+// loseMajority kills a majority of the directory's voters, and recovers a new cluster from the other nodes and the bucket. The lost
+// nodes then return with their old disks, while clients still call them. They must exit as superseded, and then rejoin with empty
+// disks.
 func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if n.options.Bucket == "" {
 		return "", nil, nothing("the cluster has no bucket")
@@ -35,7 +36,7 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 		return "", nil, nothing("no replica of the directory would be left, or it has not heard of all that happened")
 	}
 	on := fmt.Sprintf("%s lost, %s left", names(lost), names(left))
-	// A recovery that has started is completed, also after the end of the run.
+	// Finish a recovery that has started, even if the run ends.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoverTimeout)
 	defer cancel()
 	end := n.options.BeginRecovery()
@@ -53,7 +54,7 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 	for _, node := range lost {
 		n.awaitSuperseded(node.Process)
 	}
-	// A router can meet the new cluster only at an address that it was started with.
+	// The old router can learn of the new cluster only through an address in its -join list.
 	seeds := strings.Join(n.cluster.Router.Args, " ")
 	if slices.ContainsFunc(left, func(node *clustertest.Node) bool { return strings.Contains(seeds, node.Advertised()) }) {
 		n.awaitSuperseded(n.cluster.Router)
@@ -62,8 +63,8 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 	return on, nil, errors.Join(n.cluster.Router.Kill(), n.cluster.StartRouter(), each(lost, rejoin))
 }
 
-// majority splits the members into those that stay, which have as many voters of the directory as can be without a
-// majority, and all others.
+// majority splits the members into lost and surviving nodes. The survivors are the largest possible minority of the directory's
+// voters.
 func (n *Nemesis) majority(ctx context.Context, m *clusterv1.RangeMap) (lost, left []*clustertest.Node) {
 	directory := m.GetGroups()[0]
 	for _, node := range n.some(len(n.ids)) {
@@ -77,7 +78,7 @@ func (n *Nemesis) majority(ctx context.Context, m *clusterv1.RangeMap) (lost, le
 	return lost, left
 }
 
-// recoverFrom runs the manual's command, and deletes what the manual says is no longer needed.
+// recoverFrom runs skerry recover as the manual describes, and then deletes the old data directories.
 func (n *Nemesis) recoverFrom(ctx context.Context, left []*clustertest.Node, clusterID string) error {
 	saved, err := os.MkdirTemp("", "skerry-recovered-")
 	if err != nil {
@@ -99,7 +100,7 @@ func (n *Nemesis) recoverFrom(ctx context.Context, left []*clustertest.Node, clu
 	})
 }
 
-// awaitSuperseded requires that a process of the old cluster ends and says why.
+// awaitSuperseded checks that a process of the old cluster exits, and logs that it was superseded.
 func (n *Nemesis) awaitSuperseded(p *clustertest.Process) {
 	select {
 	case <-p.Exited():

@@ -19,8 +19,8 @@ type scaling struct {
 	since     time.Time
 }
 
-// scale lets nodes join until all places are taken, and decommissions nodes until three are left, in turn. The direction
-// changes once the cluster has fitted its groups to the nodes by itself.
+// scale alternates between adding nodes until no spare is left, and decommissioning nodes until three are left. It changes direction
+// once the cluster has adapted its number of groups to its nodes.
 func (n *Nemesis) scale(ctx context.Context) error {
 	if !n.options.Scale {
 		return nil
@@ -62,8 +62,8 @@ func (n *Nemesis) scale(ctx context.Context) error {
 	return nil
 }
 
-// fitted reports whether the cluster has its smallest size and no group that a rebalance created, or its largest size
-// and the groups that suit it.
+// fitted reports whether scaling is complete. When shrinking, the cluster must have its minimum size and no groups that a rebalance
+// created. When growing, it must have its maximum size and enough groups for that size.
 func fitted(state *nodev1.ClusterStateResponse, shrinking bool, places int) bool {
 	capacity := clusterv1.CapacityOf(state.GetMap().GetNodes(), membersMin)
 	groups, created := state.GetMap().GetGroups(), 0

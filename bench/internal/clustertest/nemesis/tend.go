@@ -10,9 +10,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// tend does what operators do after others: it takes away nodes that were removed,
-// says again what was not heard, and starts what ended. Whatever ended without a
-// cause is a fault.
+// tend cleans up between faults, as an operator would. It wipes removed nodes, retries failed admin requests, and restarts nodes that
+// have exited. A node that exited without a known cause is recorded as a failure.
 func (n *Nemesis) tend(ctx context.Context) error {
 	for _, node := range n.members() {
 		n.id(ctx, node)
@@ -22,7 +21,7 @@ func (n *Nemesis) tend(ctx context.Context) error {
 	}
 	state, err := n.state(ctx)
 	if err != nil {
-		state = nil // another time
+		state = nil // the next call tries again
 	}
 	for _, node := range n.members() {
 		if id := n.ids[node]; id != "" && state != nil && gone(stateOf(state, id)) {
@@ -51,7 +50,7 @@ func gone(state clusterv1.NodeState) bool {
 	return state == clusterv1.NodeState_NODE_STATE_REMOVED || state == clusterv1.NodeState_NODE_STATE_LOST
 }
 
-// left tells whether the directory has removed a node.
+// left reports whether the directory lists a node as removed or lost.
 func (n *Nemesis) left(ctx context.Context, node *clustertest.Node) bool {
 	id := n.ids[node]
 	if id == "" {
@@ -61,10 +60,10 @@ func (n *Nemesis) left(ctx context.Context, node *clustertest.Node) bool {
 	return err == nil && gone(stateOf(state, id))
 }
 
-// causeLines are the last lines of a log, in which the cause of an end is.
+// causeLines is the number of lines at the end of a log that are searched for the cause of an exit.
 const causeLines = 60
 
-// ofDisk tells whether the disk ended a process.
+// ofDisk reports whether a log shows that a disk error made the process exit.
 func ofDisk(log string) bool {
 	for _, cause := range []string{"no space left on device", "read-only file system", "input/output error", "the disk of "} {
 		if strings.Contains(log, cause) {
@@ -74,16 +73,15 @@ func ofDisk(log string) bool {
 	return false
 }
 
-// exitPatience is how long a process that is about to end may take.
+// exitPatience is how long to wait for a process that may be about to exit.
 const exitPatience = 500 * time.Millisecond
 
-// settleExit waits for the end of a process that may be about to end since its
-// disk hung, and starts it again.
+// settleExit restarts a node if it exits shortly after its disk hung.
 func (n *Nemesis) settleExit(node *clustertest.Node) error {
 	select {
 	case <-node.Process.Exited():
 		return node.Start()
 	case <-time.After(exitPatience):
-		return nil // tend sees to it
+		return nil // if the node exits later, tend restarts it
 	}
 }

@@ -12,11 +12,11 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// datumLabel holds the name of a datum.
+// datumLabel is the label whose value identifies a datum.
 const datumLabel = "datum"
 
-// Lanes 0 to Tenants-1 are tenants whose data come in segments, a datum of each in
-// every segment; those from Tenants on have blocks of their own.
+// tenantName returns the tenant of a lane. Lanes below Options.Tenants get their data in segments: every segment has one datum for
+// each of these lanes. The higher lanes get single-tenant blocks.
 
 func tenantName(lane uint32) string { return fmt.Sprintf("tenant-%d", lane) }
 
@@ -35,25 +35,24 @@ func parseDatum(name string) (history.Datum, error) {
 	return history.Datum{Lane: uint32(l), Serial: uint32(s)}, nil
 }
 
-// addition is a block on its way, and what it holds.
+// addition is a block that is being added, with the data that it holds.
 type addition struct {
 	block *metastorev1.BlockMeta
 	data  []history.Datum
-	// The data are in the index together: in the place of a stream, or of a tenant's
-	// shard.
+	// point identifies the part of the index that stores the data: a stream, or a tenant's shard. See history.Add.Point.
 	point uint32
 	tries int
-	// The era of the first attempt.
+	// era is the value of Workload.era at the first attempt.
 	era uint32
 }
 
-// millisecond is a serial's own.
+// millisecond returns the timestamp of a serial. Each serial has a different one.
 func (w *Workload) millisecond(serial uint32) int64 { return w.base + int64(serial) }
 
 func blockID(millisecond int64, seed string) string {
 	var id ulid.ULID
 	if err := id.SetTime(uint64(millisecond)); err != nil {
-		panic(err) // a time of this century
+		panic(err) // cannot happen: the time is close to the present
 	}
 	sum := sha256.Sum256([]byte(seed))
 	copy(id[6:], sum[:])
@@ -63,7 +62,7 @@ func blockID(millisecond int64, seed string) string {
 // shard spreads serials over shards, numbered from 1.
 func (w *Workload) shard(serial uint32) uint32 { return 1 + serial%uint32(w.options.Shards) }
 
-// segment is the block with a serial's data of all tenants without own blocks.
+// segment returns the segment for a serial. It holds one datum for each lane that uses segments.
 func (w *Workload) segment(serial uint32) *addition {
 	at := w.millisecond(serial)
 	block := &metastorev1.BlockMeta{
@@ -77,7 +76,7 @@ func (w *Workload) segment(serial uint32) *addition {
 	return a
 }
 
-// tenantBlock is the block with a serial's datum of a tenant.
+// tenantBlock returns the single-tenant block that holds a lane's datum for a serial.
 func (w *Workload) tenantBlock(lane, serial uint32) *addition {
 	at := w.millisecond(serial)
 	block := &metastorev1.BlockMeta{

@@ -26,8 +26,8 @@ func (w *Workload) objectPath(tenant string, shard, level uint32, id string) str
 	return filepath.Join(w.options.Bucket, blockobject.Of(tenant, shard, level, ulid.MustParse(id)).Name())
 }
 
-// layOut returns the data of a block's object, and records in the block where each dataset is. Each datum is one profile,
-// whose id stays the same in all blocks that hold it.
+// layOut returns the content of a block's object, and records the datasets' offsets in the block. Each datum is one profile, which has
+// the same ID in all blocks that hold it.
 func layOut(block *metastorev1.BlockMeta) (content []byte) {
 	for _, dataset := range block.GetDatasets() {
 		id := sha256.Sum256([]byte(block.StringAt(dataset.GetLabels()[2])))
@@ -40,8 +40,8 @@ func layOut(block *metastorev1.BlockMeta) (content []byte) {
 	return content
 }
 
-// store makes a block describe its object, and writes the object unless it was written before. So a repeated add does
-// not bring back an object that a worker has deleted. Without a bucket it does nothing.
+// store updates a block's metadata to match its object, and writes the object. It writes each object only once, so that a repeated add
+// does not recreate an object that a worker has deleted. Without a bucket it does nothing.
 func (w *Workload) store(block *metastorev1.BlockMeta) {
 	if w.options.Bucket == "" {
 		return
@@ -61,7 +61,7 @@ func (w *Workload) store(block *metastorev1.BlockMeta) {
 	w.objectFault(err)
 }
 
-// wantObjects requires that the index lists no source of a job whose object is gone.
+// wantObjects checks that the objects of a job's source blocks still exist.
 func (w *Workload) wantObjects(blocks []*metastorev1.BlockMeta) {
 	if w.options.Bucket == "" {
 		return
@@ -72,7 +72,7 @@ func (w *Workload) wantObjects(blocks []*metastorev1.BlockMeta) {
 	}
 }
 
-// deleteObjects carries out the tombstones of a job.
+// deleteObjects deletes the objects that a job's tombstones name.
 func (w *Workload) deleteObjects(tombstones []*metastorev1.Tombstones) {
 	if w.options.Bucket == "" {
 		return

@@ -9,18 +9,18 @@ import (
 )
 
 const (
-	// Serials that most queries ask for, the newest or a random part: few, so that
-	// queries are close to the adds.
+	// newest is the number of serials that most queries ask for, either the latest ones or a random window. It is small, so that
+	// queries are quick and overlap closely with adds.
 	newest = 48
-	// One query of so many asks for everything, or for the most that one asks for.
+	// One in everythingEach queries asks for the whole lane, limited to the latest 20,000 serials.
 	everythingEach = 100
 	most           = 20_000
 )
 
-// scope is the serials that a query asks for.
+// scope is the range of serials that a query asks for.
 type scope struct{ first, last uint32 }
 
-// read asks for data of one or two tenants of a kind.
+// read queries one lane, or two lanes that use the same kind of block.
 func (c *client) read(ctx context.Context) {
 	if !c.whole.TryRLock() {
 		return
@@ -45,7 +45,7 @@ func (c *client) read(ctx context.Context) {
 	c.query(ctx, lanes, s) //nolint:errcheck // counted
 }
 
-// begun is the number of serials given out in a lane.
+// begun returns the number of serials allocated in a lane so far.
 func (w *Workload) begun(lane uint32) uint32 {
 	if lane < uint32(w.options.Tenants) {
 		return w.segments.Load()
@@ -53,7 +53,7 @@ func (w *Workload) begun(lane uint32) uint32 {
 	return w.blocks[lane-uint32(w.options.Tenants)].Load()
 }
 
-// query records what is found for each lane.
+// query sends a query, and records the result for each lane in the history.
 func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 	request := &metastorev1.QueryMetadataRequest{
 		StartTime: c.millisecond(s.first), EndTime: c.millisecond(s.last), Query: "{}", Labels: []string{datumLabel},
@@ -89,7 +89,7 @@ func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 	return nil
 }
 
-// note reads the name of a datum, and demands that it is what was added.
+// note identifies the datum in a dataset, checks that it matches what was added, and adds it to found.
 func (c *client) note(found map[uint32][]uint32, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) {
 	labels := dataset.GetLabels()
 	var datum history.Datum

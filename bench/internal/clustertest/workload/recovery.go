@@ -2,11 +2,11 @@ package workload
 
 import "fmt"
 
-// BeginRecovery announces that the index is about to be set back. Until the returned function is called, which is after
-// the catch-up, results may be incomplete. So nobody queries or repeats an add, while new adds and compaction go on.
+// BeginRecovery tells the workload that a recovery is about to roll the index back. Call the returned function after the catch-up.
+// Until then query results may be incomplete, so clients neither query nor repeat adds. New adds and compaction continue.
 //
-// Afterwards only younger blocks are repeated, since the cluster does not remember what was compacted in the part of its
-// log that it lost. Jobs start anew, so those of both sides are judged apart.
+// Afterwards only blocks created since the recovery are repeated, because the cluster does not remember what was compacted in the lost
+// part of its log. Jobs start afresh, so the jobs before and after the recovery are checked separately.
 func (w *Workload) BeginRecovery() (end func()) {
 	w.whole.Lock()
 	w.era.Add(1)
@@ -22,7 +22,7 @@ func (w *Workload) BeginRecovery() (end func()) {
 	}
 }
 
-// historyName is the name under which a job is judged.
+// historyName returns the job's name in the history. Jobs of different eras get different names.
 func (j *heldJob) historyName() string {
 	if j.era == 0 {
 		return j.job.GetName()

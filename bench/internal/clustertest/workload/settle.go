@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// Settle demands that a healed cluster works: within the patience new data can be
-// added everywhere and everything can be read. What it reads is part of the
-// history, which should be judged after it.
+// Settle checks that a healed cluster works: adds to every tenant and shard, and queries for all data, must succeed within the
+// timeout. Its calls are recorded in the history, so check the history afterwards.
 func (w *Workload) Settle(ctx context.Context, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -37,8 +36,8 @@ func (w *Workload) Settle(ctx context.Context, patience time.Duration) error {
 	})
 }
 
-// all does so many things at a time, each again and again until it succeeds. It
-// returns why one did not, by the end of the context.
+// all runs count tasks concurrently, and retries each until it succeeds. If the context ends first, it returns the last error of a
+// task that never succeeded.
 func (w *Workload) all(ctx context.Context, count int, do func(context.Context, *client, int) error) error {
 	failures := make([]error, count)
 	var clients sync.WaitGroup
@@ -52,7 +51,7 @@ func (w *Workload) all(ctx context.Context, count int, do func(context.Context, 
 					return
 				}
 				if ctx.Err() == nil || failures[i] == nil {
-					failures[i] = err // the last one that is not about the end of the context
+					failures[i] = err // prefer a real error to the context's cancellation
 				}
 				if ctx.Err() != nil {
 					return

@@ -14,25 +14,24 @@ import (
 
 const (
 	workerSlots = 3
-	// Polls for which a worker works on a job, at most.
+	// roundsMax is the maximum number of polls for which a worker holds a job before completing it.
 	roundsMax = 4
-	// One turn of so many, a worker forgets all it has, as if it had been killed.
+	// In one of forgetEach turns a worker drops all its jobs, as if it had been killed.
 	forgetEach = 150
-	// One turn of so many, a worker is silent for so long that leases may end.
+	// In one of sleepEach turns a worker pauses for so long that its leases may expire.
 	sleepEach = 100
 )
 
-// heldJob is a job that a worker believes to have.
+// heldJob is a job that a worker believes it owns.
 type heldJob struct {
 	job    *metastorev1.CompactionJob
 	token  uint64
-	era    uint32 // in which it was granted
-	rounds int    // until it is done
+	era    uint32 // the era in which the job was granted
+	rounds int    // polls left until the job is done
 	result *metastorev1.CompactedBlocks
 }
 
-// work does a little on each job and polls. After an error everything stays as it
-// was and is reported again.
+// work advances each job by one round, and then polls. After an error the jobs are kept, and the next poll reports them again.
 func (c *client) work(ctx context.Context) {
 	switch {
 	case c.random.IntN(forgetEach) == 0:
@@ -51,8 +50,7 @@ func (c *client) work(ctx context.Context) {
 	c.pause(ctx, 3*c.options.Pace)
 }
 
-// compact asks for the sources and merges them. None found is a success without
-// sources.
+// compact fetches a job's source blocks and merges them. If no source is found, the job succeeds with an empty result.
 func (c *client) compact(ctx context.Context, held *heldJob) error {
 	list := &metastorev1.BlockList{Tenant: held.job.GetTenant(), Shard: held.job.GetShard(), Blocks: held.job.GetSourceBlocks()}
 	conn := c.conn()
@@ -112,7 +110,7 @@ func (c *client) poll(ctx context.Context) {
 	}
 }
 
-// take forgets what was reported as done and what is not assigned any more.
+// take processes a poll's response. It drops the jobs that are completed or no longer assigned, and adds the new ones.
 func (c *client) take(answer *metastorev1.PollCompactionJobsResponse, began, ended int64) {
 	tokens := map[string]uint64{}
 	for _, assignment := range answer.GetAssignments() {
@@ -123,7 +121,7 @@ func (c *client) take(answer *metastorev1.PollCompactionJobsResponse, began, end
 		if held.result != nil || !assigned {
 			delete(c.jobs, name)
 		} else if token != held.token {
-			delete(c.jobs, name) // it comes again below
+			delete(c.jobs, name) // the loop below adds the job again with its new token
 		}
 	}
 	for _, job := range answer.GetCompactionJobs() {
@@ -137,7 +135,7 @@ func (c *client) take(answer *metastorev1.PollCompactionJobsResponse, began, end
 	}
 }
 
-// results knows which completion made a block.
+// results maps each compacted block to the completion that produced it.
 type results struct {
 	mu      sync.Mutex
 	byBlock map[string]*result
@@ -149,7 +147,8 @@ type result struct {
 	seen  bool
 }
 
-// made announces a result, before it is reported. A catch-up may add the result of any job from before a recovery.
+// made registers a job's result before the worker reports it. It skips jobs from before a recovery, because the catch-up may add the
+// result of any such job.
 func (w *Workload) made(held *heldJob) {
 	r := &w.results
 	r.mu.Lock()
@@ -162,7 +161,7 @@ func (w *Workload) made(held *heldJob) {
 	}
 }
 
-// seen records the first time that a block was in an answer, if it is a result.
+// seen records the first time that a query returned a compacted block. It ignores other blocks.
 func (r *results) seen(jobs *history.Jobs, block string, began, ended int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,14 +1,12 @@
-// Package workload is the clients of a cluster under test: writers, readers and
-// compaction workers that use the public gRPC API only, through several routers,
-// and write down what they saw for package history to judge.
+// Package workload simulates the clients of a cluster under test: writers, readers and compaction workers. They use only the public
+// gRPC API, through several routers, and record their calls for package history to check.
 //
 //	writers ──► AddBlock ────────────┐
 //	readers ──► QueryMetadata ───────┼──► routers      every call ──► history
 //	workers ──► PollCompactionJobs ──┘
 //
-// Every datum has a millisecond of its own and a label that names it, so that
-// queries ask for some data exactly, and what compaction made of blocks is
-// recognised by what it holds.
+// Every datum has its own timestamp and a label that identifies it. So a query can select exact data, and the data can still be
+// recognized after compaction.
 package workload
 
 import (
@@ -31,13 +29,11 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Options are what a workload consists of. Zero values are replaced by small
-// defaults; a negative number of clients means none.
+// Options configure a workload. Zero values get small defaults. A negative number of clients means none.
 type Options struct {
-	// Addresses of the public API; each call goes to one of them.
+	// Routers holds the addresses of the public API. Each call goes to a random one.
 	Routers []string
-	// Tenants in each segment, and as many others that get blocks of their own.
-	// Default 3.
+	// Tenants is the number of tenants in each segment. The same number of other tenants get single-tenant blocks. The default is 3.
 	Tenants int
 	// Data shards. Default 4.
 	Shards int
@@ -45,13 +41,13 @@ type Options struct {
 	Writers, Readers, Workers int
 	// The mean pause of a client between two calls. Default 10 ms.
 	Pace time.Duration
-	// That of readers. Default Pace.
+	// ReadPace is the mean pause of readers. The default is Pace.
 	ReadPace time.Duration
-	// Of a call. Default 5 s.
+	// Timeout applies to each call. The default is 5 s.
 	Timeout time.Duration
-	// A folder in which writers and workers keep the objects of their blocks; empty for no objects.
+	// Bucket is the directory in which writers and workers store the blocks' objects. If it is empty, no objects are written.
 	Bucket string
-	// Of all that is drawn.
+	// Seed seeds all random choices.
 	Seed uint64
 }
 
@@ -78,26 +74,26 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Workload is the clients and what they know. Methods may be called concurrently.
+// Workload holds the clients and their recorded history. It is safe for concurrent use.
 type Workload struct {
 	options Options
 	clock   history.Clock
 	base    int64 // Unix milliseconds of serial 0
 	conns   []*grpc.ClientConn
 
-	// What was seen.
+	// The recorded histories of data and of compaction jobs.
 	Data history.Data
 	Jobs history.Jobs
 
-	segments atomic.Uint32   // serials given to segments
-	blocks   []atomic.Uint32 // serials given to the blocks of each tenant that has its own
+	segments atomic.Uint32   // number of serials allocated to segments
+	blocks   []atomic.Uint32 // number of serials allocated to single-tenant blocks, by tenant
 	results  results
 
-	// Queries and repeated adds hold it for reading, a recovery for writing. It guards repeatFrom.
+	// whole is read-locked by queries and repeated adds, and write-locked during a recovery. It also guards repeatFrom.
 	whole sync.RWMutex
-	// The first serial of each lane that may be repeated.
+	// repeatFrom holds, for each lane, the lowest serial whose add may be repeated.
 	repeatFrom []uint32
-	// It grows at the start and at the end of each recovery.
+	// era is incremented at the start and at the end of each recovery.
 	era atomic.Uint32
 
 	storing sync.Mutex
@@ -109,7 +105,7 @@ type Workload struct {
 	errors map[string]error
 	// The longest call of each kind.
 	slowest map[string]time.Duration
-	faults  []string // answers that no fault explains
+	faults  []string // responses that no injected fault explains
 }
 
 // New connects to the routers. Close must be called.
@@ -126,7 +122,7 @@ func New(options Options) (*Workload, error) {
 		conn, err := grpc.NewClient(router, grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)),
 			grpc.WithConnectParams(grpc.ConnectParams{
-				// Routers that come back are used at once.
+				// Use a short backoff, so that a restarted router is used again quickly.
 				Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.5, MaxDelay: 500 * time.Millisecond},
 				MinConnectTimeout: time.Second,
 			}))
@@ -139,14 +135,14 @@ func New(options Options) (*Workload, error) {
 	return w, nil
 }
 
-// Close ends the connections.
+// Close closes the connections.
 func (w *Workload) Close() {
 	for _, conn := range w.conns {
 		conn.Close()
 	}
 }
 
-// Run lets the clients work until the context ends.
+// Run runs the clients until the context ends.
 func (w *Workload) Run(ctx context.Context) {
 	var clients sync.WaitGroup
 	start := func(kind uint64, count int, pace time.Duration, turn func(context.Context, *client)) {
@@ -167,17 +163,17 @@ func (w *Workload) Run(ctx context.Context) {
 	clients.Wait()
 }
 
-// client is one of many; its fields are its own.
+// client is one writer, reader or worker. Only its goroutine uses the fields below Workload.
 type client struct {
 	*Workload
 	random *rand.Rand
-	// Of a writer: the block whose addition failed.
+	// pending is the block that a writer failed to add, and will retry.
 	pending *addition
-	// Of a worker.
+	// jobs holds a worker's current jobs, by name.
 	jobs map[string]*heldJob
 }
 
-// pause takes twice the mean at most.
+// pause sleeps for a random time of up to twice the mean.
 func (c *client) pause(ctx context.Context, mean time.Duration) {
 	timer := time.NewTimer(time.Duration(c.random.Int64N(2*int64(mean) + 1)))
 	defer timer.Stop()
@@ -189,7 +185,7 @@ func (c *client) pause(ctx context.Context, mean time.Duration) {
 
 func (c *client) conn() *grpc.ClientConn { return c.conns[c.random.IntN(len(c.conns))] }
 
-// call bounds a call and counts its outcome.
+// call runs fn with a timeout, and counts its outcome.
 func (w *Workload) call(ctx context.Context, kind string, fn func(context.Context) error) error {
 	call, cancel := context.WithTimeout(ctx, w.options.Timeout)
 	defer cancel()
@@ -197,7 +193,7 @@ func (w *Workload) call(ctx context.Context, kind string, fn func(context.Contex
 	err := fn(call)
 	took, code := time.Since(began), status.Code(err)
 	if ctx.Err() != nil && err != nil {
-		return err // the run ends
+		return err // the run is ending, so do not count this error
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -216,14 +212,14 @@ func (w *Workload) call(ctx context.Context, kind string, fn func(context.Contex
 
 const shownFaults = 20
 
-// fault notes what must not happen. The lock is held.
+// fault records a response that must never occur. The caller holds the lock.
 func (w *Workload) fault(format string, args ...any) {
 	if len(w.faults) < shownFaults {
 		w.faults = append(w.faults, fmt.Sprintf(format, args...))
 	}
 }
 
-// Faults are answers that no fault of processes, disks or networks explains.
+// Faults returns the responses that no injected fault explains.
 func (w *Workload) Faults() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -237,14 +233,14 @@ func (w *Workload) Outcomes() map[string]int {
 	return maps.Clone(w.counts)
 }
 
-// Errors are the first one of each outcome but OK.
+// Errors returns the first error for each kind of call and gRPC code.
 func (w *Workload) Errors() map[string]error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return maps.Clone(w.errors)
 }
 
-// Slowest is how long the longest call of each kind took, whatever its outcome.
+// Slowest returns the duration of the slowest call of each kind, including failed calls.
 func (w *Workload) Slowest() map[string]time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

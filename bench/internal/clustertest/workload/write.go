@@ -11,18 +11,16 @@ import (
 )
 
 const (
-	// Attempts that a writer makes, at most, before it leaves a block alone whose
-	// fate is unknown.
+	// triesMax is the number of attempts after which a writer abandons a block, whose outcome then stays unknown.
 	triesMax = 8
-	// One add of so many repeats one that is done: what compaction has replaced
-	// must not come back.
+	// One in repeatEach adds repeats an earlier add. This tests that a block that compaction has replaced does not come back.
 	repeatEach = 20
-	// Half of the repeats are of this many youngest blocks, and the others of any age. Groups remember replaced blocks
-	// for a day, which bounds the length of a run.
+	// Half of the repeated adds pick one of this many latest blocks, and the others pick a block of any age. Groups remember replaced
+	// blocks for a day, so a run must be shorter than that.
 	recent = 200
 )
 
-// write adds a block: a new one, an old one, or one whose addition failed.
+// write adds a block: a new block, a repeat of an old one, or a retry of a failed add.
 func (c *client) write(ctx context.Context) {
 	a := c.pending
 	c.pending = nil
@@ -48,7 +46,7 @@ func (c *client) write(ctx context.Context) {
 	}
 }
 
-// old returns a block that somebody has begun to add, or nil if the lane that was drawn has none.
+// old picks a random lane and returns one of its earlier blocks, or nil if the lane has none.
 func (c *client) old() *addition {
 	lane := c.random.Uint32N(uint32(2 * c.options.Tenants))
 	count := c.begun(lane)
