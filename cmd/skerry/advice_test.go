@@ -12,11 +12,11 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// advised returns the command lines in the findings of doctor. Those that change something are dry runs.
+// advised returns the command lines that doctor's findings recommend. It adds -dry-run to those that would change something.
 func (s *site) advised() []string {
 	var diagnosis struct{ Findings []struct{ Command string } }
 	_, said := skerry(s.t, "doctor", "-o", "json", "-addr", s.addr)
-	_ = json.NewDecoder(strings.NewReader(said)).Decode(&diagnosis) // the caller asks again if there is no advice
+	_ = json.NewDecoder(strings.NewReader(said)).Decode(&diagnosis) // on an error there is no advice, and the caller retries
 	var lines []string
 	for _, finding := range diagnosis.Findings {
 		for _, match := range inSentence.FindAllStringSubmatch(finding.Command, -1) {
@@ -25,7 +25,7 @@ func (s *site) advised() []string {
 				s.t.Fatalf("doctor advises a command that does not exist: %s", finding.Command)
 			}
 			if command.Args == "" && len(rest) > 0 && !strings.HasPrefix(rest[0], "-") {
-				rest = nil // the sentence goes on
+				rest = nil // the remaining words are prose, not arguments
 			}
 			if command.FlagSet().Lookup("dry-run") != nil {
 				rest = append(rest, "-dry-run")
@@ -57,7 +57,8 @@ func (s *site) wantAdviceAccepted(pattern string) {
 	})
 }
 
-// Nodes are lost one after the other: two with the majorities of several groups, then the directory's majority.
+// Two nodes are lost first, which costs several groups their majority. Then a third is lost, which costs the directory its
+// majority.
 func TestAdviceIsAccepted(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 5, "-groups", "4")

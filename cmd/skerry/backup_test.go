@@ -48,7 +48,7 @@ func (s *site) take(store backup.Store, through backup.Node) (b backup.Backup, r
 	return b, retries, err
 }
 
-// wantRestored demands that a backup alone has all that was acknowledged.
+// wantRestored checks that the backup alone contains all acknowledged blocks.
 func (s *site) wantRestored(from ...string) {
 	s.t.Helper()
 	dir, other := s.t.TempDir(), *s
@@ -61,7 +61,7 @@ func (s *site) wantRestored(from ...string) {
 	mustSkerry(s.t, "inspect", "check", "-data-dir", dir)
 }
 
-// slowPins lets something happen between the pins of two groups, once.
+// slowPins runs a hook once, between pinning one group and pinning the next.
 type slowPins struct {
 	backup.Node
 	first   uint64
@@ -100,7 +100,7 @@ func TestBackupsAreConsistent(t *testing.T) {
 			s.wantRestored(b.Name())
 		}
 	}
-	// A range that moves is in both states, or in neither.
+	// A range that moves between the two pins appears in both groups' states, or in neither.
 	for range 2 {
 		r := must(clusterv1.NewMap(s.layout())).Lookup(clusterv1.BlockPoint("a", objectShard))
 		b, _, err := s.take(s.store("backups"), &slowPins{s.s.admin, 2, true, func() {
@@ -110,7 +110,7 @@ func TestBackupsAreConsistent(t *testing.T) {
 	}
 }
 
-// failingBucket takes only so many tables. Further ones fail with err, or are spoiled if err is nil.
+// failingBucket accepts a limited number of tables. Further writes fail with err, or are corrupted if err is nil.
 type failingBucket struct {
 	objects.Bucket
 	left atomic.Int64
@@ -226,7 +226,7 @@ func TestScheduledBackups(t *testing.T) {
 	s.nodes[0].kill()
 	wantExit(t, 0, "is whole.* 1 block", append([]string{"backup", "verify", listed[0].Name}, storage...)...)
 	s.wantRestored(append([]string{place}, storage...)...)
-	// The place and the bucket are described by the same flags.
+	// The same storage flags describe both the backup location and the bucket.
 	takeOver := []string{"restore", "-from", place, "-data-dir", s.path("new"), "-take-over", "-storage.backend", "s3", "-storage.s3.bucket-name", bucket.Bucket}
 	wantExit(t, 0, "(?s)indexed +4.*compaction goes on", append(takeOver, storage...)...)
 }
@@ -241,13 +241,13 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	must(0, os.MkdirAll(place, 0o755))
 	soon(t, "a backup is recorded", func() bool { return s.layout().GetCluster().GetBackup().GetPlace() == place })
 
-	// The volume is not mounted after a restart, and a folder of the same name is on the node's own disk.
+	// Simulate a backup volume that is not mounted after a restart: the node's own disk has a folder of the same name.
 	s.nodes[0].stop()
 	must(0, os.Rename(s.path("volume"), s.path("away")))
 	must(0, os.MkdirAll(place, 0o755))
 	s.nodes[0].start()
 	s.says(-1, "(?s)backup-failed.*lacks the last backup.*backup-folder", "doctor")
-	s.says(0, "done|nothing to do", "settings", "set", "backup-every=1h") // no further attempt renews the error
+	s.says(0, "done|nothing to do", "settings", "set", "backup-every=1h") // prevents another scheduled backup from reporting the error again
 	before := s.layout().GetCluster().GetBackup()
 	s.says(0, "saved", "backup", "-to", s.path("by-hand"))
 	if after := s.layout().GetCluster().GetBackup(); after.GetError() == "" || after.GetId() != before.GetId() {
@@ -256,7 +256,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	if written := must(os.ReadDir(place)); len(written) > 0 {
 		t.Errorf("the node wrote %v to its own disk", written)
 	}
-	// A backup by hand into the folder says that it is the right one now.
+	// A manual backup into the folder confirms that it is now the right one.
 	s.says(0, "saved", "backup", "-to", place)
 	s.says(0, "done|nothing to do", "settings", "set", "backup-every=1s")
 	soon(t, "the schedule goes on", func() bool { return s.layout().GetCluster().GetBackup().GetId() != before.GetId() })
@@ -265,7 +265,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	must(0, os.RemoveAll(s.path("volume")))
 	must(0, os.Rename(s.path("away"), s.path("volume")))
 
-	// A restored cluster inherits the schedule, and follows it only after its catch-up.
+	// A restored cluster inherits the backup schedule, but starts it only after it has caught up with the bucket.
 	mustSkerry(t, "restore", "-from", place, "-data-dir", s.path("restored"))
 	restored := newNode(t, s.path("restored"), 1)
 	restored.args[0] = "serve"
@@ -278,7 +278,7 @@ func TestScheduledBackupsToAFolder(t *testing.T) {
 	wantExit(t, 0, "cluster +"+s.layout().GetCluster().GetClusterId(), "backup", "show", place)
 }
 
-// lossyNode takes some steps of a restore, and loses the answer to the last.
+// lossyNode performs a number of restore steps, and drops the response to the last one.
 type lossyNode struct {
 	nodev1.NodeServiceClient
 	left *atomic.Int64

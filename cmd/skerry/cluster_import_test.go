@@ -11,8 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
 )
 
-// An import goes on while a node, and the leaders on it, are gone; the operators' API
-// may be elsewhere than Pyroscope's.
+// An import continues while a node with leaders is down. The admin API may be at another address than Pyroscope's API.
 func TestImportIntoCluster(t *testing.T) {
 	dirs := t.TempDir()
 	nodes, addresses := make([]*process, 3), make([]string, 3)
@@ -73,7 +72,7 @@ func TestImportIntoCluster(t *testing.T) {
 	nodes[1].kill()
 	e := <-ended
 	var view importView
-	_, document, _ := strings.Cut(e.said, "{") // after what standard error says
+	_, document, _ := strings.Cut(e.said, "{") // skip the text from standard error
 	if err := json.NewDecoder(strings.NewReader("{" + document)).Decode(&view); err != nil || e.code != exitOK {
 		t.Fatalf("exit %d, %v: %s", e.code, err, e.said)
 	}
@@ -82,7 +81,7 @@ func TestImportIntoCluster(t *testing.T) {
 	}
 	nodes[1].start()
 	nodes[1].awaitReady()
-	// By the other nodes; and the port of a node is enough.
+	// Verify through the other nodes. A node's port also works as the admin address.
 	mustSkerry(t, "import", "-boltdb", file, "-addr", nodes[1].grpc, "-admin-addr", nodes[2].node, "-verify-only")
 	mustSkerry(t, "import", "-boltdb", file, "-addr", nodes[1].node, "-verify-only")
 	for _, p := range nodes {

@@ -23,8 +23,7 @@ import (
 	"github.com/skerrydb/skerry/internal/subprocess"
 )
 
-// process is a server command as a process of its own, with addresses that are
-// chosen beforehand, so that it can start again where it was.
+// process is a server that runs as a child process. Its addresses are fixed in advance, so that it can restart on them.
 type process struct {
 	t      *testing.T
 	args   []string
@@ -104,7 +103,7 @@ func (p *process) stop() {
 	}
 }
 
-// readyz returns what the process says; -1 if it does not answer.
+// readyz returns the status code and body of /readyz. The code is -1 if the process does not respond.
 func (p *process) readyz() (int, string) {
 	response, err := http.Get("http://" + p.http + "/readyz")
 	if err != nil {
@@ -118,7 +117,7 @@ func (p *process) readyz() (int, string) {
 	return response.StatusCode, strings.TrimSpace(string(body))
 }
 
-// nodeID is what a node calls itself.
+// nodeID returns the id that the node reports.
 func (p *process) nodeID() string {
 	p.t.Helper()
 	var id []string
@@ -149,7 +148,7 @@ func (p *process) awaitReady() {
 	p.await(p.args[0]+" to be ready", func(code int, _ string) bool { return code == http.StatusOK })
 }
 
-// skerry runs a command and returns its exit code and all that it said.
+// skerry runs a command and returns its exit code and all its output.
 func skerry(t *testing.T, args ...string) (int, string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -167,7 +166,7 @@ func skerry(t *testing.T, args ...string) (int, string) {
 	return 0, string(said)
 }
 
-// eventuallySaid repeats a command until it says something.
+// eventuallySaid repeats a command until its output contains want.
 func eventuallySaid(t *testing.T, want string, args ...string) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
@@ -191,9 +190,8 @@ func mustSkerry(t *testing.T, args ...string) string {
 	return said
 }
 
-// addBlock adds blocks by a router, with the command. That is repeated while groups
-// change leaders: a router gives up after two seconds, which elections may take on a
-// busy machine.
+// addBlock runs skerry block add against a router. It retries during leader changes, because a router gives up after two seconds
+// and an election can take longer on a busy machine.
 func addBlock(t *testing.T, router string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
@@ -207,8 +205,8 @@ func addBlock(t *testing.T, router string) {
 	}
 }
 
-// Three nodes wait, become a cluster, serve with two of them, take one back, and
-// let a fourth in; whoever belongs elsewhere is refused.
+// Three waiting nodes become a cluster, keep serving with one node down, take that node back, and admit a fourth. Nodes of other
+// clusters are refused.
 func TestClusterOfProcesses(t *testing.T) {
 	dirs := t.TempDir()
 	dir := func(name string) string { return filepath.Join(dirs, name) }
@@ -276,7 +274,7 @@ func TestClusterOfProcesses(t *testing.T) {
 	fourth := newNode(t, dir("3"), 14, "-join", strings.Join(addresses, ","))
 	fourth.start()
 	fourth.awaitReady()
-	// Its node port serves operators, and the routers hear of it.
+	// The fourth node's port serves the admin API, and the routers learn about the node.
 	id := fourth.nodeID()
 	for _, address := range []string{fourth.node, routers[1].grpc} {
 		eventuallySaid(t, id, "status", "-addr", address)
@@ -289,7 +287,7 @@ func TestClusterOfProcesses(t *testing.T) {
 	}
 }
 
-// A node that has a cluster does not enter another one.
+// A node that belongs to a cluster does not join another one.
 func TestNodeOfAnotherCluster(t *testing.T) {
 	one := newNode(t, t.TempDir(), 31)
 	one.start()
@@ -304,7 +302,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 	}
 	two.args = append(two.args, "-join", one.node)
 	two.start()
-	// What answers at an address says nothing about the node: it goes on with its own.
+	// The node keeps running in its own cluster, even though its -join address leads to another one.
 	two.awaitReady()
 	if code, said := skerry(t, "init", "-nodes", strings.Join([]string{one.node, two.node}, ","), "-timeout", "1s"); code == 0 {
 		t.Errorf("two clusters became one: %s", said)
@@ -312,8 +310,8 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 	one.awaitReady()
 }
 
-// A serve, once grown, is a node like others. One of the newcomers listens on all addresses,
-// as nodes in containers do.
+// A skerry serve process can grow into a cluster, in which it is a normal node. One of the new nodes listens on all addresses, as
+// nodes in containers do.
 func TestServeGrows(t *testing.T) {
 	first := newNode(t, t.TempDir(), 41)
 	first.args[0] = "serve"
@@ -341,8 +339,8 @@ func TestServeGrows(t *testing.T) {
 	}
 }
 
-// A cluster whose every connection is secured, and whose callers have roles: it
-// is founded by whoever may speak for nodes, and used by whoever may write.
+// In a cluster with TLS on every connection and with roles, creating the cluster requires the role node, and adding blocks
+// requires the role write.
 func TestSecuredCluster(t *testing.T) {
 	ca := certstest.NewCA(t)
 	issue := func(name string, roles ...string) certstest.Files {
@@ -384,7 +382,7 @@ func TestSecuredCluster(t *testing.T) {
 		t.Errorf("a reader: exit %d, %s", code, said)
 	}
 	mustSkerry(t, append(add, as("skerry:write")...)...)
-	// A node with a certificate of another sort does not get in.
+	// A node whose certificate lacks the role node cannot join.
 	stranger := newNode(t, t.TempDir(), 56, secured("stranger", "skerry:operate")...)
 	stranger.args = append(stranger.args, "-join", strings.Join(addresses, ","))
 	stranger.start()

@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
 )
 
-// metastoredb writes a database as Pyroscope's metastore has it, with three blocks,
-// and with a row that is damaged; or it writes a database as a snapshot.
+// metastoredb writes a database in the format of Pyroscope's metastore, with three blocks and optionally a damaged row. The second
+// form converts a database to a snapshot.
 //
 //	metastoredb FILE [damaged]
 //	metastoredb snapshot FILE DIR

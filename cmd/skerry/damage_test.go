@@ -48,7 +48,8 @@ func damageTable(dataDir string, group uint64) {
 		var rows bytes.Buffer
 		return errors.Join(db.View(func(tx *kv.Tx) error { return tx.Copy(&rows) }), db.Restore(&rows))
 	})
-	// A compaction may have merged it into a newer one, and a flush may have written a newer one for other groups.
+	// The newest table may be the wrong one: a compaction may have merged the group's table, or a flush may have written one for other
+	// groups.
 	for _, table := range slices.Backward(must(filepath.Glob(filepath.Join(dataDir, "store/data/*.sst")))) {
 		whole := must(os.ReadFile(table))
 		damaged := bytes.Clone(whole)
@@ -81,7 +82,7 @@ func journals(dataDir string) []string {
 	return must(filepath.Glob(filepath.Join(dataDir, "raft/*/*/log/journal/*.journal")))
 }
 
-// damageEntries flips a bit wherever the journal of a stopped node has a text.
+// damageEntries flips a bit in each occurrence of a text in the journal of a stopped node.
 func damageEntries(t *testing.T, dataDir, text string) {
 	t.Helper()
 	flipped := 0
@@ -113,14 +114,14 @@ func (s *site) awaitReady() {
 	}
 }
 
-// The runbook of SkerryReplicaStopped, for a data group and then for the directory.
+// This test follows the runbook of SkerryReplicaStopped, first for a data group and then for the directory.
 func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 3, "-groups", "2")
 	s.push(10)
 	m := must(clusterv1.NewMap(s.layout()))
 	group, cluster := m.Lookup(clusterv1.BlockPoint("", objectShard)).GetGroupId(), m.Proto().GetCluster().GetClusterId()
-	bad := s.segment(7 * 60 * 60) // alone in its partition
+	bad := s.segment(7 * 60 * 60) // the only segment in its partition
 	for _, n := range s.nodes {
 		n.args = append(n.args, "-storage.backend", "filesystem", "-storage.filesystem.dir", s.path("bucket"),
 			"-metastore.index.dlq-recovery-check-interval", "1s")
@@ -128,7 +129,7 @@ func TestBadEntryStopsOnlyItsGroup(t *testing.T) {
 	s.restart(func(dataDir string) { blockIndexShard(t, dataDir, group, bad) })
 	s.push(5)
 
-	// The block comes as a dead letter, which stays in the queue when the group stops.
+	// The block arrives as a dead letter, which stays in the queue when the group stops.
 	letter := blockobject.DeadLetterOf("", objectShard, 0, parseID(t, bad)).Name()
 	must(0, s.bucket.Put(t.Context(), letter, must(bad.MarshalVT())))
 	cause := `entry \d+ \(it adds block ` + bad.GetId() + `\) cannot be applied`
@@ -229,7 +230,7 @@ func checksums(dir string) map[string][sha256.Size]byte {
 	return sums
 }
 
-// A bit flips in an entry that a single server has applied. Its store is whole, and a backup gets the data out.
+// A bit flips in a log entry that a single server has already applied. Its store is intact, so a backup can still save the data.
 func TestBackupOfAStoppedServer(t *testing.T) {
 	t.Parallel()
 	s := &site{objectWorker: objectWorker{t: t}, dir: t.TempDir()}

@@ -30,7 +30,7 @@ type demoProcess struct {
 
 func startDemo(t *testing.T) *demoProcess {
 	slowtest.Skip(t)
-	// The name tests the quoting of the printed commands. The paths of t.TempDir are too long for a socket.
+	// The odd name tests the quoting of the printed commands. t.TempDir is not used, because its paths are too long for a socket.
 	tmp, err := os.MkdirTemp("", "it's a ")
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// storage are the flags for the site's bucket.
+// storage returns the flags for the site's bucket.
 func (s *site) storage() []string { return []string{"-storage.filesystem.dir", s.path("bucket")} }
 
 func (s *site) takingOver(args ...string) []string {
@@ -51,7 +51,7 @@ func (s *site) wantIncomplete(p *process, want bool) {
 	}
 }
 
-// lookupsOnly stands for a proxy that passes on only Pyroscope's API.
+// lookupsOnly simulates a proxy that forwards only Pyroscope's API.
 type lookupsOnly struct {
 	metastorev1.UnimplementedIndexServiceServer
 	index metastorev1.IndexServiceClient
@@ -64,7 +64,7 @@ func (p lookupsOnly) GetBlockMetadata(ctx context.Context, request *metastorev1.
 	return response, err
 }
 
-// wantRebuildToFail runs a rebuild for callers who cannot finish the open restore.
+// wantRebuildToFail checks that a rebuild fails for callers that cannot complete the open restore.
 func (s *site) wantRebuildToFail(rebuild []string) {
 	s.t.Helper()
 	listener, proxy := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
@@ -75,7 +75,7 @@ func (s *site) wantRebuildToFail(rebuild []string) {
 
 	must(0, os.WriteFile(s.path("access.yaml"), []byte("anonymous: [read, write]\n"), 0o600))
 	guarded := newRouter(s.t, 21, s.nodes[0].node)
-	guarded.grpc, guarded.http = addresstest.Free(s.t, "127.0.0.1"), addresstest.Free(s.t, "127.0.0.1") // roles without TLS need loopback
+	guarded.grpc, guarded.http = addresstest.Free(s.t, "127.0.0.1"), addresstest.Free(s.t, "127.0.0.1") // roles without TLS are allowed only on loopback
 	guarded.args = append(guarded.args, "-grpc.address", guarded.grpc, "-http.address", guarded.http, "-auth.file", s.path("access.yaml"))
 	guarded.start()
 	defer guarded.kill()
@@ -83,7 +83,7 @@ func (s *site) wantRebuildToFail(rebuild []string) {
 	wantExit(s.t, 1, "UNAUTHENTICATED", append(rebuild, "-addr", guarded.grpc)...)
 }
 
-// printedRebuild is the command that a restore has printed, with the storage settings.
+// printedRebuild returns the rebuild command that a restore has printed, with the storage flags added.
 func (s *site) printedRebuild(said string) []string {
 	s.t.Helper()
 	printed := regexp.MustCompile(`(?m)^ +skerry (rebuild -since \S+)$`).FindStringSubmatch(said)
@@ -117,7 +117,7 @@ func (s *site) wantSuccessorOf(old string) {
 	}
 }
 
-// wantLeftoversDeleted deletes leftovers by the command, and then does what workers would do with their tombstones.
+// wantLeftoversDeleted runs the command that creates tombstones for leftovers, and then deletes their objects as workers would.
 func (s *site) wantLeftoversDeleted() {
 	s.t.Helper()
 	check := slices.Concat([]string{"check", "objects", "-delete-leftovers", "-min-age", "0"}, s.storage())
@@ -134,12 +134,12 @@ func (s *site) wantLeftoversDeleted() {
 	}
 	s.says(2, "look with -dry-run first", check...)
 	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...)
-	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...) // the first has changed nothing
+	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...) // the first run has changed nothing
 	s.says(0, "got tombstones|no leftovers", append(check, "-confirm", "remove")...)
 	var report struct{ Verdicts map[string]int }
 	soon(s.t, "only indexed objects are left", func() bool {
 		for _, name := range tombstoned() {
-			_ = s.bucket.Delete(s.t.Context(), name) // it may be gone
+			_ = s.bucket.Delete(s.t.Context(), name) // the object may already be deleted
 		}
 		report.Verdicts = nil
 		must(0, json.Unmarshal([]byte(s.says(0, "", append(check, "-dry-run", "-o", "json")...)), &report))

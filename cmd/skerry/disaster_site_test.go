@@ -20,17 +20,17 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// site is nodes, a bucket, and Pyroscope's part: it knows what was acknowledged.
+// site is a test installation: nodes, a bucket, and a simulated Pyroscope that tracks which writes were acknowledged.
 type site struct {
 	objectWorker
 	dir   string
 	nodes []*process
-	// The node that is asked.
+	// addr is the address of the node that commands and queries are sent to.
 	addr string
-	// Segments that were acknowledged, and sources whose objects wait to be deleted.
+	// These fields track the acknowledged segments, and the compacted sources whose objects await deletion.
 	segments  int
 	compacted []*metastorev1.BlockMeta
-	// The highest that a worker got.
+	// token is the highest job token that a worker has received.
 	token uint64
 }
 
@@ -81,7 +81,7 @@ func (s *site) ask(address string) {
 	})
 }
 
-// lose kills nodes, and takes their disks.
+// lose kills nodes and removes their data directories.
 func (s *site) lose(nodes ...int) {
 	for _, i := range nodes {
 		s.nodes[i].kill()
@@ -91,7 +91,7 @@ func (s *site) lose(nodes ...int) {
 	}
 }
 
-// says runs a command of the cluster until it says something, with that exit code.
+// says repeats a command until it exits with the given code and its output matches the pattern.
 func (s *site) says(code int, pattern string, args ...string) string {
 	s.t.Helper()
 	got, said, ended := 0, "", false
@@ -108,7 +108,7 @@ func (s *site) says(code int, pattern string, args ...string) string {
 	return said
 }
 
-// answered repeats a call while leaders change.
+// answered makes a call, and retries it during leader changes.
 func answered[Q, A any](s *site, method func(context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q) (answer *A) {
 	s.t.Helper()
 	soon(s.t, fmt.Sprintf("%T is answered", request), func() bool {
@@ -132,7 +132,7 @@ func (s *site) push(segments int) {
 	}
 }
 
-// poll reports jobs, and does those that it gets.
+// poll reports finished jobs, and runs the jobs that it is assigned.
 func (s *site) poll(done []*metastorev1.CompactionJobStatusUpdate, slots uint32) (next []*metastorev1.CompactionJobStatusUpdate, sources []*metastorev1.BlockMeta) {
 	answer := answered(s, s.s.PollCompactionJobs, &metastorev1.PollCompactionJobsRequest{StatusUpdates: done, JobCapacity: slots})
 	for _, job := range answer.GetCompactionJobs() {
@@ -152,7 +152,7 @@ func (s *site) blocksOf(tenant string) []*metastorev1.BlockMeta {
 	return answered(s, s.s.QueryMetadata, &metastorev1.QueryMetadataRequest{TenantId: []string{tenant}, EndTime: 1 << 60, Query: "{}"}).GetBlocks()
 }
 
-// compactAll works until no level has blocks enough for a job.
+// compactAll runs jobs until no level has enough blocks for another one.
 func (s *site) compactAll() {
 	s.t.Helper()
 	var done []*metastorev1.CompactionJobStatusUpdate
@@ -173,18 +173,19 @@ func (s *site) compactAll() {
 	})
 }
 
-// deleteSources does what workers do once tombstones are due, but for some objects.
+// deleteSources deletes the objects of compacted sources, as workers do when tombstones are due. It keeps those that spared
+// selects.
 func (s *site) deleteSources(spared func(i int) bool) {
-	indexed := slices.Concat(s.blocksOf("a"), s.blocksOf("b")) // a lease may have run out
+	indexed := slices.Concat(s.blocksOf("a"), s.blocksOf("b")) // a source may still be indexed if its job's lease expired
 	for i, block := range s.compacted {
 		if !spared(i) && !slices.ContainsFunc(indexed, func(b *metastorev1.BlockMeta) bool { return b.GetId() == block.GetId() }) {
-			_ = s.bucket.Delete(s.t.Context(), s.name(block)) // it may be gone
+			_ = s.bucket.Delete(s.t.Context(), s.name(block)) // the object may already be deleted
 		}
 	}
 	s.compacted = nil
 }
 
-// wantAll demands that queries name only objects that exist, and find each acknowledged profile once.
+// wantAll checks that queries return only objects that exist, and find each acknowledged profile exactly once.
 func (s *site) wantAll() {
 	s.t.Helper()
 	for tenant, each := range map[string]int{"a": 5, "b": 2} {
@@ -203,7 +204,7 @@ func (s *site) wantAll() {
 	}
 }
 
-// catchUp runs a command that ends a restore, and has the cluster work on. Without a command it runs skerry rebuild.
+// catchUp completes a restore with the given command, or with skerry rebuild by default, and then calls workOn.
 func (s *site) catchUp(command ...string) string {
 	s.t.Helper()
 	s.says(1, "rebuild-needed", "doctor", "-o", "json")
@@ -218,7 +219,7 @@ func (s *site) catchUp(command ...string) string {
 	return said
 }
 
-// workOn checks that the index is whole, and stays so while adds and compaction go on.
+// workOn checks that the index is complete, and stays complete during further adds and compaction.
 func (s *site) workOn() {
 	s.t.Helper()
 	s.wantAll()

@@ -22,7 +22,7 @@ func wantExit(t *testing.T, code int, pattern string, args ...string) {
 	}
 }
 
-// moveOn has a cluster compact and delete what an older state of it knows, and leaves a job whose result is written but
+// moveOn compacts and deletes blocks that an older state of the cluster still lists. It leaves one job whose result is written but
 // not reported.
 func (s *site) moveOn() (late []*metastorev1.CompactionJobStatusUpdate) {
 	s.push(170)
@@ -87,7 +87,7 @@ func disasterOfAllDisks(t *testing.T) {
 	s.wantIncomplete(router, false)
 	wantExit(t, 0, "(?s)does not supersede .* created without -take-over.*compaction goes on", s.takingOver("init", "-nodes", s.addresses(), "-restore", s.path("backups"))...)
 
-	// All is lost once more. This time one command does everything, and is given the node's other port.
+	// Lose all nodes again. This time a single command does the whole restore, and it is given the node's other port.
 	router.kill()
 	s.lose(0, 1, 2)
 	s.nodes[0].start()
@@ -100,7 +100,7 @@ func disasterOfAllDisks(t *testing.T) {
 	s.wantLeftoversDeleted()
 }
 
-// The node that is left was away while the others went on.
+// The surviving node is stale, because it was down while the others accepted more writes.
 func TestDisasterOfTwoNodes(t *testing.T) {
 	t.Parallel()
 	offLoopback(t, disasterOfTwoNodes)
@@ -126,7 +126,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	router.kill()
 	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
 	wantExit(t, 0, "loaded already", append(recovery, "-confirm", old)...)
-	s.nodes[0].start() // of the old cluster
+	s.nodes[0].start() // this node still belongs to the old cluster
 	s.ask(left.grpc)
 	if cluster := s.layout().GetCluster(); !cluster.Supersedes(old) || !cluster.TakenOver() {
 		t.Errorf("want a successor that has taken over the bucket: %v", cluster)
@@ -144,7 +144,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	}
 }
 
-// One side of transfers is set back, and the other goes on.
+// One group is restored to an older state, while the groups that it exchanges transfers with keep their current state.
 func TestDisasterOfAGroup(t *testing.T) {
 	t.Parallel()
 	for side, tenant := range map[string]string{"stream": "", "tenant": "a"} {
@@ -234,7 +234,7 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 	before := s.layout().GetGroups()[1].GetReplicas()
 	spoil(0, "partitions")
 	spoil(2, "stream-timeline")
-	for range 2 { // a replacement would come between them
+	for range 2 { // check twice, since a replacement would happen between the checks
 		s.says(1, "DIFFER", "check", "replicas")
 	}
 	s.says(1, "no majority agrees", "doctor")

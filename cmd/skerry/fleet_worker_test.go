@@ -21,8 +21,7 @@ import (
 )
 
 const (
-	// Files that a fleet shares: the server's address, and a line for each job that
-	// a worker was given.
+	// The processes of a fleet share these files: the server's address, and a log with one line for each job assignment.
 	fleetAddress = "address"
 	fleetGrants  = "grants"
 
@@ -30,12 +29,11 @@ const (
 	fleetInterval = 40 * time.Millisecond
 )
 
-// fleetWorker is a compaction worker without objects: it does what Pyroscope's
-// does with the answers of polls, and merges only metadata.
+// fleetWorker is a simulated compaction worker. It handles poll responses as Pyroscope's worker does, but merges only metadata.
 type fleetWorker struct {
 	dir  string
 	jobs map[string]*fleetJob
-	// The connection to the server that the address names.
+	// address is the server address that the current connection leads to.
 	address string
 	conn    *grpc.ClientConn
 }
@@ -43,7 +41,7 @@ type fleetWorker struct {
 type fleetJob struct {
 	job    *metastorev1.CompactionJob
 	token  uint64
-	rounds int // until it is done
+	rounds int // turns left until the job is done
 	result *metastorev1.CompactedBlocks
 }
 
@@ -57,8 +55,7 @@ func fleetWorkerMain() {
 	}
 }
 
-// turn works a little on each job and polls. After an error everything stays as it
-// was and is reported again.
+// turn advances each job and polls once. After an error the worker's state is unchanged, so the next turn reports it again.
 func (w *fleetWorker) turn() error {
 	if err := w.connect(); err != nil {
 		return err
@@ -89,7 +86,7 @@ func (w *fleetWorker) turn() error {
 	return w.take(request, answer)
 }
 
-// take forgets what was reported as done and what is not assigned any more.
+// take applies a poll response. It drops the jobs that were reported as done or are no longer assigned.
 func (w *fleetWorker) take(request *metastorev1.PollCompactionJobsRequest, answer *metastorev1.PollCompactionJobsResponse) error {
 	tokens := map[string]uint64{}
 	for _, assignment := range answer.GetAssignments() {
@@ -137,8 +134,7 @@ func (w *fleetWorker) connect() error {
 	return err
 }
 
-// compact asks for the sources and merges them. None found is a success without
-// sources.
+// compact fetches a job's sources and merges them. If none is found, the job succeeds without sources.
 func (w *fleetWorker) compact(job *fleetJob) error {
 	sources := &metastorev1.BlockList{Tenant: job.job.GetTenant(), Shard: job.job.GetShard(), Blocks: job.job.GetSourceBlocks()}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -159,8 +155,7 @@ func (w *fleetWorker) compact(job *fleetJob) error {
 	return nil
 }
 
-// fleetMerge makes one block of each tenant. Ids derive from the sources: whoever
-// repeats a job makes the same blocks.
+// fleetMerge creates one block for each tenant. The ids are derived from the sources, so a repeated job creates the same blocks.
 func fleetMerge(job *metastorev1.CompactionJob, sources []*metastorev1.BlockMeta) []*metastorev1.BlockMeta {
 	byTenant := map[string]*metastorev1.BlockMeta{}
 	digest := sha256.New()
@@ -212,7 +207,7 @@ func moved(dataset *metastorev1.Dataset, from, to *metastorev1.BlockMeta) *metas
 	return result
 }
 
-// fleetID has the time of the first source.
+// fleetID derives a block id from a seed, with the timestamp of the given source.
 func fleetID(source, seed string) string {
 	id := ulid.MustParse(source)
 	sum := sha256.Sum256([]byte(seed))

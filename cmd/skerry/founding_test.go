@@ -36,7 +36,7 @@ func addressesOf(nodes []*routertest.WaitingNode) string {
 	return strings.Join(all, ",")
 }
 
-// runInit returns the exit code and what was said.
+// runInit runs skerry init, and returns its exit code, standard output and standard error.
 func runInit(t *testing.T, args ...string) (int, string, string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -67,7 +67,7 @@ func TestInitFounds(t *testing.T) {
 	if streams := len(m.GetRanges()) - 8; streams != 1 || m.GetCluster().GetSettings() != nil {
 		t.Errorf("%d stream groups, settings %v", streams, m.GetCluster().GetSettings())
 	}
-	// A second time nothing happens; with another set it is refused.
+	// A second init with the same nodes does nothing, and one with a different set of nodes is refused.
 	code, out, errs = runInit(t, "-nodes", addressesOf([]*routertest.WaitingNode{nodes[2], nodes[0], nodes[1]}))
 	if code != exitOK || !strings.Contains(out, "already cluster "+m.GetCluster().GetClusterId()) {
 		t.Errorf("exit %d, %s%s", code, out, errs)
@@ -111,7 +111,7 @@ func TestInitFitsGroupsToNodes(t *testing.T) {
 	}
 }
 
-// A founding that was interrupted goes on with the map that it began with.
+// An interrupted init resumes with the map that it started with.
 func TestInitGoesOn(t *testing.T) {
 	nodes := startWaitingNodes(t, 3)
 	nodes[2].Refuse = status.Error(codes.Internal, "the disk is full")
@@ -121,7 +121,7 @@ func TestInitGoesOn(t *testing.T) {
 	}
 	m := nodes[0].Says.GetFounding()
 	nodes[2].Refuse = nil
-	// Its data folder was replaced meanwhile: it is another node.
+	// Simulate a replaced data folder: the node at this address now has another id.
 	own := nodes[2].Says.Node.NodeId
 	nodes[2].Says.Node.NodeId = uuid.NewString()
 	code, _, errs = runInit(t, "-nodes", addressesOf(nodes))
@@ -180,7 +180,7 @@ func TestInitRefusals(t *testing.T) {
 			}
 		})
 	}
-	// A cluster that exists, of which no founding map is left.
+	// The cluster exists, but no node still has its first map.
 	nodes := startWaitingNodes(t, 3)
 	for _, n := range nodes {
 		of("one", nodes...)(n)
@@ -236,8 +236,8 @@ func TestInitReachesNobody(t *testing.T) {
 	}
 }
 
-// A node may take longer to found its part than to say who it is. One that does not
-// come to an end is not one that is not there.
+// A node may take longer to create its replicas than to respond to Hello. If it times out, init must report it as busy, not as
+// unreachable.
 func TestInitOfABusyNode(t *testing.T) {
 	busy := routertest.StartWaitingNode(t, nil)
 	busy.Slow = time.Hour

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 )
 
-// Without the guard the signal would end the test's process.
+// Without outliveHangups, the signal would kill the test process.
 func TestServersOutliveHangups(t *testing.T) {
 	said := make(chan string, 1)
 	log := zap.NewExample(zap.Hooks(func(e zapcore.Entry) error { said <- e.Message; return nil }))

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap/zaptest"
 )
 
-// TestReadableLog: errors are plain in every format, sizes only for people.
+// TestReadableLog checks that errors are simplified in every log format, and that sizes get units only in the console format.
 func TestReadableLog(t *testing.T) {
 	fault := errors.New(`node b: rpc error: code = Unavailable desc = connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.5:97: connect: connection refused"`)
 	for _, people := range []bool{false, true} {

@@ -8,8 +8,8 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 )
 
-// TestBenchRestartOfData loads a server, stops it, and has its data killed and started: what an earlier command added
-// is what must be there.
+// TestBenchRestartOfData loads a server, stops it, and runs bench restart on its data directory. All blocks that the earlier
+// command added must still be there.
 func TestBenchRestartOfData(t *testing.T) {
 	dir := t.TempDir()
 	data, load, restart := filepath.Join(dir, "data"), filepath.Join(dir, "load.json"), filepath.Join(dir, "restart.json")
@@ -28,7 +28,7 @@ func TestBenchRestartOfData(t *testing.T) {
 	if err != nil || len(file.Targets) != 1 || file.Targets[0].Added <= 300 {
 		t.Fatalf("%v: %+v", err, file.Targets)
 	}
-	// The first result does not know of what the second added: that is noticed.
+	// The first result file does not cover the blocks that the second run added, and the command must detect that.
 	if code, said := skerry(t, "bench", "restart", "-data-dir", data, "-blocks", "200", "-days", "0.05", "-rounds", "1", "-duration", "100ms", "-rtt", "10ms", "-work-dir", dir); code != 1 || !strings.Contains(said, "wrong answer") && !strings.Contains(said, "too many") {
 		t.Errorf("exit %d: %s", code, said)
 	}

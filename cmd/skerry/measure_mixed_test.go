@@ -20,7 +20,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// benchResult runs a command that measures, and returns what it writes and keeps.
+// benchResult runs a benchmark command, and returns its output and its result file.
 func benchResult(t *testing.T, args ...string) (string, *result.File) {
 	t.Helper()
 	slowtest.Skip(t)
@@ -36,7 +36,7 @@ func benchResult(t *testing.T, args ...string) (string, *result.File) {
 	return string(out), file
 }
 
-// A server is asked at all speeds while others add: all answers are right, and slow readers are slow.
+// Fast and slow readers query a server during adds. All responses must be correct, and the slow readers must be throttled.
 func TestBenchMixed(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	target := "-target=a=" + s.conn.Target()
@@ -53,7 +53,7 @@ func TestBenchMixed(t *testing.T) {
 		if r.Answered == 0 || r.Failed+r.Wrong > 0 {
 			t.Errorf("%s: %d answered, %d failed, %d wrong", r.Scenario, r.Answered, r.Failed, r.Wrong)
 		}
-		// What was sent ahead, and a tenth of a second, cost no time.
+		// The throttle does not delay the bytes that are already buffered, or its initial burst of a tenth of a second.
 		if least := (r.BytesPerAnswer - 64<<10 - 50_000) / 500_000; r.Scenario == "mixed slow tenant-24h" && (least <= 0 || float64(r.Latency.At(0))/1e6 < least) {
 			t.Errorf("%g bytes took %d µs", r.BytesPerAnswer, r.Latency.At(0))
 		}
@@ -68,7 +68,7 @@ func TestBenchMixed(t *testing.T) {
 	}
 }
 
-// full has no room for questions.
+// full is a fake server that rejects queries as overloaded.
 type full struct {
 	metastorev1.UnimplementedMetadataQueryServiceServer
 	metastorev1.UnimplementedIndexServiceServer
@@ -98,7 +98,7 @@ func TestBenchMixedCountsRefusals(t *testing.T) {
 	if len(file.Runs) != 2 || len(file.Effects) != 0 || !strings.Contains(out, "ResourceExhausted") {
 		t.Fatalf("%s", out)
 	}
-	// At once, after 100 ms, after 200 ms.
+	// Expect up to three attempts: immediately, after 100 ms, and after 200 ms.
 	if refused := file.Runs[0].Errors["ResourceExhausted"]; refused < 1 || refused > 3 {
 		t.Errorf("%d refused", refused)
 	}

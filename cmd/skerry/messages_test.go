@@ -22,16 +22,16 @@ import (
 )
 
 var (
-	// A command line within a sentence. It ends at a punctuation mark or at a gap between columns.
+	// inSentence matches a command line within a sentence. The match ends at a punctuation mark or at a gap between columns.
 	inSentence = regexp.MustCompile(`(?:^|[^./a-z-])skerry ([a-z](?:[^;:,.()\n ]|[:,.][^ \n]| [^ \n(])*)`)
-	// A command line in code of the manual. It ends where the shell would end it.
+	// inCode matches a command line in a code sample of the manual. The match ends where the shell would end the command.
 	inCode = regexp.MustCompile(`(?m)(?:^|[ (]|\./)skerry ([a-z][^|#;&)\n]*)`)
-	// A fenced block or a code span of Markdown.
+	// markdownCode matches a fenced block or a code span of Markdown.
 	markdownCode = regexp.MustCompile("(?s)```(\\w*)\n(.*?)```|`([^`]+)`")
 	shellWord    = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\S)+`)
-	// A value that the reader or the program fills in.
+	// placeholder matches a value that the reader or the program fills in.
 	placeholder = regexp.MustCompile(`^[A-Z]+\b|[%$…]`)
-	// What is said of the program and is not to be typed: sentences, HTML, and paths after the name of a Helm release.
+	// prose matches text after "skerry" that is not a command: sentences, HTML, and paths after the name of a Helm release.
 	prose = regexp.MustCompile(`^(chooses|command|help|bench wrote)\b|^[a-z]+[</]`)
 )
 
@@ -41,8 +41,8 @@ type commandChecker struct {
 	found int
 }
 
-// check returns what is wrong with the words after "skerry". In a sentence other words may follow the command, so
-// arguments and values are checked only if the line is exact.
+// check validates the words after "skerry". Arguments and values are checked only if exact is true, because in a sentence other
+// words may follow the command.
 func (c *commandChecker) check(line string, exact bool) error {
 	if prose.MatchString(line) {
 		return nil
@@ -104,7 +104,7 @@ func checkArgument(command *cli.Command, word string, exact bool) error {
 	return fmt.Errorf("there is no setting %s", name)
 }
 
-// joined returns the text of a string literal, or of a concatenation with %s in place of what is no literal.
+// joined returns the text of a string literal or a concatenation. Operands that are not literals become %s.
 func joined(node ast.Node) (text string, ok bool) {
 	switch node := node.(type) {
 	case *ast.BasicLit:
@@ -118,7 +118,7 @@ func joined(node ast.Node) (text string, ok bool) {
 	return "%s", false
 }
 
-// What messages, alerts, dashboards and the manual tell people to run exists, with its flags.
+// Every command and flag that messages, alerts, dashboards and the manual recommend must exist.
 func TestMessagesNameCommandsThatExist(t *testing.T) {
 	checker := &commandChecker{table: commands()}
 	search := func(place, text string, pattern *regexp.Regexp) {

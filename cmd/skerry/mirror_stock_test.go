@@ -32,7 +32,7 @@ type stockMetastore struct {
 
 	leader      atomic.Int64
 	commitIndex atomic.Uint64
-	// hidden is the id of a block that queries leave out for no known reason.
+	// hidden is the id of a block that is omitted from all query results, to simulate an unexplained gap.
 	hidden atomic.Pointer[string]
 	// Calls of GetBlockMetadata hang once lookupsLeft is below zero.
 	lookupsLeft atomic.Int64
@@ -41,7 +41,7 @@ type stockMetastore struct {
 	adds map[string]int
 }
 
-// stockResponseBlocks plays the limit of 100 MiB for a response.
+// stockResponseBlocks simulates the limit of 100 MiB for a response.
 const stockResponseBlocks = 15
 
 var errResponseTooLarge = status.Error(codes.ResourceExhausted, "trying to send message larger than max")
@@ -90,7 +90,7 @@ func (m *stockMetastore) ReadIndex(context.Context, *raftnode.ReadIndexRequest) 
 	return &raftnode.ReadIndexResponse{CommitIndex: m.commitIndex.Add(1)}, nil
 }
 
-// AddBlock counts the adds of each block, because Pyroscope may compact a block twice that was added twice.
+// AddBlock counts the adds of each block, because Pyroscope may compact a block twice if it was added twice.
 func (m *stockMetastore) AddBlock(ctx context.Context, request *metastorev1.AddBlockRequest) (*metastorev1.AddBlockResponse, error) {
 	m.mu.Lock()
 	m.adds[request.GetBlock().GetId()]++

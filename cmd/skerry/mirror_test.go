@@ -48,7 +48,7 @@ func (s *switchover) worker(of *serverProcess) *objectWorker {
 	return &objectWorker{t: s.t, s: of, bucket: s.bucket}
 }
 
-// segment writes an object with one profile for each tenant. The profiles have a certain age.
+// segment writes an object with one profile of the given age for each tenant.
 func (s *switchover) segment(age time.Duration, tenants ...string) *metastorev1.BlockMeta {
 	at, data := time.Now().Add(-age).UnixMilli(), map[string]*pushed{}
 	for _, tenant := range tenants {
@@ -75,7 +75,7 @@ func (s *switchover) fillJob(to *serverProcess) (segments []*metastorev1.BlockMe
 	return segments
 }
 
-// deadLetter leaves a segment as a segment-writer does when its add has failed, and returns the name of the letter.
+// deadLetter stores a segment's metadata as a segment-writer does after a failed add, and returns the dead letter's name.
 func (s *switchover) deadLetter(segment *metastorev1.BlockMeta) string {
 	s.t.Helper()
 	name := blockobject.DeadLetterOf("", segment.GetShard(), 0, parseID(s.t, segment)).Name()
@@ -86,7 +86,7 @@ func (s *switchover) deadLetter(segment *metastorev1.BlockMeta) string {
 	return name
 }
 
-// args returns a command line with short intervals. Flags in more replace those that it has already.
+// args returns a command line with short intervals. Flags in more override the defaults.
 func (s *switchover) args(command string, more ...string) []string {
 	from, to := s.stock.addresses, s.skerry.conn.Target()
 	if s.back {
@@ -219,7 +219,7 @@ func TestMirrorToSkerry(t *testing.T) {
 	s.stock.lookupsLeft.Store(1 << 40)
 	s.stock.leader.Store(1)
 
-	// No query of the source shows these two: its tenant is not listed, and the other's data is late.
+	// Queries of the source return neither of these two blocks: the first has an unlisted tenant, and the second has late data.
 	s.add(old, s.segment(0, "new"))
 	s.add(old, s.segment(72*time.Hour, "a"))
 	mirror := s.start("mirror")
@@ -227,7 +227,7 @@ func TestMirrorToSkerry(t *testing.T) {
 	s.wantSameIndex()
 	s.start("mirror", "-from", s.skerry.conn.Target(), "-to", s.stock.addresses).exits(1, "-from and -to are swapped")
 
-	// Writers use both sides. Skerry keeps their segments, and leaves jobs, dead letters and retention alone.
+	// Writers use both sides. Skerry stores their segments, but runs no jobs, dead letter recovery or retention.
 	onSkerry := s.fillJob(s.skerry)
 	takenByOld := s.segment(0, "a")
 	letter := s.deadLetter(takenByOld)
@@ -253,11 +253,11 @@ func TestMirrorToSkerry(t *testing.T) {
 	finish := s.start("mirror finish", "-timeout", "5s")
 	mirror.exits(0, "skerry mirror finish has taken over")
 	finish.says("stop all replicas of the old metastore now")
-	// A worker that is still connected to the old metastore makes the verification void.
+	// The verification fails while a worker is still connected to the old metastore.
 	s.worker(old).work(s.fillJob(old)[:1])
 	finish.says("do not stop it yet")
 	soon(t, "the second verification", func() bool { return strings.Count(finish.output.String(), "stop all replicas") == 2 })
-	// The old metastore takes a last dead letter, which no pass sees, and another letter stays in the bucket.
+	// The old metastore recovers one last dead letter, which no pass of the mirror sees. Another dead letter stays in the bucket.
 	s.stock.stop()
 	s.add(old, s.segment(0, "a"))
 	s.deadLetter(s.segment(0, "b"))

@@ -17,7 +17,7 @@ func newMoveRun(t *testing.T) *fakeRun {
 	return r
 }
 
-// want runs a line and compares its exit code and a part of what it wrote.
+// want runs a command line, and checks its exit code and that its output contains text.
 func (r *fakeRun) want(t *testing.T, line string, code int, text string) {
 	t.Helper()
 	if got := r.run(t.Context(), line); got != code || !strings.Contains(r.out.String()+r.screen.String(), text) {
@@ -42,7 +42,7 @@ func TestMoveRange(t *testing.T) {
 		t.Errorf("asked for %v", last)
 	}
 
-	// A script that was interrupted may repeat what it did.
+	// The command is idempotent, so an interrupted script can repeat it.
 	r.want(t, "ranges move 1 -to 3 -wait", exitOK, "operation 8 has ended, and the range is in group 3, as range 11\nnothing to do\n")
 	r.want(t, "ranges move 11 -to 3", exitOK, "range 11 is in group 3 already\nnothing to do\n")
 	r.want(t, "ranges move 1 -to 2", exitFailure, "there is no range 1 any more, operation 8 replaced it: see: skerry ranges")
@@ -112,12 +112,12 @@ func TestRemoveGroup(t *testing.T) {
 		}
 	}
 
-	// Somebody whose wait was too short repeats the command.
+	// The command can be repeated after its wait has timed out.
 	r.want(t, "groups remove 3 -wait", exitOK, "group 3 was removed already\nnothing to do\n")
 	r.want(t, "groups remove 3 -keep", exitFailure, "group 3 was removed already: to make another one: skerry groups create")
 }
 
-// Whoever makes a group moves ranges to it next, by its number.
+// The command prints the ids of new groups, because the user needs them to move ranges there.
 func TestCreatedGroupsAreNamed(t *testing.T) {
 	r := newFakeRun(t)
 	next := len(r.cluster.State.Map.Groups) + 1

@@ -7,7 +7,8 @@ import (
 	"unsafe"
 )
 
-// newNetwork has a process start in a network namespace of its own. Without root that needs a user namespace, too.
+// newNetwork returns the attributes that start a process in its own network namespace. Without root that also needs a user
+// namespace.
 func newNetwork() *syscall.SysProcAttr {
 	attributes := &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	if os.Getuid() != 0 {
@@ -25,7 +26,7 @@ func configureNetwork() error {
 		return err
 	}
 	defer syscall.Close(socket)
-	// The kernel's struct ifreq: a name, and a value of at most 24 bytes.
+	// request mirrors the kernel's struct ifreq: a name, and a value of at most 24 bytes.
 	type request[T any] struct {
 		name  [syscall.IFNAMSIZ]byte
 		value T

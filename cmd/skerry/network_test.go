@@ -17,7 +17,7 @@ const ownNetworkVariable = "SKERRY_TEST_OWN_NETWORK"
 
 const noNetwork = "no network namespace: "
 
-// hostIP is the address of one of a test's machines.
+// hostIP returns the IP address of a simulated machine.
 func hostIP(host int) string {
 	if os.Getenv(ownNetworkVariable) != "" {
 		return fmt.Sprintf("192.0.2.%d", host)
@@ -25,9 +25,9 @@ func hostIP(host int) string {
 	return fmt.Sprintf("127.0.0.%d", host)
 }
 
-// offLoopback runs a test whose machines have addresses that are not loopback, as real ones have. Servers behave
-// differently there: a router's public port does not serve operators. The test is run by a second process, in a network
-// namespace that has no connection to anything. If there can be none, the test runs on loopback, and counts as skipped.
+// offLoopback runs a test with non-loopback addresses, where servers behave as in production: a router's public port does not
+// serve the admin API. The test runs in a second process, in an isolated network namespace. If no namespace can be created, the
+// test runs on loopback and is marked as skipped.
 func offLoopback(t *testing.T, test func(*testing.T)) {
 	slowtest.Skip(t)
 	if os.Getenv(ownNetworkVariable) != "" {

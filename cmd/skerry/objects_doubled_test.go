@@ -14,10 +14,9 @@ import (
 
 var takeoverSegments = flag.Int("takeover.segments", 60, "segments that TestTakeoverDoublesNothing takes over, 43 at least")
 
-// TestTakeoverDoublesNothing stops a metastore of Pyroscope's when its workers have written
-// the results of jobs that they have not reported, and takes over from it. The same segments
-// are compacted again, in other jobs. A rebuild must not add what is there; what an operator
-// adds all the same is found, and can be removed.
+// TestTakeoverDoublesNothing takes over from a Pyroscope metastore whose workers have written results but not yet reported them.
+// Skerry compacts the same segments again in different jobs. A rebuild must not add the unreported results. If an operator adds
+// them anyway, the check must find them, and the repair must remove them.
 func TestTakeoverDoublesNothing(t *testing.T) {
 	bucket, err := objects.OpenFolder(t.TempDir())
 	if err != nil {
@@ -29,8 +28,8 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 	for second := range *takeoverSegments {
 		segments = append(segments, w.segment(second))
 	}
-	// Jobs take segments in the order of their arrival. One at a time, they begin with the
-	// first, so none is the same as one of the other metastore's, which begin with the fourth.
+	// Jobs take segments in order of arrival. Importing one at a time makes our jobs start at the first segment. The old metastore's
+	// jobs start at the fourth, so no two jobs are equal.
 	importing(t, s, exitOK, "-concurrency", "1", "-batch", "1", "-boltdb", source(t, func(db *pyroscopedbtest.Writer) {
 		for _, segment := range segments {
 			db.Add(segment)
@@ -63,7 +62,7 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 	n := uint64(len(unreported))
 	for _, command := range []string{"rebuild -dry-run", "rebuild", "check objects"} {
 		got := scan(0, command)
-		// With more segments some were compacted further: their times say enough.
+		// With more segments, some results were compacted further. Their time ranges then suffice for the verdict compacted.
 		if got.Verdicts[rebuild.Repeated]+got.Verdicts[rebuild.Compacted] != n || got.Verdicts[rebuild.Added]+got.Verdicts[rebuild.Missing] > 0 {
 			t.Errorf("%s: %+v", command, got.Counts)
 		}
@@ -93,7 +92,7 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 		t.Errorf("repair: %+v", got.Counts)
 	}
 	wantOnce("after the repair")
-	// Removed blocks stay away, whoever adds them; and their objects, for those who read them.
+	// Removed blocks cannot be added again, and their objects remain for queries that are still reading them.
 	for _, block := range unreported {
 		if err := s.add(block); err != nil {
 			t.Fatal(err)

@@ -18,15 +18,14 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// objectWorker writes segments and compacts them, as Pyroscope does, as far as it matters
-// which profiles are in which object.
+// objectWorker writes and compacts segments like Pyroscope, but models only which profiles are in which object.
 type objectWorker struct {
 	t      *testing.T
 	s      *serverProcess
 	bucket objects.Bucket
 }
 
-// pushed is what an object holds of a service.
+// pushed holds the profiles of one service in an object.
 type pushed struct {
 	from, to int64
 	ids      []profileids.ID
@@ -34,8 +33,7 @@ type pushed struct {
 
 const objectShard = 1
 
-// segment writes one of a second, with profiles of two tenants that were measured in the
-// ten seconds before.
+// segment writes the segment for the given second. It has profiles of two tenants from the preceding ten seconds.
 func (w *objectWorker) segment(second int) *metastorev1.BlockMeta {
 	made := time.UnixMilli(1735787040000).Add(time.Duration(second) * time.Second)
 	var id ulid.ULID
@@ -98,7 +96,7 @@ func (w *objectWorker) name(block *metastorev1.BlockMeta) string {
 	return blockobject.Of(blockobject.Tenant(block), block.Shard, block.CompactionLevel, parseID(w.t, block)).Name()
 }
 
-// read adds what a block's object holds, by tenant and service.
+// read adds the profiles in a block's object to data, by tenant and service.
 func (w *objectWorker) read(block *metastorev1.BlockMeta, data map[string]*pushed) {
 	w.t.Helper()
 	for _, dataset := range block.GetDatasets() {
@@ -115,7 +113,7 @@ func (w *objectWorker) read(block *metastorev1.BlockMeta, data map[string]*pushe
 	}
 }
 
-// compact writes a block for each tenant. Its id follows from the sources.
+// compact writes a block for each tenant, with an id that is derived from the sources.
 func (w *objectWorker) compact(sources ...*metastorev1.BlockMeta) (made []*metastorev1.BlockMeta) {
 	w.t.Helper()
 	data, seed := map[string]*pushed{}, ""
@@ -137,7 +135,7 @@ func (w *objectWorker) compact(sources ...*metastorev1.BlockMeta) (made []*metas
 	return made
 }
 
-// work does jobs until no segment of the shard is left in the index.
+// work runs jobs until no segment of the shard is left in the index.
 func (w *objectWorker) work(segments []*metastorev1.BlockMeta) {
 	w.t.Helper()
 	var done []*metastorev1.CompactionJobStatusUpdate
@@ -179,8 +177,7 @@ func (w *objectWorker) work(segments []*metastorev1.BlockMeta) {
 	}
 }
 
-// counted returns how many profiles queries of a tenant find, each as often as it is found,
-// and how many different ones.
+// counted returns the number of profiles that queries of a tenant find, with and without duplicates.
 func (w *objectWorker) counted(tenant string) (all, different int) {
 	w.t.Helper()
 	answer, err := w.s.QueryMetadata(w.t.Context(), &metastorev1.QueryMetadataRequest{TenantId: []string{tenant}, EndTime: 1 << 60, Query: "{}"})

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The router refers doctor to a node, and still reports its own ports.
+// doctor reports the router's open ports even though the router redirects it to a node.
 func TestDoctorReportsOpenPorts(t *testing.T) {
 	t.Parallel()
 	offLoopback(t, func(t *testing.T) {

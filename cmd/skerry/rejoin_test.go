@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// As a pod does whose volume outlives it: a node that was decommissioned comes back as a new
-// one, if it is told to, but not while its process may just have been started once more.
+// A decommissioned node can be configured to rejoin as a new node, as a pod with a persistent volume needs. It must not rejoin
+// after a mere restart of its process.
 func TestRemovedNodeJoinsAgain(t *testing.T) {
 	first := newNode(t, t.TempDir(), 51)
 	first.args[0] = "serve"

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The samples that come with the source are some minutes of a day that passed: moved, they are
-// found by a query for the last hour, and retention leaves them.
+// The sample blocks in the repository cover a few minutes of a past day. After a shift with -end, a query for the last hour finds
+// them, and retention keeps them.
 func TestSamplesMoveToToday(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	files, err := filepath.Glob("../../proto/testdata/blocks/*.pb")

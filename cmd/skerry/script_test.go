@@ -15,10 +15,9 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"skerry": main, "fleet-worker": fleetWorkerMain})
 }
 
-// TestScripts runs the real binary as a process of its own. $ADDR is a fake
-// router, another one for each script; $LONE one whose directory does not answer,
-// $OLD one that knows no commands about the cluster, $WELL one without findings,
-// $HOSTILE one whose tenants have names that shells might obey.
+// TestScripts runs the real binary as a child process against fake routers. Each script gets its own router at $ADDR. At $LONE the
+// directory does not respond, $OLD has no cluster commands, $WELL has no findings, and $HOSTILE has tenant names with shell
+// metacharacters.
 func TestScripts(t *testing.T) {
 	slowtest.Skip(t)
 	testscript.Run(t, testscript.Params{
@@ -41,7 +40,7 @@ func TestScripts(t *testing.T) {
 				env.Defer(stop)
 				env.Setenv(name, addr)
 			}
-			// The race detector lingers for a second at each exit otherwise.
+			// By default the race detector sleeps for a second at each exit.
 			env.Setenv("GORACE", "atexit_sleep_ms=10")
 			return nil
 		},

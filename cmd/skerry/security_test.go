@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// Flags or the environment say whom a command trusts and who it is.
+// A command takes its CA and credentials from flags or from the environment.
 func TestClientSecurity(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, content string) string {
@@ -73,7 +73,7 @@ func TestClientSecurity(t *testing.T) {
 			}
 		})
 	}
-	// So do lines that are not complete yet.
+	// Shell completion uses the same credentials.
 	for _, c := range []struct {
 		line string
 		env  map[string]string

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects/objectstest"
 )
 
-// troubledBucket returns a file of settings for a bucket behind faults, and its folder.
+// troubledBucket creates a bucket with fault injection. It returns a config file for it, its folder, and the fault controls.
 func troubledBucket(t *testing.T) (file, folder string, faults *objectstest.Faults) {
 	server := objectstest.StartS3(t)
 	options, faults := server.Bucket(t), objectstest.Between(t, server)
@@ -27,7 +27,7 @@ func troubledBucket(t *testing.T) (file, folder string, faults *objectstest.Faul
 	return file, filepath.Join(server.Folder, options.Bucket), faults
 }
 
-// s3Says answers the requests with some methods by an error.
+// s3Says returns a fault that fails requests with the given HTTP methods with an S3 error.
 func s3Says(methods string, status int, code string) func(*http.Request) objectstest.Fault {
 	return func(r *http.Request) objectstest.Fault {
 		if !strings.Contains(methods, r.Method) {

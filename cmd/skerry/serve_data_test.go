@@ -49,8 +49,8 @@ func readBlocks(t *testing.T, pattern string) []*metastorev1.BlockMeta {
 	return blocks
 }
 
-// describe writes out a block's fields with all references resolved; only
-// datasets that keep accepts, and in label sets only names.
+// describe formats a block with all references resolved. It includes only the datasets that keep accepts, and only the labels in
+// names.
 func describe(block *metastorev1.BlockMeta, keep func(tenant string) bool, names []string) string {
 	str := func(ref int32) string { return append(block.StringTable, "")[ref] }
 	var b strings.Builder
@@ -81,8 +81,7 @@ var blockFiles = flag.String("blocks", "../../proto/testdata/blocks/*.pb", "file
 
 var allNames = []string{"__profile_type__", "__tenant_dataset__", "__unsymbolized__", "service_name"}
 
-// Real blocks go in and come back field by field: by id, and as the answer of
-// each tenant's query; before and after a restart.
+// Real blocks must come back with every field intact, both by id and from each tenant's query, before and after a restart.
 func TestServeRealBlocks(t *testing.T) {
 	dir := t.TempDir()
 	blocks := readBlocks(t, *blockFiles)
@@ -196,7 +195,7 @@ func TestServeBadInput(t *testing.T) {
 	_, cancelErr := s.QueryMetadata(cancelled, &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: "{}"})
 	_, pollErr := s.PollCompactionJobs(t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 1})
 	_, deleteErr := s.DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: "a"})
-	// The node API trusts its callers: it must not be reachable here.
+	// The node API trusts its callers, so it must not be reachable on the public port.
 	_, nodeErr := nodev1.NewNodeServiceClient(s.conn).RangeMap(t.Context(), &nodev1.RangeMapRequest{})
 	for name, test := range map[string]struct {
 		err  error
@@ -233,7 +232,7 @@ func TestServeBadInput(t *testing.T) {
 	if s.blocksHeld() != held {
 		t.Errorf("%d blocks are held, %d before the bad input", s.blocksHeld(), held)
 	}
-	// Unknown fields are no fault, and are kept.
+	// Unknown protobuf fields are accepted and preserved.
 	extra := []byte{0xa2, 0x06, 0x03, 'n', 'e', 'w'}
 	if err := changed(func(b *metastorev1.BlockMeta) { b.ProtoReflect().SetUnknown(extra) }); err != nil {
 		t.Error(err)
@@ -249,8 +248,7 @@ func TestServeBadInput(t *testing.T) {
 
 var kills = flag.Int("kills", 4, "how often TestServeSurvivesKills kills the server")
 
-// kill -9 in the middle of adds, again and again: each acknowledged block is
-// there after the restart.
+// The server is repeatedly killed with SIGKILL during adds. Every acknowledged block must survive the restart.
 func TestServeSurvivesKills(t *testing.T) {
 	dir := t.TempDir()
 	var acknowledged []*metastorev1.BlockMeta
@@ -260,14 +258,14 @@ func TestServeSurvivesKills(t *testing.T) {
 		wantAll(t, s, acknowledged)
 		var mu sync.Mutex
 		var writers sync.WaitGroup
-		// The kill comes after some hundred acknowledgements, in full flight.
+		// Kill the server after a few hundred acknowledgements, while adds are in flight.
 		enough, target := make(chan struct{}), 100+37*(round%10)
 		for range 16 {
 			writers.Go(func() {
 				for {
 					block := numberedBlock(atomic.AddUint64(&serial, 1))
 					if err := s.add(block); err != nil {
-						return // the server is gone
+						return // the server was killed
 					}
 					mu.Lock()
 					acknowledged = append(acknowledged, block)
@@ -288,7 +286,7 @@ func TestServeSurvivesKills(t *testing.T) {
 	s.stop()
 }
 
-// numberedBlock makes blocks of many tenants, segments, shards and partitions.
+// numberedBlock returns the n-th test block. The blocks vary in tenant, level, shard and partition.
 func numberedBlock(n uint64) *metastorev1.BlockMeta {
 	id := ulid.ULID{}
 	if err := id.SetTime(1735787040000 + n*1000); err != nil {

@@ -8,8 +8,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// A deleted tenant's blocks and datasets are gone from all answers, also after a
-// crash; others' are not; what comes afterwards is there.
+// A deleted tenant's blocks and datasets disappear from all responses, even after a crash. Other tenants' data stays, and so does
+// data that is added after the deletion.
 func TestServeDeletesTenants(t *testing.T) {
 	dir := t.TempDir()
 	s := startServe(t, dir, "-tenants.allow-delete")
@@ -32,7 +32,7 @@ func TestServeDeletesTenants(t *testing.T) {
 	if count(gone) == 0 || before == 0 {
 		t.Fatal("there is nothing to delete")
 	}
-	for range 2 { // repeating it is safe
+	for range 2 { // deleting twice is safe
 		if _, err := s.DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: gone}); err != nil {
 			t.Fatal(err)
 		}
@@ -51,7 +51,7 @@ func TestServeDeletesTenants(t *testing.T) {
 	s.kill()
 	s = startServe(t, dir, "-tenants.allow-delete")
 	check()
-	for _, block := range blocks { // late, as from a queue of dead letters
+	for _, block := range blocks { // late adds, as from the dead letter queue
 		if err := s.add(block); err != nil {
 			t.Fatal(err)
 		}

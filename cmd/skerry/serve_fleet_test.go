@@ -32,31 +32,30 @@ const (
 	fleetTenants = 4
 	fleetWorkers = 3
 	datumLabel   = "datum"
-	// A run that makes no progress for so long has failed.
+	// A run fails if it makes no progress for this long.
 	fleetPatience = 90 * time.Second
 )
 
-// fleet is a server, workers in processes of their own, and what clients know.
+// fleet is a server, worker processes, and a record of the acknowledged writes.
 type fleet struct {
 	t      *testing.T
 	dir    string
 	random *rand.Rand
 
-	// Guards the server against use during its restart.
+	// mu keeps clients from using the server while it restarts.
 	mu     sync.RWMutex
 	server *serverProcess
 
 	workers []*exec.Cmd
 
 	known        sync.Mutex
-	segments     []*metastorev1.BlockMeta // acknowledged
-	acknowledged map[string][]string      // data by tenant
+	segments     []*metastorev1.BlockMeta // segments whose add was acknowledged
+	acknowledged map[string][]string      // acknowledged data, by tenant
 	checks       atomic.Int64
 }
 
-// Workers and the server are killed at random while segments come in: each datum,
-// a (segment, tenant), is found exactly once by every query that begins after its
-// acknowledgement, and at the end each segment is replaced.
+// Workers and the server are killed at random while segments are added. Every query must find each previously acknowledged
+// (segment, tenant) pair exactly once. At the end all segments must be compacted.
 func TestFleetReplacesEverySegmentOnce(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills processes again and again")
@@ -73,7 +72,7 @@ func TestFleetReplacesEverySegmentOnce(t *testing.T) {
 		}
 	})
 
-	// Queries never stop, whatever happens.
+	// Queries run continuously during the whole test.
 	checking, stop := context.WithCancel(t.Context())
 	var checkers sync.WaitGroup
 	for i := range 2 {
@@ -96,7 +95,7 @@ func TestFleetReplacesEverySegmentOnce(t *testing.T) {
 	f.server.stop()
 }
 
-// startServer (re)starts the server and tells the workers its address.
+// startServer starts or restarts the server, and publishes its address to the workers.
 func (f *fleet) startServer() {
 	f.t.Helper()
 	f.server = startServe(f.t, filepath.Join(f.dir, "data"),
@@ -126,18 +125,18 @@ func (f *fleet) killWorker(i int) {
 	}
 }
 
-// disturb kills workers and the server now and then, and repeats old adds.
+// disturb periodically kills workers and the server, and repeats old adds.
 func (f *fleet) disturb(n, workerEach, serverEach int) {
 	if i := f.random.IntN(fleetWorkers); f.random.IntN(max(1, workerEach)) == 0 {
 		f.killWorker(i)
 		f.startWorker(i)
 	}
 	if f.random.IntN(20) == 0 {
-		// Its segment may be compacted by now: it must not come back.
+		// The segment may be compacted by now. Adding it again must not bring it back.
 		f.addAgain(f.segments[f.random.IntN(len(f.segments))])
 	}
 	if n%max(1, serverEach) == serverEach-1 {
-		f.server.kill() // queries under way fail, and are not counted
+		f.server.kill() // queries in flight fail, and are not counted
 		f.mu.Lock()
 		f.startServer()
 		f.mu.Unlock()
@@ -168,7 +167,7 @@ func fleetSegment(n int) *metastorev1.BlockMeta {
 	return segment
 }
 
-// add adds a segment, until it is acknowledged.
+// add retries adding a segment until it is acknowledged.
 func (f *fleet) add(n int) {
 	segment := fleetSegment(n)
 	f.addAgain(segment)
@@ -196,8 +195,7 @@ func (f *fleet) addAgain(segment *metastorev1.BlockMeta) {
 	}
 }
 
-// check queries a tenant's data and returns how many blocks of each level there
-// are. Nothing is returned if the server was killed meanwhile.
+// check queries a tenant's data and returns the number of blocks at each level. It returns nil if the server was killed meanwhile.
 func (f *fleet) check(tenant string) map[uint32]int {
 	f.known.Lock()
 	want := f.acknowledged[tenant][:len(f.acknowledged[tenant]):len(f.acknowledged[tenant])]
@@ -237,7 +235,7 @@ func (f *fleet) check(tenant string) map[uint32]int {
 	return levels
 }
 
-// awaitCompaction goes on killing until no tenant is answered from segments.
+// awaitCompaction keeps killing processes until no query returns a segment.
 func (f *fleet) awaitCompaction() {
 	f.t.Helper()
 	for tenant := range fleetTenants {
@@ -261,7 +259,7 @@ func (f *fleet) awaitCompaction() {
 	}
 }
 
-// wantGone demands that no segment is in the index any more.
+// wantGone checks that no segment is left in the index.
 func (f *fleet) wantGone() {
 	f.t.Helper()
 	lists := map[uint32][]string{}
@@ -276,7 +274,7 @@ func (f *fleet) wantGone() {
 	}
 }
 
-// wantDistinctTokens demands that no token was given twice, whoever got it.
+// wantDistinctTokens checks that no job token was issued twice, to any worker.
 func (f *fleet) wantDistinctTokens() {
 	f.t.Helper()
 	grants, err := os.ReadFile(filepath.Join(f.dir, fleetGrants))
@@ -295,7 +293,7 @@ func (f *fleet) wantDistinctTokens() {
 	f.t.Logf("%d jobs, %d grants", len(jobs), len(seen))
 }
 
-// The worker's part of the protocol, against a server that forgets nothing.
+// This tests the simulated worker's side of the protocol against a server that never crashes.
 func TestFleetWorker(t *testing.T) {
 	addr, stop, err := routertest.Start()
 	if err != nil {
@@ -335,7 +333,7 @@ func TestFleetWorker(t *testing.T) {
 	}
 }
 
-// The fleet's merge loses nothing, whoever runs it.
+// The simulated merge loses no data, and gives the same result on every worker.
 func TestFleetMerge(t *testing.T) {
 	source := &metastorev1.BlockMeta{
 		Id: "01JGJFGR480000000000000000", MinTime: 5, MaxTime: 9, StringTable: []string{"", "b", "a", "svc", "k", "v", "w"},

@@ -19,7 +19,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// residentPeak returns the most memory that the server ever had, in bytes.
+// residentPeak returns the server's peak resident memory in bytes.
 func (s *serverProcess) residentPeak() uint64 {
 	s.t.Helper()
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.child.PID()))
@@ -39,7 +39,7 @@ func (s *serverProcess) residentPeak() uint64 {
 	return 0
 }
 
-// hostileQuery is a query that somebody might send, and what must come of it.
+// hostileQuery is an abusive query and its expected result.
 type hostileQuery struct {
 	tenants    []string
 	start, end int64
@@ -102,15 +102,14 @@ func hostileQueries() map[string]hostileQuery {
 	return queries
 }
 
-// hostileExpressions is a selector of regular expressions.
+// hostileExpressions returns a selector with n regular expressions.
 func hostileExpressions(n int, expression string) string {
 	return "{" + strings.Repeat(`a=~"`+expression+`",`, n) + "}"
 }
 
-// Nothing that a client may ask harms the server: each query gets its precise
-// status, at once as often as one likes, and memory stays bounded.
+// No query can harm the server. Each gets the expected status, even when many run concurrently, and memory stays bounded.
 func TestServeHostileQueries(t *testing.T) {
-	// Queries for thousands of tenants take what a busy machine gives them.
+	// Queries for thousands of tenants can be slow on a busy machine, so raise the timeout.
 	s := startServe(t, t.TempDir(), "-limits.query-timeout", "5m")
 	for _, block := range readBlocks(t, "../../proto/testdata/blocks/L0.pb") {
 		if err := s.add(block); err != nil {
@@ -185,7 +184,7 @@ func TestServeHostileReadsOfBlocks(t *testing.T) {
 		"as many ids as may":   {&metastorev1.BlockList{Shard: good.Shard, Blocks: repeated(good.Id, 100_000)}, codes.OK, 100_000},
 	} {
 		answer, err := s.GetBlockMetadata(t.Context(), &metastorev1.GetBlockMetadataRequest{Blocks: test.list})
-		for range 20 { // as clients do: a busy machine may not make it in the router's time
+		for range 20 { // retry as clients do, since a busy machine may exceed the router's timeout
 			if status.Code(err) != codes.Unavailable {
 				break
 			}
@@ -198,13 +197,13 @@ func TestServeHostileReadsOfBlocks(t *testing.T) {
 	s.stop()
 }
 
-// An answer above the message limit is refused with the one code that clients
-// do not repeat, whoever finds out: a group or the router.
+// A response above the message limit is refused with a status code that clients do not retry, whether a group or the router
+// detects it.
 func TestServeOversizeAnswers(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	for i := range 8 {
 		err := s.add(bulkyBlock(uint64(i)))
-		for status.Code(err) == codes.Unavailable { // a slow disk; repeating is safe
+		for status.Code(err) == codes.Unavailable { // a slow disk can cause this, and retrying is safe
 			err = s.add(bulkyBlock(uint64(i)))
 		}
 		if err != nil {
@@ -222,7 +221,7 @@ func TestServeOversizeAnswers(t *testing.T) {
 	for range 4 {
 		all.Go(func() {
 			_, err := query(t.Context(), []string{"bulky"}, "name")
-			for status.Code(err) == codes.Unavailable { // the others have the memory for longer than a second
+			for status.Code(err) == codes.Unavailable { // other queries may hold the memory for more than a second
 				_, err = query(t.Context(), []string{"bulky"}, "name")
 			}
 			if status.Code(err) != codes.InvalidArgument ||
@@ -239,7 +238,7 @@ func TestServeOversizeAnswers(t *testing.T) {
 	if status.Code(err) != codes.InvalidArgument {
 		t.Errorf("by id: %.300v", err)
 	}
-	// What does not ask for the bulk gets its answer.
+	// Queries that select less data still succeed.
 	if n, err := query(t.Context(), []string{"bulky"}); n != 8 || err != nil {
 		t.Errorf("%d blocks, %.300v", n, err)
 	}
@@ -251,7 +250,7 @@ func TestServeOversizeAnswers(t *testing.T) {
 	s.stop()
 }
 
-// bulkyBlock has 14 MiB of label values.
+// bulkyBlock returns a block with 14 MiB of label values.
 func bulkyBlock(n uint64) *metastorev1.BlockMeta {
 	id := ulid.ULID{}
 	if err := id.SetTime(1735787040000); err != nil {

@@ -22,7 +22,7 @@ import (
 
 var importBlocks = flag.Int("import.blocks", 2000, "blocks that TestImportRate imports")
 
-// importing runs the command against a server; it returns its report.
+// importing runs skerry import against a server, and returns its report.
 func importing(t *testing.T, s *serverProcess, wantCode int, args ...string) importView {
 	t.Helper()
 	var out, errors bytes.Buffer
@@ -110,8 +110,8 @@ func blocksIn(t *testing.T, s *serverProcess, like *metastorev1.BlockMeta, block
 	return answer.GetBlocks()
 }
 
-// All that a metastore holds arrives as it was, real blocks too, once; what is damaged
-// is told; what is to be deleted still is, and no more; and again nothing changes.
+// An import copies every block, including real ones, unchanged and exactly once. It reports damaged rows, and keeps pending
+// deletions without adding any. A second import changes nothing.
 func TestImport(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	real := readBlocks(t, "../../proto/testdata/blocks/*.pb")
@@ -119,7 +119,7 @@ func TestImport(t *testing.T) {
 	for n := range made {
 		made[n] = numberedBlock(uint64(n))
 	}
-	dead := []*metastorev1.BlockMeta{numberedBlock(1000), numberedBlock(1000 + 2*7*13)} // of one tenant and shard
+	dead := []*metastorev1.BlockMeta{numberedBlock(1000), numberedBlock(1000 + 2*7*13)} // both have the same tenant and shard
 	carried := numberedBlock(3001)
 	bad := numberedBlock(5000)
 	early := time.UnixMilli(1735787040000).Add(-48 * time.Hour).Truncate(6 * time.Hour)
@@ -132,13 +132,13 @@ func TestImport(t *testing.T) {
 		for _, block := range slices.Concat(real, made) {
 			w.Add(block)
 		}
-		w.Queue(made[0]) // a stale duplicate, of a block that was added again
-		w.Queue(dead[0]) // and one of a block that is gone
-		w.Add(dead[1])   // came back, late
+		w.Queue(made[0]) // a stale queue entry for a block that was added again
+		w.Queue(dead[0]) // a stale queue entry for a deleted block
+		w.Add(dead[1])   // a deleted block that was added again late
 		w.Tombstone(tombstoneOf("job", dead...))
 		w.Job("other", []string{made[0].Id}, tombstoneOf("carried", carried))
 		w.Tombstone(shardOf(made[0], early))
-		w.Tombstone(shardOf(made[1], early.Add(72*time.Hour))) // would take what is live
+		w.Tombstone(shardOf(made[1], early.Add(72*time.Hour))) // this tombstone would delete live blocks
 		w.Bucket(pyroscopedbtest.Shard(bad)...).Put([]byte(bad.Id), []byte{0xff})
 	})
 	snapshot := filepath.Join(t.TempDir(), "3-4711-1735776000000")
@@ -157,12 +157,12 @@ func TestImport(t *testing.T) {
 	}
 	importing(t, s, exitFailure, "-boltdb", file, "-verify-only")
 
-	// Damaged rows are told at the end, and by the code.
+	// Damaged rows are reported at the end, and make the command fail.
 	done := importing(t, s, exitFailure, "-snapshot", snapshot, "-unpack-dir", t.TempDir(), "-batch", "37")
 	if done.Blocks.Added != want || done.Blocks.Known != 0 || !strings.Contains(done.Error, "not everything") {
 		t.Errorf("imported: %+v, %s", done.Blocks, done.Error)
 	}
-	// The blocks are years old, and the groups have not swept yet.
+	// The blocks are years old, but retention has not run yet.
 	if done.Expiring.Blocks != 0 || done.AwaitingApproval.Blocks < uint64(len(made)) {
 		t.Errorf("retention removes %+v, and asks about %+v", done.Expiring, done.AwaitingApproval)
 	}
@@ -187,7 +187,7 @@ func TestImport(t *testing.T) {
 	}
 	check()
 	wantAll(t, s, slices.Concat(real, made))
-	// What a tombstone names does not come back.
+	// A block that a tombstone names cannot be added again.
 	for _, block := range []*metastorev1.BlockMeta{dead[0], carried} {
 		if err := s.add(block); err != nil {
 			t.Fatal(err)
@@ -201,8 +201,8 @@ func TestImport(t *testing.T) {
 	}
 	check()
 
-	// Half of it lost, some of it different: an import adds what is missing, and tells
-	// what it cannot change.
+	// The cluster lacks half of the source, and has some blocks that differ. The import adds the missing blocks, and reports the
+	// differing ones.
 	other := numberedBlock(9)
 	other.Size = 1
 	half := source(t, func(w *pyroscopedbtest.Writer) {
@@ -229,8 +229,8 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// Blocks that jobs of the old metastore were about are planned anew; what its workers
-// still say about those jobs is ignored, whatever their names and tokens.
+// Blocks that were in jobs of the old metastore are planned again. Its workers' reports about those jobs are ignored, whatever
+// their names and tokens.
 func TestImportForgetsJobs(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	var segments []*metastorev1.BlockMeta
@@ -264,8 +264,8 @@ func TestImportForgetsJobs(t *testing.T) {
 		return answer
 	}
 	report(metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS)
-	// The slot of a job that is not its own any more is free: the same blocks make a job
-	// of the same name, which the worker may get, with a token of its own.
+	// The worker's slot for the old job is free again. The same blocks form a job of the same name, which the worker may be assigned
+	// with a new token.
 	var job *metastorev1.CompactionJob
 	for deadline := time.Now().Add(time.Minute); job == nil; {
 		answer := report(metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS)
@@ -288,7 +288,7 @@ func TestImportForgetsJobs(t *testing.T) {
 	}
 }
 
-// An import that is killed in the middle is begun again; the server, too.
+// An import can be repeated after it, or the server, was killed in the middle.
 func TestImportSurvivesKills(t *testing.T) {
 	dir := t.TempDir()
 	var blocks []*metastorev1.BlockMeta
@@ -329,7 +329,7 @@ func TestImportSurvivesKills(t *testing.T) {
 	}
 }
 
-// Whoever queries, or compacts, cannot tell an import from adds.
+// Imported blocks behave like added blocks in queries and in compaction.
 func TestImportEqualsAdding(t *testing.T) {
 	imported, added := startServe(t, t.TempDir()), startServe(t, t.TempDir())
 	real := readBlocks(t, "../../proto/testdata/blocks/*.pb")
@@ -360,7 +360,7 @@ func TestImportEqualsAdding(t *testing.T) {
 	compareAll(t, imported, real)
 }
 
-// TestImportRate tells how fast an import is.
+// TestImportRate measures the speed of an import.
 func TestImportRate(t *testing.T) {
 	began := time.Now()
 	file := source(t, func(w *pyroscopedbtest.Writer) {

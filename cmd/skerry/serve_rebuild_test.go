@@ -26,8 +26,8 @@ import (
 
 var rebuildCopies = flag.Int("rebuild.copies", 1, "copies of the real blocks, each in shards of its own, for TestRebuildFromS3")
 
-// TestRebuildFromS3 loses all metadata of a cluster whose blocks are in S3, and
-// wants every answer back.
+// TestRebuildFromS3 drops all metadata of a cluster whose blocks are in S3. After the rebuild, every query must return the same
+// result as before.
 func TestRebuildFromS3(t *testing.T) {
 	server := objectstest.StartS3(t)
 	options := server.Bucket(t)
@@ -41,8 +41,7 @@ func TestRebuildFromS3(t *testing.T) {
 		blocks = append(blocks, liveBlocks(t, uint32(i))...)
 	}
 	storeAndAdd(t, bucket, before, blocks)
-	// It was compacted and is to be deleted: it must not come back beside what was
-	// made of it.
+	// This block was compacted and awaits deletion. The rebuild must not add it beside the result of its compaction.
 	leftOver := proto.Clone(blocks[slices.IndexFunc(blocks, func(b *metastorev1.BlockMeta) bool { return b.CompactionLevel == 1 })]).(*metastorev1.BlockMeta)
 	leftOver.CompactionLevel, leftOver.Tenant = 0, 0
 	storeObject(t, bucket, leftOver)
@@ -129,8 +128,8 @@ func TestRebuildGoesOn(t *testing.T) {
 	scanObjects(t, 1, args...)
 	done := blocks[0].Shard
 	write(folder.Path(), done)
-	// A time told from now on back is a later one now: the shards that are left would
-	// get less than those that are done.
+	// A relative -since now means a later time. The resumed run must keep the original time, or the remaining shards would get fewer
+	// blocks than the finished ones.
 	got := scanObjects(t, 0, since...)
 	want := uint64(0)
 	for _, block := range blocks {
@@ -141,13 +140,13 @@ func TestRebuildGoesOn(t *testing.T) {
 	if got.Resumed != 1 || got.Verdicts[rebuild.Added] != want || got.Shards != len(all) {
 		t.Errorf("%+v, want %d added", got, want)
 	}
-	// Without the notes the rest comes back, too.
+	// A run without the resume file restores the remaining blocks.
 	if got = scanObjects(t, 0, args[:len(args)-2]...); got.Verdicts[rebuild.Added] != uint64(len(blocks))-want || got.Verdicts[rebuild.Indexed] != want {
 		t.Errorf("%+v", got.Counts)
 	}
 }
 
-// What a tenant deleted is in the bucket until workers come by. It stays deleted.
+// A deleted tenant's objects stay in the bucket until workers delete them. A rebuild must not bring them back.
 func TestRebuildLeavesTheDeletedAlone(t *testing.T) {
 	folder, err := objects.OpenFolder(t.TempDir())
 	if err != nil {
@@ -179,8 +178,8 @@ func TestRebuildLeavesTheDeletedAlone(t *testing.T) {
 	}
 }
 
-// liveBlocks are the real blocks as if none was made of another: each level is in
-// shards of its own, and each copy.
+// liveBlocks returns copy i of the real blocks. Each level and each copy has its own shards, so no block looks compacted from
+// another.
 func liveBlocks(t *testing.T, i uint32) []*metastorev1.BlockMeta {
 	t.Helper()
 	blocks := readBlocks(t, *blockFiles)
@@ -199,7 +198,7 @@ func parseID(t *testing.T, block *metastorev1.BlockMeta) [16]byte {
 	return id
 }
 
-// storeObject writes an object of a few bytes, and says so in the metadata.
+// storeObject writes a small object for a block, and updates the block's metadata to match.
 func storeObject(t *testing.T, bucket objects.Bucket, block *metastorev1.BlockMeta) {
 	t.Helper()
 	block.MetadataOffset = 64
@@ -235,7 +234,7 @@ func storeAndAdd(t *testing.T, bucket objects.Bucket, s *serverProcess, blocks [
 	workers.Wait()
 }
 
-// answers asks for everything that can be asked for.
+// answers runs every kind of query for the blocks, and returns the responses.
 func (s *serverProcess) answers(t *testing.T, blocks []*metastorev1.BlockMeta) []proto.Message {
 	t.Helper()
 	var all []proto.Message

@@ -39,7 +39,7 @@ func (s *serverProcess) await(what string, met func() bool) {
 	}
 }
 
-// A mistyped period removes nothing: retention asks, and goes as far as it is told.
+// A mistyped period removes nothing. Retention waits for an approval, and then removes only what was approved.
 func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"-groups", "1", "-metastore.index.cleanup-interval", "1s", "-retention-period"}
@@ -56,7 +56,8 @@ func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	if left := s.blocksHeld(); before == 0 || left != before {
 		t.Fatalf("%d blocks of %d are left", left, before)
 	}
-	// The cluster takes over its bucket some time after a client's add, and only that survives the restart.
+	// The cluster takes over its bucket some time after a client's add. Wait for that, because only the take-over survives the
+	// restart.
 	eventuallySaid(t, "WARNING: objects: objects-unset", "doctor", "-addr", address)
 	s.stop()
 
@@ -83,7 +84,7 @@ func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 	s.stop()
 }
 
-// What retention removed comes back from its objects, and does not go again at once.
+// retention undo restores removed blocks from their objects, and retention does not remove them again right away.
 func TestServeUndoesRetention(t *testing.T) {
 	folder, err := objects.OpenFolder(t.TempDir())
 	if err != nil {
@@ -107,7 +108,7 @@ func TestServeUndoesRetention(t *testing.T) {
 	begin := time.Now().UTC().Add(-time.Minute).Format(time.RFC3339)
 	storeAndAdd(t, folder, s, blocks)
 	const sweeps, asked = "skerry_retention_sweeps_total", "skerry_retention_index_shards_awaiting_approval"
-	// The blocks came past their period, as from an import or a rebuild.
+	// The blocks were already expired when they were added, as after an import or a rebuild.
 	s.await("question", func() bool { return s.metric(asked) > 0 })
 	if left := s.blocksHeld(); left != uint64(len(blocks)) {
 		t.Fatalf("%d blocks of %d are left before anybody approved", left, len(blocks))

@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// livingMetastore stands in for the metastore that is replaced: it takes blocks, not all at
-// the first attempt, and recovers dead letters as Pyroscope does: adds them, and deletes them.
+// livingMetastore simulates the metastore that is being replaced. It accepts blocks, but fails some attempts. It recovers dead
+// letters as Pyroscope does, by adding and then deleting them.
 type livingMetastore struct {
 	bucket objects.Bucket
 
@@ -41,7 +41,7 @@ func (m *livingMetastore) add(block *metastorev1.BlockMeta) error {
 	return nil
 }
 
-// recover goes once through the queue; nothing is under way when it returns.
+// recover makes one pass over the dead letters. No work is in flight when it returns.
 func (m *livingMetastore) recover(ctx context.Context) error {
 	for e, err := range m.bucket.List(ctx, objects.ListOptions{Prefix: "dlq/"}) {
 		if err != nil {
@@ -49,7 +49,7 @@ func (m *livingMetastore) recover(ctx context.Context) error {
 		}
 		content, err := m.bucket.Get(ctx, e.Name, 1<<20)
 		if errors.Is(err, objects.ErrNotFound) {
-			continue // somebody else took it
+			continue // another process has recovered this dead letter
 		}
 		block := &metastorev1.BlockMeta{}
 		if err := errors.Join(err, block.UnmarshalVT(content)); err != nil {
@@ -65,7 +65,7 @@ func (m *livingMetastore) recover(ctx context.Context) error {
 	return nil
 }
 
-// file is the metastore's database as it is now.
+// file writes the metastore's current database, and returns its path.
 func (m *livingMetastore) file(t *testing.T) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -76,7 +76,7 @@ func (m *livingMetastore) file(t *testing.T) string {
 	})
 }
 
-// segmentWriter adds segments without a pause, and leaves in the bucket what is not taken.
+// segmentWriter adds segments continuously, and writes a dead letter for each add that fails.
 type segmentWriter struct {
 	bucket objects.Bucket
 
@@ -97,7 +97,7 @@ func (w *segmentWriter) count() int {
 	return len(w.written)
 }
 
-// more waits until so many more segments are written.
+// more waits until count more segments have been written.
 func (w *segmentWriter) more(t *testing.T, count int) {
 	t.Helper()
 	until := w.count() + count
@@ -128,7 +128,7 @@ func (w *segmentWriter) run(ctx context.Context) error {
 		w.mu.Lock()
 		w.written = append(w.written, block)
 		w.mu.Unlock()
-		time.Sleep(time.Millisecond) // a load, not a flood
+		time.Sleep(time.Millisecond) // limits the write rate
 	}
 	return nil
 }
@@ -154,13 +154,13 @@ func countLetters(t *testing.T, bucket objects.Bucket) (count int) {
 	return count
 }
 
-// leavesAlone waits for two sweeps, and demands that no block has come by them.
+// leavesAlone waits for two sweeps of the dead letters, and checks that they added no block.
 func (s *serverProcess) leavesAlone(held uint64) {
 	s.t.Helper()
 	sweeps := func() (count int) {
 		_, metrics := s.get("/metrics")
 		_, text, _ := strings.Cut(metrics, `skerry_dlq_sweeps_total{result="left_alone"} `)
-		fmt.Sscan(text, &count) //nolint:errcheck // 0 then
+		fmt.Sscan(text, &count) // count stays 0 on an error
 		return count
 	}
 	before := sweeps()
@@ -170,8 +170,8 @@ func (s *serverProcess) leavesAlone(held uint64) {
 	}
 }
 
-// The steps of taking over from Pyroscope, with a writer that never pauses: the metastore that
-// lives loses nothing to the clusters beside it, and at the end each segment is found here, once.
+// This test follows the steps for taking over from Pyroscope while a writer keeps adding. The running metastore must lose no dead
+// letters to the new clusters, and at the end Skerry must have each segment exactly once.
 func TestTakeOverFromALivingMetastore(t *testing.T) {
 	dir := t.TempDir()
 	bucket, err := objects.OpenFolder(dir)
@@ -191,7 +191,7 @@ func TestTakeOverFromALivingMetastore(t *testing.T) {
 	defer writing.Wait()
 	defer stop()
 
-	// 1 and 2: a cluster on the same bucket, and one for a rehearsal.
+	// Steps 1 and 2: start a cluster on the same bucket, and another one for a rehearsal.
 	s, rehearsal := startServe(t, t.TempDir(), shared...), startServe(t, t.TempDir(), shared...)
 	w.more(t, 100)
 	file := old.file(t)
@@ -201,7 +201,7 @@ func TestTakeOverFromALivingMetastore(t *testing.T) {
 	s.leavesAlone(0)
 	rehearsal.stop()
 
-	// 3: from here on all goes to the dead letters. What the old one has not recovered waits.
+	// Step 3: stop the old metastore. From now on all segments become dead letters, which wait in the bucket.
 	old.mu.Lock()
 	old.stopped = true
 	old.mu.Unlock()
@@ -210,7 +210,7 @@ func TestTakeOverFromALivingMetastore(t *testing.T) {
 	}
 	w.more(t, 50)
 
-	// 4 and 5.
+	// Steps 4 and 5: import the old metastore's database, and take over.
 	importing(t, s, exitOK, "-boltdb", old.file(t))
 	if countLetters(t, bucket) == 0 {
 		t.Error("an import made the cluster take over the dead letters")

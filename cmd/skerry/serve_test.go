@@ -28,8 +28,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// serverProcess is a running `skerry serve`, a process of its own. The client
-// uses gRPC's standard codec, as foreign clients do.
+// serverProcess is a child process that runs `skerry serve`. Its client uses gRPC's standard codec, as third-party clients do.
 type serverProcess struct {
 	metastorev1.IndexServiceClient
 	metastorev1.MetadataQueryServiceClient
@@ -49,14 +48,14 @@ var (
 	httpLine = regexp.MustCompile(`HTTP\s+(http://\S+)`)
 )
 
-// serveArgs lets the server choose its ports, but for Raft's, which must be known beforehand.
+// serveArgs lets the server choose its ports, except the Raft port, which must be known in advance.
 func serveArgs(t *testing.T, dir string) []string {
 	t.Helper()
 	return []string{"serve", "-data-dir", dir, "-grpc.address", "127.0.0.1:0", "--http.address=127.0.0.1:0",
 		"-node.address", "127.0.0.1:0", "-raft.address", addresstest.Free(t, addresstest.OwnIP()), "-raft.rtt", "5ms", "-store.memtable-bytes", "1MiB"}
 }
 
-// startServe returns when the server says that it is ready.
+// startServe starts a server, and waits until it reports that it is ready.
 func startServe(t *testing.T, dir string, more ...string) *serverProcess {
 	t.Helper()
 	slowtest.Skip(t)
@@ -135,7 +134,7 @@ func (s *serverProcess) get(path string) (int, string) {
 	return response.StatusCode, string(body)
 }
 
-// blocksHeld sums what the groups say they hold.
+// blocksHeld returns the total number of blocks that the groups report.
 func (s *serverProcess) blocksHeld() uint64 {
 	s.t.Helper()
 	status, err := s.admin.Status(s.t.Context(), &adminv1.StatusRequest{})
@@ -186,8 +185,7 @@ func TestServeHTTP(t *testing.T) {
 	}
 }
 
-// Starts that must be refused: one line on standard error, exit code 1, and
-// nothing changed.
+// Each of these starts must fail with one line on standard error and exit code 1, and must change nothing.
 func TestServeRefusals(t *testing.T) {
 	running := t.TempDir()
 	s := startServe(t, running)
@@ -239,8 +237,7 @@ func TestServeRefusals(t *testing.T) {
 	}
 }
 
-// Clients that hold a connection without a word, or watch the health for ever,
-// do not hold up a stop.
+// Idle connections and endless health watches do not delay a shutdown.
 func TestServeStopsDespiteIdleClients(t *testing.T) {
 	s := startServe(t, t.TempDir())
 	silent, err := net.Dial("tcp", s.conn.Target())

@@ -20,12 +20,12 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// collector keeps the spans that it is sent.
+// collector records the spans that it receives.
 type collector struct {
 	collectorv1.UnimplementedTraceServiceServer
 	mu    sync.Mutex
 	spans []*tracev1.Span
-	names []string // of services
+	names []string // service names
 }
 
 func (c *collector) Export(_ context.Context, request *collectorv1.ExportTraceServiceRequest) (*collectorv1.ExportTraceServiceResponse, error) {
@@ -44,8 +44,8 @@ func (c *collector) Export(_ context.Context, request *collectorv1.ExportTraceSe
 	return &collectorv1.ExportTraceServiceResponse{}, nil
 }
 
-// A real server sends the spans of a traced query where the environment says,
-// the last ones when it stops; and it explains the query to the command.
+// The server exports the spans of a traced query to the endpoint in its environment, and flushes the last ones at shutdown. It
+// also returns the query's explanation to the command.
 func TestServeTracesAndExplains(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -15,15 +15,14 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// hostileTenants have names that shells obey if they are not quoted, or that a
-// command would take for a flag. The last ones cannot be shown on a line.
+// hostileTenants have names that a shell would interpret unless quoted, or that look like flags. The last ones are unprintable.
 var hostileTenants = []string{
 	"a$(touch obeyed)", "b`touch obeyed`", "c;touch obeyed", "d e  f", `g"h`, "i'j", `k\l`, "m!!n", "o&p|q>obeyed", "r*s?[t]{u,v}", "w:x=y:z", "ü ö",
 	"$(touch obeyed)", "~root", "=ls", "#no", "-force", "--addr=127.0.0.1:1",
 	"line\nskerry", "line\x1b[2J", "line\ttab", "line\xff",
 }
 
-// offered asks as the script of zsh does; the first line of the answer comes first.
+// offered requests completions as the zsh script does. The first element of the result is the completionKind.
 func offered(t *testing.T, env map[string]string, words ...string) []string {
 	t.Helper()
 	var out, problems strings.Builder
@@ -51,7 +50,7 @@ func TestComplete(t *testing.T) {
 	defer stop()
 	env := map[string]string{"SKERRY_ADDR": addr}
 	for _, c := range []struct {
-		line string // its last word is not complete
+		line string // the last word is the one to complete
 		want string
 	}{
 		{"sta", "words status"},
@@ -103,7 +102,7 @@ func TestComplete(t *testing.T) {
 	}
 }
 
-// A cluster that takes connections and never answers keeps nobody waiting.
+// Completion gives up quickly if the cluster accepts connections but never responds.
 func TestCompleteGivesUp(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -119,8 +118,8 @@ func TestCompleteGivesUp(t *testing.T) {
 	}
 }
 
-// Of too many tenants none is offered: the letters that some have in common are
-// not those of all.
+// If too many tenants match, none is offered. With a partial list, the shell would insert a common prefix that the other tenants
+// do not share.
 func TestCompleteIsBounded(t *testing.T) {
 	cluster := routertest.NewCluster()
 	cluster.Tenants = []string{"other"}
@@ -139,7 +138,7 @@ func TestCompleteIsBounded(t *testing.T) {
 	}
 }
 
-// Who runs the hidden command by hand is told what it is for.
+// Running the hidden command by hand prints what it is for.
 func TestCompleteWithoutShell(t *testing.T) {
 	for _, args := range [][]string{{}, {"bash"}, {"bash", "", ""}} {
 		if err := completion.AnswerShell(context.Background(), cli.Streams{Env: noEnv}, commands(), args); err == nil {

@@ -75,7 +75,7 @@ func TestInspect(t *testing.T) {
 	if code, out := runInspect("tree", "-data-dir", filepath.Join(dir, "nowhere")); code != exitFailure {
 		t.Errorf("no directory: %d, %s", code, out)
 	}
-	// A copy without its lock file is read and told of.
+	// A copy without a lock file can be read, and the command prints a note about it.
 	copied := filepath.Join(t.TempDir(), "copy")
 	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestInspect(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(copied, "store", "LOCK")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("looking made a lock file: %v", err)
 	}
-	// Looking changed nothing.
+	// The inspect commands must not have changed the store.
 	s = startServe(t, dir)
 	compareAll(t, s, blocks[:5])
 	s.stop()

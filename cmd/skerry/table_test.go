@@ -10,8 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
-// TestTable holds for every command, also those to come: one way to run, help
-// that says something, no name that hides another.
+// TestTable checks every command: it has exactly one of Setup and Run, well-formed help, and a unique name.
 func TestTable(t *testing.T) {
 	seen := map[string]bool{}
 	for _, c := range commands() {
@@ -38,7 +37,7 @@ func TestTable(t *testing.T) {
 
 func noEnv(string) (string, bool) { return "", false }
 
-// Commands that parse for themselves get the rest of the line untouched.
+// A command that parses its own flags receives the rest of the line unchanged.
 func TestCommandThatRunsItself(t *testing.T) {
 	var got []string
 	result := error(nil)
@@ -60,7 +59,7 @@ func TestCommandThatRunsItself(t *testing.T) {
 	}
 }
 
-// TestSections wants a line of the overview for each command, and a screen or two for all.
+// TestSections checks that the overview lists each command once, and fits on two screens.
 func TestSections(t *testing.T) {
 	times := map[string]int{}
 	for _, s := range cli.Sections {

@@ -8,7 +8,7 @@ import (
 // shift moves a block in time.
 var shift = blocks.Shift
 
-// What commands write, and keep, as JSON.
+// These types are the JSON formats that commands print and store.
 type (
 	importView  = blocks.ImportView
 	scanReport  = bucket.ScanReport

@@ -43,11 +43,10 @@ func (r *fakeRun) run(ctx context.Context, line string) int {
 
 func unavailable() error { return status.Error(codes.Unavailable, "leaders\x1b change") }
 
-// Somebody who waits sees what is left, and is not disturbed by a change of the
-// directory's leader.
+// -wait shows the remaining work, and tolerates a change of the directory's leader.
 func TestWaitShowsProgress(t *testing.T) {
 	r := newFakeRun(t)
-	// The first two answers are for the name of the node and the first look.
+	// The first two calls succeed: they resolve the node's name and make the first poll.
 	r.cluster.Faults = []error{nil, nil, unavailable(), unavailable()}
 	if code := r.run(t.Context(), "replace bbbbbbbb -wait -actor a -reason gone -force"); code != exitOK {
 		t.Fatalf("code %d: %s", code, r.screen.String())
@@ -68,7 +67,7 @@ func TestWaitShowsProgress(t *testing.T) {
 	}
 }
 
-// A script that was interrupted may repeat what it did.
+// Removing a node that is already removed succeeds, so an interrupted script can be repeated.
 func TestRemovedNodeNeedsNothing(t *testing.T) {
 	r := newFakeRun(t)
 	for _, line := range []string{"decommission " + routertest.NodeE + " -wait", "replace " + routertest.NodeE} {
@@ -87,7 +86,7 @@ func TestRemovedNodeNeedsNothing(t *testing.T) {
 	}
 }
 
-// What cannot pass by itself is not waited for.
+// -wait ends early on a permanent error.
 func TestWaitEndsEarly(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare func(*routertest.Cluster)
@@ -114,8 +113,7 @@ func TestWaitEndsEarly(t *testing.T) {
 	}
 }
 
-// Without the directory nothing is decided, and what its operations became is not
-// known.
+// While the directory has no leader, no change is accepted, and the outcome of operations is unknown.
 func TestDirectoryWithoutLeader(t *testing.T) {
 	r := newFakeRun(t)
 	for _, line := range []string{"drain n1", "settings set leader-balance=off", "upgrade finalize"} {

@@ -1,10 +1,9 @@
-// Package tidy holds the rules that the whole repository keeps, as tests:
+// Package tidy enforces repository-wide rules as tests:
 //
 //	go test ./cmd/internal/tidy
 //
-// Each rule is a function over a file tree that returns what is wrong. It is
-// applied to the repository, and to small made-up trees that break it: a rule
-// that cannot fail is none. Debt has lists that must shrink.
+// Each rule is a function that returns the violations in a file tree. It is applied to the repository, and also to small synthetic
+// trees that violate it, to prove that the rule can fail. Lists of known exceptions may only shrink.
 package tidy
 
 import (
@@ -22,10 +21,10 @@ import (
 	"testing/fstest"
 )
 
-// rule returns one line for each offence, beginning with the file.
+// rule returns one line for each violation, starting with the file name.
 type rule func(fs.FS) ([]string, error)
 
-// root is the folder of go.mod, above the tests' working directory.
+// root returns the folder that contains go.mod.
 func root(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
@@ -44,7 +43,7 @@ func root(t *testing.T) string {
 	}
 }
 
-// keeps demands that the repository keeps a rule.
+// keeps checks that the repository follows a rule.
 func keeps(t *testing.T, check rule) {
 	t.Helper()
 	offences, err := check(os.DirFS(root(t)))
@@ -56,8 +55,8 @@ func keeps(t *testing.T, check rule) {
 	}
 }
 
-// breaks demands that a rule finds exactly the named offences in a made-up tree:
-// each is the begin of a line, in sorted order.
+// breaks checks that a rule finds exactly the wanted violations in a synthetic tree. want holds a prefix of each line, in sorted
+// order.
 func breaks(t *testing.T, check rule, namesAndContents []string, want ...string) {
 	t.Helper()
 	got, err := check(tree(namesAndContents...))
@@ -75,7 +74,7 @@ func breaks(t *testing.T, check rule, namesAndContents []string, want ...string)
 	}
 }
 
-// tree makes a file tree of names and contents, in turn.
+// tree builds a file tree from alternating names and contents.
 func tree(namesAndContents ...string) fs.FS {
 	made := fstest.MapFS{}
 	for i := 0; i+1 < len(namesAndContents); i += 2 {
@@ -84,8 +83,8 @@ func tree(namesAndContents ...string) fs.FS {
 	return made
 }
 
-// files calls visit for each file with the suffix, in order. Folders that the go
-// command ignores, and the git-ignored data folder, are left out.
+// files calls visit for each file with the suffix, in order. It skips the folders that the go command ignores, and the git-ignored
+// data folder.
 func files(tree fs.FS, suffix string, visit func(name string, content []byte) error) error {
 	return fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -108,7 +107,7 @@ func files(tree fs.FS, suffix string, visit func(name string, content []byte) er
 	})
 }
 
-// goFiles is files for Go, parsed.
+// goFiles calls visit with the syntax tree of each Go file.
 func goFiles(tree fs.FS, visit func(name string, content []byte, file *ast.File, positions *token.FileSet) error) error {
 	return files(tree, ".go", func(name string, content []byte) error {
 		positions := token.NewFileSet()
@@ -122,5 +121,5 @@ func goFiles(tree fs.FS, visit func(name string, content []byte, file *ast.File,
 
 func isTest(name string) bool { return strings.HasSuffix(name, "_test.go") }
 
-// inFolder tells whether a file lies in a folder or below.
+// inFolder reports whether a file is in a folder or one of its subfolders.
 func inFolder(name, folder string) bool { return strings.HasPrefix(path.Dir(name)+"/", folder+"/") }

@@ -11,24 +11,24 @@ import (
 	"testing"
 )
 
-// findingsPage explains what skerry doctor finds.
+// findingsPage is the page that documents the findings of skerry doctor.
 const findingsPage = "docs/troubleshooting.md"
 
 var (
-	// Codes of findings, where they are made.
+	// foundCode matches the code of a finding in the Go source that creates it.
 	foundCode = regexp.MustCompile(`\bCode:\s*"([a-z]+(?:-[a-z]+)+)"|\b(?:info|warning|critical), "([a-z]+(?:-[a-z]+)+)"`)
-	// Codes in the first column of the page's tables.
+	// explained matches the codes in the first column of the page's tables.
 	explained     = regexp.MustCompile("(?m)^\\| (`[a-z-]+`(?:, `[a-z-]+`)*) \\|.*$")
 	explainedCode = regexp.MustCompile("`([a-z]+(?:-[a-z]+)+)`")
 )
 
-// findingsExplained demands that the page explains each finding, and nothing that is
-// never found. It also requires that only one package makes each finding.
+// findingsExplained checks that the page documents exactly the findings that exist, and that only one package creates each
+// finding.
 func findingsExplained(tree fs.FS) ([]string, error) {
 	var offences []string
 	made := map[string]string{}
 	err := files(tree, ".go", func(name string, content []byte) error {
-		if isTest(name) || strings.HasSuffix(path.Dir(name), "test") { // packages for tests make findings up
+		if isTest(name) || strings.HasSuffix(path.Dir(name), "test") { // test helpers create fake findings
 			return nil
 		}
 		for _, match := range foundCode.FindAllSubmatch(content, -1) {

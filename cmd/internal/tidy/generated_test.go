@@ -12,11 +12,10 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// All files of the generator end so: *_grpc.pb.go and *_vtproto.pb.go, too.
+// generatedSuffix ends the names of all generated files, including *_grpc.pb.go and *_vtproto.pb.go.
 const generatedSuffix = ".pb.go"
 
-// current demands that the generated files of a tree are, byte for byte, those
-// of a fresh run: none missing, none left over.
+// current checks that the generated files of a tree equal the output of a fresh run byte for byte, with no missing or extra files.
 func current(fresh fs.FS) rule {
 	return func(tree fs.FS) ([]string, error) {
 		want := map[string][]byte{}
@@ -69,7 +68,7 @@ func TestGeneratedCodeIsCurrent(t *testing.T) {
 	for _, offence := range offences {
 		t.Error("proto/" + offence)
 	}
-	// Elsewhere there is none: it would not be compared.
+	// Generated files must not exist in other folders, because they would not be compared.
 	if err := files(tree, generatedSuffix, func(name string, _ []byte) error {
 		if !strings.HasPrefix(name, "proto/") {
 			t.Errorf("%s: generated code lives in proto", name)

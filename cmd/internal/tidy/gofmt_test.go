@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// formatted demands what gofmt would write.
+// formatted checks that all Go files are formatted as gofmt formats them.
 func formatted(tree fs.FS) ([]string, error) {
 	var offences []string
 	err := files(tree, ".go", func(name string, content []byte) error {

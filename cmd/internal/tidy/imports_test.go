@@ -15,21 +15,20 @@ import (
 
 const module = "github.com/skerrydb/skerry"
 
-// border says what the production files of a folder, and of those below, may
-// use. Of borders around each other the innermost counts. Imports count as
-// written, not what they import in turn.
+// border restricts what the non-test files of a folder and its subfolders may use. If borders are nested, the innermost one
+// applies. Only direct imports are checked.
 type border struct {
 	folder string
 	reason string
-	// Folders of ours that may be imported; all others may not.
+	// ours lists the only folders of this module that may be imported.
 	ours []string
-	// Packages of others, with those below them, that may not be imported.
+	// deny lists external packages that may not be imported, including their subpackages.
 	deny []string
-	// Exceptions to deny, exactly.
+	// allow lists exact import paths that are exempt from deny.
 	allow []string
-	// Functions by package that may not be used: nothing else of it is meant.
+	// calls lists forbidden functions by package. The rest of each package stays allowed.
 	calls map[string][]string
-	// Whether go statements are refused.
+	// noGoStatements forbids starting goroutines.
 	noGoStatements bool
 }
 
@@ -37,13 +36,13 @@ const (
 	dragonboat = "github.com/lni/dragonboat/v4"
 	grpcModule = "google.golang.org/grpc"
 	zap        = "go.uber.org/zap"
-	// Metrics; the selector parser of prometheus/prometheus is another matter.
+	// This is the metrics library. The selector parser in prometheus/prometheus is a different module.
 	prometheus = "github.com/prometheus/client_golang"
 )
 
 var clock = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"}
 
-// Functions of math/rand and math/rand/v2 that draw from the shared source.
+// sharedRandom lists the functions of math/rand and math/rand/v2 that use the global source.
 var sharedRandom = []string{
 	"ExpFloat64", "Float32", "Float64", "Int", "Int31", "Int31n", "Int32", "Int32N", "Int63", "Int63n", "Int64", "Int64N", "IntN", "Intn",
 	"N", "NormFloat64", "Perm", "Read", "Seed", "Shuffle", "Uint", "Uint32", "Uint32N", "Uint64", "Uint64N", "UintN",
@@ -71,7 +70,7 @@ var borders = []border{
 	},
 	{
 		folder: "planner", ours: []string{"planner", "proto"},
-		// Of others, nothing but the standard library.
+		// No external packages are allowed except the standard library.
 		deny: []string{
 			"net", "os", "log", "crypto/rand", "testing",
 			"github.com", "golang.org", "google.golang.org", "go.uber.org", "go.etcd.io", "go.yaml.in", "pgregory.net",
@@ -120,11 +119,10 @@ var borders = []border{
 	},
 }
 
-// Folders of borders that nobody has begun. The list only shrinks: remove a
-// folder when its first Go file appears.
+// notYet lists folders that have a border but no code yet. Remove a folder when it gets its first Go file.
 var notYet = []string{}
 
-// respected checks every border, and that there is something behind it.
+// respected checks every border, and that each border's folder contains code.
 func respected(borders []border, notYet []string) rule {
 	return func(tree fs.FS) ([]string, error) {
 		var offences []string
@@ -159,7 +157,7 @@ func respected(borders []border, notYet []string) rule {
 	}
 }
 
-// innermost tells whether no other border is closer around a file.
+// innermost reports whether b is the innermost border around a file.
 func innermost(borders []border, b border, name string) bool {
 	return !slices.ContainsFunc(borders, func(other border) bool {
 		return len(other.folder) > len(b.folder) && inFolder(name, other.folder)
@@ -173,7 +171,7 @@ type offence struct {
 
 func (b border) offences(file *ast.File) []offence {
 	var found []offence
-	// Local name to path, of packages with refused functions.
+	// watched maps the local names of packages with forbidden functions to their import paths.
 	watched := map[string]string{}
 	for _, spec := range file.Imports {
 		imported, err := strconv.Unquote(spec.Path.Value)
@@ -197,7 +195,7 @@ func (b border) offences(file *ast.File) []offence {
 				found = append(found, offence{node.Pos(), "must not start goroutines"})
 			}
 		case *ast.SelectorExpr:
-			// An identifier that resolves inside of the file is no package.
+			// An identifier that is declared in this file is not a package name.
 			x, ok := node.X.(*ast.Ident)
 			if ok && x.Obj == nil && slices.Contains(b.calls[watched[x.Name]], node.Sel.Name) {
 				found = append(found, offence{node.Pos(), "must not use " + watched[x.Name] + "." + node.Sel.Name})
@@ -223,7 +221,7 @@ func isOrBelow(name, folder string) bool {
 	return name == folder || strings.HasPrefix(name, folder+"/")
 }
 
-// localName is the name by which a file knows a package of the standard library.
+// localName returns the name under which a file imports a package of the standard library.
 func localName(spec *ast.ImportSpec, imported string) string {
 	if spec.Name != nil {
 		return spec.Name.Name
@@ -238,7 +236,7 @@ func TestBorders(t *testing.T) {
 	keeps(t, respected(borders, notYet))
 }
 
-// TestBordersBreak gives every border a file that breaks all it says.
+// TestBordersBreak checks each border against a file that violates all its restrictions.
 func TestBordersBreak(t *testing.T) {
 	for _, b := range borders {
 		t.Run(b.folder, func(t *testing.T) {

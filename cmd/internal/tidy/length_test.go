@@ -12,8 +12,8 @@ import (
 
 const fileLinesMax = 500
 
-// shortFiles bounds files that people wrote. Tests may be longer: a table of
-// cases has one reason to change, however long it is.
+// shortFiles limits the length of files that are not generated. Tests may be longer, because a long table of cases is still easy
+// to maintain.
 func shortFiles(tree fs.FS) ([]string, error) {
 	var offences []string
 	err := goFiles(tree, func(name string, content []byte, file *ast.File, _ *token.FileSet) error {

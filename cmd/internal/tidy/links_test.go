@@ -20,8 +20,7 @@ var (
 	notInAnchors  = regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
 )
 
-// links demands that relative links in Markdown lead to a file or folder of the
-// tree, and to a heading in it if they name one.
+// links checks that relative links in Markdown point to an existing file or folder, and to an existing heading if they name one.
 func links(tree fs.FS) ([]string, error) {
 	var offences []string
 	err := files(tree, ".md", func(name string, content []byte) error {
@@ -73,8 +72,8 @@ func checkLink(tree fs.FS, from, link string) (fault string, err error) {
 	return "", err
 }
 
-// anchors are what links call the headings of a page, as GitHub does. Of equal headings
-// only the first can be linked to.
+// anchors returns the anchors that GitHub generates for the headings of a page. If headings are equal, only the first can be
+// linked to.
 func anchors(page string) []string {
 	var names []string
 	for _, match := range heading.FindAllStringSubmatch(withoutFences(page), -1) {
@@ -84,7 +83,7 @@ func anchors(page string) []string {
 	return names
 }
 
-// withoutFences drops blocks of code.
+// withoutFences removes fenced code blocks from Markdown.
 func withoutFences(text string) string {
 	var kept []string
 	fence := ""

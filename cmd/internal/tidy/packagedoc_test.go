@@ -11,12 +11,11 @@ import (
 	"testing"
 )
 
-// A comment on the package statement of a .proto file. The plugins copy it into
-// generated code, but where Go does not see it.
+// protoPackageDoc matches a comment on the package statement of a .proto file. The plugins copy that comment into generated code,
+// but not as a Go package doc.
 var protoPackageDoc = regexp.MustCompile(`(?m)^//.*\npackage [\w.]+;`)
 
-// packageDocs demands that each package says what it is for, in Go or in the
-// .proto file beside it.
+// packageDocs checks that each package has a doc comment, either in Go or in its .proto file.
 func packageDocs(tree fs.FS) ([]string, error) {
 	documented := map[string]bool{}
 	err := goFiles(tree, func(name string, _ []byte, file *ast.File, _ *token.FileSet) error {

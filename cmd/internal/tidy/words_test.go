@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-// This file names the words, so it is not searched.
+// wordsFile is this file. It is exempt from the rule, because it has to contain the forbidden words.
 const wordsFile = "cmd/internal/tidy/words_test.go"
 
 var deferring = regexp.MustCompile(`\b(TODO|FIXME|XXX)\b`)
 
-// finished refuses notes of work left undone, in code and in tests.
+// finished rejects markers of unfinished work, in code and in tests.
 func finished(tree fs.FS) ([]string, error) {
 	var offences []string
 	err := files(tree, ".go", func(name string, content []byte) error {

@@ -248,7 +248,7 @@ func TestStopsWhenTold(t *testing.T) {
 	}
 }
 
-// endless is a file of one byte for ever.
+// endless is a reader that repeats one byte forever.
 type endless byte
 
 func (e endless) Read(p []byte) (int, error) {
@@ -258,8 +258,7 @@ func (e endless) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestHostileInputIsBounded measures what is allocated for one endless or
-// announced block.
+// TestHostileInputIsBounded checks that memory stays bounded for an endless block and for a huge length prefix.
 func TestHostileInputIsBounded(t *testing.T) {
 	const limit = 1 << 20
 	for name, input := range map[string]io.Reader{

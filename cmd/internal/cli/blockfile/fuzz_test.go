@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// FuzzBlocks demands that any input ends in blocks or an error, and that what
-// was read survives being written and read again.
+// FuzzBlocks checks that any input yields blocks or an error, and that the blocks survive being written and read again.
 func FuzzBlocks(f *testing.F) {
 	framed := frames(f, someBlocks(2)...)
 	for _, seed := range []string{

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A command line that is suggested works as the one before it did.
+// A suggested command line repeats the security flags of the current one.
 func TestGivenSecurity(t *testing.T) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	var s Security

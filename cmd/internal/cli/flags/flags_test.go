@@ -132,7 +132,7 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-// What comes next follows the rules of Parse, however wrong the line is so far.
+// Locate follows the rules of Parse, even if the line so far has errors.
 func TestLocate(t *testing.T) {
 	for _, c := range []struct {
 		args string

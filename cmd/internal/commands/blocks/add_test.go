@@ -23,8 +23,8 @@ func fromText(text string) func(string) (io.ReadCloser, error) {
 	return func(string) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(text)), nil }
 }
 
-// TestConcurrency holds every call until all of the allowed ones are under way:
-// fewer would hang, more would be counted.
+// TestConcurrency blocks every call until the allowed number is in flight. With fewer calls the test hangs, and with more it
+// fails.
 func TestConcurrency(t *testing.T) {
 	const allowed = 4
 	var running, most, all atomic.Int64
@@ -56,7 +56,7 @@ func TestConcurrency(t *testing.T) {
 	}
 }
 
-// endless is a file without an end.
+// endless is a reader that never reaches EOF.
 type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return copy(p, `{"id":"x"} `), nil }
@@ -88,7 +88,7 @@ func TestInterruptEndsAdding(t *testing.T) {
 	}
 }
 
-// A reader that waits for input, such as a terminal, does not hold up the end.
+// An interrupt ends the command even while a read is blocked, as on a terminal.
 func TestInterruptWhileReading(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -106,7 +106,7 @@ func TestInterruptWhileReading(t *testing.T) {
 	}
 }
 
-// Once something was added, a connection that breaks is a failure like others.
+// After the first successful add, a broken connection is reported like any other failure.
 func TestLostRouterIsReported(t *testing.T) {
 	var calls atomic.Int64
 	s := &sender{concurrency: 1, open: fromText(strings.Repeat(`{"id":"x"}`, 3)), send: func(context.Context, *metastorev1.BlockMeta) error {
@@ -142,7 +142,7 @@ func TestProgress(t *testing.T) {
 		}
 		want := "skerry: f: block b: no\n"
 		if terminal {
-			// Drawn seven times in 1.5 s, then taken away for lines that stay.
+			// The progress line is drawn seven times in 1.5 s, and then erased before the permanent lines.
 			want = output.ClearLine + want + output.ClearLine
 			if draws := strings.Count(screen.String(), "/s"); draws != 7 {
 				t.Errorf("progress drawn %d times, want 7", draws)

@@ -10,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockfile"
 )
 
-// All blocks move by as much, with all that tells a time.
+// All blocks are shifted by the same amount, including their ids and the times of their datasets.
 func TestShift(t *testing.T) {
 	const file = "../../../../proto/testdata/blocks/L2.pb"
 	end := time.Date(2031, 2, 3, 4, 5, 6, 7_000_000, time.UTC)

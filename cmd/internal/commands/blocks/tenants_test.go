@@ -16,8 +16,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// statsConn answers questions about tenants, and counts them. An old one does not know
-// those about many.
+// statsConn is a fake server that counts requests for tenant statistics. It can act as an old release, which has no batch call.
 type statsConn struct {
 	grpc.ClientConnInterface
 	old        bool

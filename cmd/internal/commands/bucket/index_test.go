@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// widely answers as a cluster whose blocks lie at both ends of time.
+// widely is a fake cluster whose blocks have extremely early and extremely late timestamps.
 type widely struct {
 	metastorev1.TenantServiceClient
 	metastorev1.MetadataQueryServiceClient
@@ -38,7 +38,7 @@ func (w *widely) QueryMetadata(ctx context.Context, request *metastorev1.QueryMe
 	return &metastorev1.QueryMetadataResponse{}, ctx.Err()
 }
 
-// Times are the writers', and may be as far apart as numbers are.
+// Writers choose the timestamps, so the scan must handle the whole range of int64.
 func TestBlocksOfAllTimes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -59,7 +59,7 @@ func TestBlocksOfAllTimes(t *testing.T) {
 	}
 }
 
-// addsKept keeps the context of an add.
+// addsKept is a fake index that records the context of an add.
 type addsKept struct {
 	metastorev1.IndexServiceClient
 	ctx context.Context
@@ -70,7 +70,7 @@ func (k *addsKept) AddBlock(ctx context.Context, _ *metastorev1.AddBlockRequest,
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// What is rebuilt does not count as a client's: the bucket may be that of a living metastore.
+// Rebuilt blocks must not count as client traffic, because the bucket may belong to another running metastore.
 func TestRebuiltBlocksAreNoClients(t *testing.T) {
 	kept := &addsKept{}
 	i := &clusterIndex{client: &client.Client{Timeout: time.Minute}, index: kept}

@@ -16,8 +16,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// A look at what a lagging leader of the directory knows proves nothing: the
-// node leads nothing there either, before it is drained.
+// -wait must ignore a state whose map is older than the change. In such a state the node may lead no group even though it has not
+// been drained yet.
 func TestWaitForTheMap(t *testing.T) {
 	before := State{routertest.NewCluster().State}
 	answer := &nodev1.OperateResponse{MapVersion: before.GetMap().GetCluster().GetMapVersion() + 2}
@@ -41,7 +41,7 @@ func TestWaitForTheMap(t *testing.T) {
 	}
 }
 
-// Somebody who waits at a router that is gone is told so, and not for ever.
+// If the router goes away, -wait reports that and eventually gives up.
 func TestWaitEndsWithItsRouter(t *testing.T) {
 	f, addr := startCluster(t)
 	for range 1000 {
@@ -69,7 +69,7 @@ func TestWaitEndsWithItsRouter(t *testing.T) {
 	}
 }
 
-// A log gets whole lines about what may take hours, and none about the rest.
+// Without a terminal, progress lines are printed only for changes that may take hours.
 func TestWaitWithoutTerminal(t *testing.T) {
 	_, addr := startCluster(t)
 	c := &client.Client{Addr: addr, Timeout: time.Minute}

@@ -15,7 +15,7 @@ func TestFindNode(t *testing.T) {
 	state.Map.Nodes = append(state.Map.Nodes, &clusterv1.Node{NodeId: "aaaa", ApiAddress: "[::1]:9095"})
 	for name, want := range map[string]string{
 		routertest.NodeB: routertest.NodeB, "b": routertest.NodeB, "n2": routertest.NodeB, "n2:9095": routertest.NodeB, "n2:9099": routertest.NodeB,
-		// An id in full is no prefix; a removed node does not disturb, nor is lost.
+		// A complete id is not treated as a prefix. A removed node causes no ambiguity, but can still be found.
 		"aaaa": "aaaa", "aaaaa": routertest.NodeA, "n1": routertest.NodeA, "dddd": routertest.NodeE, "::1": "aaaa",
 	} {
 		if got, err := state.find(name); err != nil || got.GetNodeId() != want {
@@ -29,7 +29,7 @@ func TestFindNode(t *testing.T) {
 	}
 }
 
-// Of what the nodes say the highest term is true, in whatever order they say it.
+// The report with the highest term determines the leader, whatever the order of the reports.
 func TestLeaderOfTheHighestTerm(t *testing.T) {
 	state := State{routertest.NewCluster().State}
 	for range 20 {
@@ -38,7 +38,7 @@ func TestLeaderOfTheHighestTerm(t *testing.T) {
 			t.Fatalf("got %v, want %v", got, want)
 		}
 	}
-	// One that left the directory's record is known by its own report.
+	// A leader that is no longer in the map is identified by its own report.
 	state.group(2).Replicas = nil
 	if got := state.Leader(2).Node; got != routertest.NodeA {
 		t.Errorf("got %q, want %s", got, routertest.NodeA)

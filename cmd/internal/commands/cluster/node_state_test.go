@@ -8,7 +8,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// After the drain of a, b leads, and it turns out that Raft does not get from b to c.
+// After node a is drained, b leads the group, but b cannot reach c by Raft. So a is still needed for the quorum.
 func TestDrainedNodeIsStillNeeded(t *testing.T) {
 	group := &clusterv1.Group{GroupId: 2}
 	state := State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Groups: []*clusterv1.Group{group}}}}

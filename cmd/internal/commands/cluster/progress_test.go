@@ -10,7 +10,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// moveIn is a move of range 1 from group 2 to group 3.
+// moveIn returns an operation that moves range 1 from group 2 to group 3.
 func moveIn(state clusterv1.Operation_State, paused bool, fault string, progress *clusterv1.MoveProgress) *clusterv1.Operation {
 	return &clusterv1.Operation{
 		OperationId: 9, Kind: clusterv1.Operation_KIND_MOVE, State: state, GroupId: 2, Paused: paused, Error: fault, Progress: progress,
@@ -92,7 +92,7 @@ func TestOperationsShowMoves(t *testing.T) {
 	}
 }
 
-// What is decided has not ended, and what has ended is told as what it is.
+// -wait continues until a move has ended, not only until it is committed, and then reports its outcome.
 func TestWaitForMoves(t *testing.T) {
 	answer := &nodev1.OperateResponse{OperationId: 9}
 	type outcome struct{ left, fault string }

@@ -20,10 +20,10 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// compactionLate is how long blocks must have been due for the finding compaction-late.
+// compactionLate is how long blocks must be overdue to cause the finding compaction-late.
 const compactionLate = 15 * time.Minute
 
-// examine returns what a doctor finds: severity, code and subject.
+// examine runs doctor against a fake cluster, and returns the severity, code and subject of each finding.
 func examine(t *testing.T, prepare func(*routertest.Cluster)) ([]string, error) {
 	t.Helper()
 	state := routertest.NewCluster()
@@ -154,7 +154,7 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-// The planner cannot import the causes, so it has their words, which must stay the same.
+// The planner cannot import the causes of bucket errors, so it repeats their names. This test keeps the two lists equal.
 func TestEachCauseOfABucketIsFound(t *testing.T) {
 	for _, cause := range []objects.Cause{
 		objects.CauseDenied, objects.CauseCredentials, objects.CauseClock, objects.CauseRegion,
@@ -169,7 +169,7 @@ func TestEachCauseOfABucketIsFound(t *testing.T) {
 	}
 }
 
-// Who may not look is told that, and learns nothing about the cluster's health.
+// An unauthorized caller gets a permission error, and no information about the cluster's health.
 func TestDoctorWithoutPermission(t *testing.T) {
 	_, err := examine(t, func(f *routertest.Cluster) { f.Fault = status.Error(codes.PermissionDenied, "no") })
 	if err == nil || !strings.Contains(err.Error(), "PERMISSION_DENIED") {

@@ -26,8 +26,7 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// A name that stands for several nodes founds nothing, least of all a cluster of the
-// one that happens to answer first.
+// init must refuse a name that resolves to several nodes, and must not create a cluster from the first node that responds.
 func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 	places := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3"), netip.MustParseAddr("127.0.0.4")}
 	first, err := net.Listen("tcp", "127.0.0.1:0")
@@ -94,7 +93,7 @@ func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 	}
 }
 
-// Of four or more nodes an odd number is named; the others join later.
+// For four or more nodes the error suggests an odd number of initial nodes. The others join later.
 func TestJudgeNameCountsFounders(t *testing.T) {
 	for count, want := range map[int]int{3: 3, 4: 3, 5: 5, 6: 5, 9: 5} {
 		var nodes []*nodev1.HelloResponse
@@ -108,11 +107,11 @@ func TestJudgeNameCountsFounders(t *testing.T) {
 	}
 }
 
-// Whatever is founded: each data group has as many replicas as wanted, in as many
-// zones as there are, and nodes carry equally much.
+// In every layout, each data group has the requested number of replicas in as many zones as possible, and the nodes are evenly
+// loaded.
 func TestLayoutSpreads(t *testing.T) {
 	for _, test := range []struct {
-		zones       string // of each node
+		zones       string // one zone for each node
 		factor      int
 		replicas    int
 		zonesOfEach int
@@ -165,7 +164,7 @@ func TestLayoutSpreads(t *testing.T) {
 	}
 }
 
-// An interrupt ends a wait for nodes at once.
+// An interrupt immediately ends the wait for nodes.
 func TestInitIsInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	i := &initialization{pause: func(context.Context) error { cancel(); return context.Canceled }}
