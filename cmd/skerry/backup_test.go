@@ -228,7 +228,7 @@ func TestScheduledBackups(t *testing.T) {
 	s.wantRestored(append([]string{place}, storage...)...)
 	// The same storage flags describe both the backup location and the bucket.
 	takeOver := []string{"restore", "-from", place, "-data-dir", s.path("new"), "-take-over", "-storage.backend", "s3", "-storage.s3.bucket-name", bucket.Bucket}
-	wantExit(t, 0, "(?s)indexed +4.*compaction goes on", append(takeOver, storage...)...)
+	wantExit(t, 0, "(?s)indexed +4.*compaction is running", append(takeOver, storage...)...)
 }
 
 func TestScheduledBackupsToAFolder(t *testing.T) {
@@ -326,7 +326,7 @@ func TestRestoreGoesOn(t *testing.T) {
 	s.says(1, "not loaded completely", "restore", "finish")
 	wantExit(t, 0, "restored", again...)
 	s.wantAll()
-	s.says(0, "compaction goes on", "restore", "finish")
+	s.says(0, "compaction is running", "restore", "finish")
 	s.push(20)
 	s.compactAll()
 	s.wantAll()

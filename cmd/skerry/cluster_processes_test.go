@@ -246,7 +246,7 @@ func TestClusterOfProcesses(t *testing.T) {
 	if code, said := skerry(t, "init", "-nodes", strings.Join(addresses, ",")); code != 0 || !strings.Contains(said, "already cluster") {
 		t.Errorf("a second init: exit %d, %s", code, said)
 	}
-	if code, said := skerry(t, "init", "-nodes", addresses[0]); code != 1 || !strings.Contains(said, "founded with more nodes") {
+	if code, said := skerry(t, "init", "-nodes", addresses[0]); code != 1 || !strings.Contains(said, "created with more nodes") {
 		t.Errorf("an init of one of them: exit %d, %s", code, said)
 	}
 

@@ -267,7 +267,7 @@ func TestBackupOfAStoppedServer(t *testing.T) {
 	must(0, errors.Join(os.RemoveAll(filepath.Join(dir, "raft")), os.Rename(s.path("young/raft"), filepath.Join(dir, "raft"))))
 	wantExit(t, 1, "but the store holds data up to entry", "inspect", "check", "-data-dir", dir)
 	must(0, os.RemoveAll(filepath.Join(dir, "raft")))
-	wantExit(t, 0, "the Raft log cannot say", save...)
+	wantExit(t, 0, "the Raft log cannot be checked", save...)
 	s.wantRestored(s.path("saved"))
 	wantExit(t, 1, "not the data directory of a node", "backup", "-data-dir", s.path("nothing"), "-to", s.path("saved"))
 }

@@ -71,7 +71,7 @@ func (s *site) wantRebuildToFail(rebuild []string) {
 	metastorev1.RegisterIndexServiceServer(proxy, lookupsOnly{index: s.s.IndexServiceClient})
 	go func() { _ = proxy.Serve(listener) }()
 	defer proxy.Stop()
-	wantExit(s.t, 1, "catching up needs the operators' API; nothing was changed", append(rebuild, "-addr", listener.Addr().String())...)
+	wantExit(s.t, 1, "catching up needs the admin API; nothing was changed", append(rebuild, "-addr", listener.Addr().String())...)
 
 	must(0, os.WriteFile(s.path("access.yaml"), []byte("anonymous: [read, write]\n"), 0o600))
 	guarded := newRouter(s.t, 21, s.nodes[0].node)
@@ -100,7 +100,7 @@ func (s *site) wantOneServerToTakeOver(old string) {
 	other.dir = s.t.TempDir()
 	must(0, os.CopyFS(other.path("bucket"), os.DirFS(s.path("bucket"))))
 	other.bucket = must(objects.OpenFolder(other.path("bucket")))
-	wantExit(s.t, 0, "(?s)compaction goes on.*is ready for skerry serve", other.takingOver("restore", "-from", s.path("backups"), "-data-dir", other.path("data"))...)
+	wantExit(s.t, 0, "(?s)compaction is running.*is ready for skerry serve", other.takingOver("restore", "-from", s.path("backups"), "-data-dir", other.path("data"))...)
 	server := newNode(s.t, other.path("data"), 30, append(other.storage(), "-metastore.index.cleanup-interval", "0")...)
 	server.args[0] = "serve"
 	server.start()
@@ -132,7 +132,7 @@ func (s *site) wantLeftoversDeleted() {
 		}
 		return names
 	}
-	s.says(2, "look with -dry-run first", check...)
+	s.says(2, "check with -dry-run first", check...)
 	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...)
 	s.says(0, `\d\d leftovers .* can be deleted`, append(check, "-dry-run")...) // the first run has changed nothing
 	s.says(0, "got tombstones|no leftovers", append(check, "-confirm", "remove")...)

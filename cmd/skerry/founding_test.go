@@ -77,8 +77,8 @@ func TestInitFounds(t *testing.T) {
 		nodes []*routertest.WaitingNode
 		want  string
 	}{
-		{nodes[:1], "was founded with more nodes than were given: "},
-		{[]*routertest.WaitingNode{nodes[0], nodes[1], late}, late.Address + " is not one of the nodes it was founded with: start that one with -join instead"},
+		{nodes[:1], "was created with more nodes than were given: "},
+		{[]*routertest.WaitingNode{nodes[0], nodes[1], late}, late.Address + " is not one of the nodes it was created with: start that one with -join instead"},
 		{append(slices.Clone(nodes), late, routertest.StartWaitingNode(t, nil)), "start that one with -join instead"},
 	} {
 		code, _, errs := runInit(t, "-nodes", addressesOf(test.nodes))
@@ -116,7 +116,7 @@ func TestInitGoesOn(t *testing.T) {
 	nodes := startWaitingNodes(t, 3)
 	nodes[2].Refuse = status.Error(codes.Internal, "the disk is full")
 	code, _, errs := runInit(t, "-nodes", addressesOf(nodes), "-groups", "2")
-	if code != exitFailure || !strings.Contains(errs, nodes[2].Address+" refuses Found: INTERNAL: the disk is full; the founding is not complete: repeat this command") {
+	if code != exitFailure || !strings.Contains(errs, nodes[2].Address+" refuses Found: INTERNAL: the disk is full; the cluster is only partly created: repeat this command") {
 		t.Fatalf("exit %d, %s", code, errs)
 	}
 	m := nodes[0].Says.GetFounding()
@@ -125,12 +125,12 @@ func TestInitGoesOn(t *testing.T) {
 	own := nodes[2].Says.Node.NodeId
 	nodes[2].Says.Node.NodeId = uuid.NewString()
 	code, _, errs = runInit(t, "-nodes", addressesOf(nodes))
-	if code != exitFailure || !strings.Contains(errs, "was founded with node "+own+" there: its data folder was lost or replaced") {
+	if code != exitFailure || !strings.Contains(errs, "was created with node "+own+" there: its data folder was lost or replaced") {
 		t.Fatalf("exit %d, %s", code, errs)
 	}
 	nodes[2].Says.Node.NodeId = own
 	code, out, errs := runInit(t, "-nodes", addressesOf(nodes), "-groups", "7")
-	if code != exitOK || !strings.Contains(out, "going on with the founding of cluster "+m.GetCluster().GetClusterId()+": 3 nodes, 2 data groups") {
+	if code != exitOK || !strings.Contains(out, "resuming the creation of cluster "+m.GetCluster().GetClusterId()+": 3 nodes, 2 data groups") {
 		t.Fatalf("exit %d, %s%s", code, out, errs)
 	}
 	if !proto.Equal(nodes[2].Says.GetFounding(), m) || nodes[0].Founds != 1 {
@@ -158,12 +158,12 @@ func TestInitRefusals(t *testing.T) {
 		"joined already": {func(n []*routertest.WaitingNode) { of("one", n[1], n[2])(n[0]) },
 			"cluster one exists: start "},
 		"same Raft address": {func(n []*routertest.WaitingNode) { n[1].Says.Node.RaftAddress = n[0].Says.Node.RaftAddress },
-			"both tell others that their Raft address is"},
+			"both advertise the Raft address"},
 		"same node address": {func(n []*routertest.WaitingNode) { n[1].Says.Node.ApiAddress = n[0].Says.Node.ApiAddress },
-			"both tell others that their address is"},
+			"both advertise the address"},
 		"copied folder": {func(n []*routertest.WaitingNode) { n[1].Says.Node.NodeId = n[0].Says.Node.NodeId },
 			"none copied from another"},
-		"no identity":     {func(n []*routertest.WaitingNode) { n[1].Says.Node = nil }, "does not say who it is"},
+		"no identity":     {func(n []*routertest.WaitingNode) { n[1].Says.Node = nil }, "did not report its id and addresses"},
 		"a newer release": {func(n []*routertest.WaitingNode) { n[1].Says.Node.MinFormat = 9 }, "install the same release everywhere"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -193,8 +193,8 @@ func TestInitRefusals(t *testing.T) {
 func TestInitUsage(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                                       "-nodes is missing",
-		"-nodes a:1,b:2":                         "a cluster is founded with 1, 3 or 5 nodes",
-		"-nodes a:1,b:2,c:3,d,e,f":               "a cluster is founded with 1, 3 or 5 nodes",
+		"-nodes a:1,b:2":                         "a cluster was created with 1, 3 or 5 nodes",
+		"-nodes a:1,b:2,c:3,d,e,f":               "a cluster was created with 1, 3 or 5 nodes",
 		"-nodes a:1,b:2,a:1":                     "a:1 was given twice",
 		"-nodes a:":                              `"a:": want HOST:PORT`,
 		"-nodes a,b,a:9097":                      "a:9097 was given twice",
@@ -242,7 +242,7 @@ func TestInitOfABusyNode(t *testing.T) {
 	busy := routertest.StartWaitingNode(t, nil)
 	busy.Slow = time.Hour
 	code, out, errs := runInit(t, "-nodes", busy.Address, "-timeout", "10s", "-wait-timeout", "100ms")
-	if want := busy.Address + " has answered, but not yet to Found after 100ms"; code != exitFailure || !strings.Contains(errs, want) || !strings.Contains(errs, "repeat this command") {
+	if want := busy.Address + " is reachable, but has not responded to Found within 100ms"; code != exitFailure || !strings.Contains(errs, want) || !strings.Contains(errs, "repeat this command") {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 	slow := routertest.StartWaitingNode(t, nil)

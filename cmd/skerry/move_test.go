@@ -68,11 +68,11 @@ func TestMoveIsRefusedEarly(t *testing.T) {
 
 func TestControlMoves(t *testing.T) {
 	r := newMoveRun(t)
-	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: it goes on by itself; see: skerry operations\n")
+	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: the change continues in the background; see: skerry operations\n")
 	r.want(t, "operations pause 8 -reason night", exitOK, "ACTION_PAUSE operation 8\ndone\n")
-	r.want(t, "operations pause 8", exitOK, "nothing to do: it was so before\n")
+	r.want(t, "operations pause 8", exitOK, "nothing to do: the cluster is already in that state\n")
 	r.want(t, "operations", exitOK, "operation 8: paused; ")
-	r.want(t, "ranges move 1 -to 3 -wait -wait-timeout 100ms", exitPending, "operation 8 moves it already")
+	r.want(t, "ranges move 1 -to 3 -wait -wait-timeout 100ms", exitPending, "operation 8 is already moving the range")
 	r.want(t, "operations resume 8 -wait", exitOK, "ACTION_RESUME operation 8\ndone\n")
 	r.want(t, "operations cancel 8", exitFailure, "operation 8 has ended, and the range is in group 3, as range 11: to bring it back: skerry ranges move 11 -to 2")
 
@@ -96,15 +96,15 @@ func TestRemoveGroup(t *testing.T) {
 	r.want(t, "groups remove 3", exitFailure, "ranges can move from data format 4 on")
 	r.cluster.LetMove()
 	r.cluster.State.Map.Cluster.NextGroupId = 9
-	r.want(t, "groups remove 1", exitUsage, "group 1 is the directory, which stays")
+	r.want(t, "groups remove 1", exitUsage, "group 1 is the directory, which cannot be removed")
 	r.want(t, "groups remove 9", exitFailure, "there is no group 9: see: skerry groups")
 	if len(r.cluster.Wanted) > 0 {
 		t.Errorf("asked for %v", r.cluster.Wanted)
 	}
 
-	r.want(t, "groups remove 3", exitOK, "accepted: it goes on by itself; see: skerry operations\n")
+	r.want(t, "groups remove 3", exitOK, "accepted: the change continues in the background; see: skerry operations\n")
 	r.want(t, "groups remove 3 -keep", exitOK, "done\n")
-	r.want(t, "groups remove 3 -keep -wait", exitOK, "nothing to do: it was so before\n")
+	r.want(t, "groups remove 3 -keep -wait", exitOK, "nothing to do: the cluster is already in that state\n")
 	r.want(t, "groups remove 3 -wait", exitOK, "done\n")
 	for _, want := range []string{"group 3 still has 1 range", "group 3 is empty and about to be removed"} {
 		if !strings.Contains(r.screen.String(), output.ClearLine+want) {

@@ -58,7 +58,7 @@ func TestClientSecurity(t *testing.T) {
 		"flags":             {"settings -addr " + addr + " -tls-ca " + files.CA + " -token-file " + tokenFile, nil, exitOK, ""},
 		"environment":       {"settings", environment, exitOK, ""},
 		"flags come last":   {"settings -token-file " + write("other", "nonsense"), environment, exitFailure, "UNAUTHENTICATED: the token is not known"},
-		"no token":          {"settings -token-file=", environment, exitFailure, "say who you are with -token-file"},
+		"no token":          {"settings -token-file=", environment, exitFailure, "authenticate with -token-file"},
 		"no TLS":            {"settings -tls-ca=", environment, exitFailure, "UNAVAILABLE"},
 		"another name":      {"settings -tls-server-name elsewhere", environment, exitFailure, "elsewhere"},
 		"half a pair":       {"settings -tls-cert " + files.Cert, environment, exitFailure, "has no key: name the key's file too"},

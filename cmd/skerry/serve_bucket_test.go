@@ -99,7 +99,7 @@ func TestCheckBucket(t *testing.T) {
 	check := func(ctx context.Context, exit, left int, says ...string) {
 		t.Helper()
 		got, code := allOutput(ctx, "check", "bucket", "-config.file", file)
-		if there, _ := filepath.Glob(folder + "/skerry-check-*/*"); code != exit || len(there) != left || strings.Contains(got, "by hand") != (left > 0) {
+		if there, _ := filepath.Glob(folder + "/skerry-check-*/*"); code != exit || len(there) != left || strings.Contains(got, "delete them manually") != (left > 0) {
 			t.Errorf("exit %d, left %q:\n%s", code, there, got)
 		}
 		for _, want := range says {

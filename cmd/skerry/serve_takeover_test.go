@@ -160,7 +160,7 @@ func (s *serverProcess) leavesAlone(held uint64) {
 	sweeps := func() (count int) {
 		_, metrics := s.get("/metrics")
 		_, text, _ := strings.Cut(metrics, `skerry_dlq_sweeps_total{result="left_alone"} `)
-		fmt.Sscan(text, &count) // count stays 0 on an error
+		fmt.Sscan(text, &count) //nolint:errcheck // count stays 0 on an error
 		return count
 	}
 	before := sweeps()

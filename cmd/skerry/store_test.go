@@ -83,7 +83,7 @@ func TestInspect(t *testing.T) {
 	if err := os.Remove(filepath.Join(copied, "store", "LOCK")); err != nil {
 		t.Fatal(err)
 	}
-	if code, out := runInspect("check", "-data-dir", copied); code != exitOK || !strings.Contains(out, "note: the store is not locked") {
+	if code, out := runInspect("check", "-data-dir", copied); code != exitOK || !strings.Contains(out, "note: the store could not be locked") {
 		t.Errorf("a copy: %d, %s", code, out)
 	}
 	if _, err := os.Stat(filepath.Join(copied, "store", "LOCK")); !errors.Is(err, fs.ErrNotExist) {

@@ -51,7 +51,7 @@ func TestWaitShowsProgress(t *testing.T) {
 	if code := r.run(t.Context(), "replace bbbbbbbb -wait -actor a -reason gone -force"); code != exitOK {
 		t.Fatalf("code %d: %s", code, r.screen.String())
 	}
-	for _, want := range []string{"2 replicas left", "1 replica left", "no replicas left, not removed yet", "cannot tell how far it is: UNAVAILABLE: leaders? change"} {
+	for _, want := range []string{"2 replicas left", "1 replica left", "no replicas left, not removed yet", "cannot get the progress: UNAVAILABLE: leaders? change"} {
 		if !strings.Contains(r.screen.String(), output.ClearLine+want) {
 			t.Errorf("no %q in %q", want, r.screen.String())
 		}
@@ -131,8 +131,8 @@ func TestDirectoryWithoutLeader(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		"nodes":  "as seen by the router alone: the directory does not answer",
-		"status": "the directory does not answer: its leader is not reached; alive is whom the router reaches\n",
-		"doctor": "the directory did not say what it knows\n",
+		"status": "the directory does not answer: its leader is unreachable; nodes count as alive if the router can reach them\n",
+		"doctor": "the directory did not report its findings\n",
 	} {
 		r.cluster.Leaderless = 1
 		if r.run(t.Context(), line); !strings.Contains(r.out.String(), want) {
@@ -146,7 +146,7 @@ func TestWaitInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	r.cluster.Steps = []func(){func() {}, func() {}, cancel}
 	code := r.run(ctx, "ranges split 1 -wait")
-	if code != exitFailure || !strings.Contains(r.screen.String(), "interrupted, but it goes on: see: skerry operations") {
+	if code != exitFailure || !strings.Contains(r.screen.String(), "interrupted, but the change continues: see: skerry operations") {
 		t.Errorf("code %d, %q", code, r.screen.String())
 	}
 }

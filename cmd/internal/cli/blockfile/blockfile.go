@@ -7,7 +7,8 @@
 //	        protobuf. No length is over BlockBytesMax, so the first byte is
 //	        0 to 6; in protobuf it would name field 0, which does not exist.
 //	JSON    protobuf's JSON mapping: one object, several, or an array of them;
-//	        or a ReadableList.
+//	        or a ReadableList. After white space the first byte is { or [. In
+//	        protobuf either would start a group, which the metadata does not use.
 //	bare    one block in protobuf; everything else.
 //
 // Because the format is known from the first byte, damage is reported with its format and position, and a stream is read only

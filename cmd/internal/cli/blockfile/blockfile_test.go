@@ -115,9 +115,9 @@ func TestReadableList(t *testing.T) {
 	}
 	requireSame(t, slices.Concat(many, many[:1], many), got)
 	for want, text := range map[string]string{
-		"has no field metadata":     write(func(list *ReadableList) { list.Blocks[2].Metadata = nil }),
-		"no block metadata":         write(func(list *ReadableList) { list.Blocks[2].Metadata = []byte{7} }),
-		"was changed, but not in":   write(func(list *ReadableList) { list.Blocks[2].Datasets[0].Tenant = "zeta" }),
+		"has no metadata field":     write(func(list *ReadableList) { list.Blocks[2].Metadata = nil }),
+		"not valid block metadata":         write(func(list *ReadableList) { list.Blocks[2].Metadata = []byte{7} }),
+		"was edited, but only its":   write(func(list *ReadableList) { list.Blocks[2].Datasets[0].Tenant = "zeta" }),
 		`unknown field "blocks"`:    `{"blocks": 1}`,
 		`unknown field "blockings"`: `{"blockings": []}`,
 	} {
@@ -193,18 +193,18 @@ func TestDamage(t *testing.T) {
 		want          string
 	}{
 		{"frame cut in the block", good[:len(good)-1], 1, fmt.Sprintf("frame at byte %d: the block ends after", second)},
-		{"frame cut in the length", good + "\x00\x00", 2, fmt.Sprintf("frame at byte %d: the length ends after 2 of 4", len(good))},
+		{"frame cut in the length", good + "\x00\x00", 2, fmt.Sprintf("frame at byte %d: the length prefix is truncated after 2 of 4", len(good))},
 		{"length over the limit", good + length(BlockBytesMax+1), 2, "over the limit"},
 		{"largest length", good + length(1<<32-1), 2, "length 4294967295 is over the limit"},
 		{"length without block", length(BlockBytesMax), 0, "ends after 0 of"},
-		{"frame of nonsense", good + length(3) + "abc", 2, fmt.Sprintf("frame at byte %d: no block metadata", len(good))},
-		{"nonsense", "hello", 0, "neither framed nor JSON, and no block metadata"},
+		{"frame of nonsense", good + length(3) + "abc", 2, fmt.Sprintf("frame at byte %d: not valid block metadata", len(good))},
+		{"nonsense", "hello", 0, "neither framed nor JSON, and not valid block metadata"},
 		{"first length over the limit", length(BlockBytesMax+1<<24) + "abc", 0, "neither framed nor JSON"},
-		{"JSON cut", objects(t, "\n", block(0), block(1))[:400], 1, "JSON object 2: the file ends inside"},
-		{"JSON array not closed", "[" + objects(t, "", block(0)), 1, "JSON object 2: the file ends inside"},
-		{"JSON array cut after a comma", "[" + objects(t, "", block(0)) + ",", 1, "JSON object 2: the file ends inside"},
-		{"JSON bracket alone", "[", 0, "JSON object 1: the file ends inside"},
-		{"JSON array and more", "[" + objects(t, "", block(0)) + "] {}", 1, "something follows the array"},
+		{"JSON cut", objects(t, "\n", block(0), block(1))[:400], 1, "JSON object 2: the file ends in the middle"},
+		{"JSON array not closed", "[" + objects(t, "", block(0)), 1, "JSON object 2: the file ends in the middle"},
+		{"JSON array cut after a comma", "[" + objects(t, "", block(0)) + ",", 1, "JSON object 2: the file ends in the middle"},
+		{"JSON bracket alone", "[", 0, "JSON object 1: the file ends in the middle"},
+		{"JSON array and more", "[" + objects(t, "", block(0)) + "] {}", 1, "unexpected data after the array"},
 		{"JSON comma between objects", objects(t, ",", block(0), block(1)), 1, "JSON object 2: invalid character"},
 		{"JSON of something else", `{"id":"x","color":"red"}`, 0, `JSON object 1`},
 		{"JSON array of numbers", `[1]`, 0, "JSON object 1"},

@@ -32,7 +32,7 @@ func TestMovesAreTold(t *testing.T) {
 		move *clusterv1.Operation
 		want string
 	}{
-		"unheard":        {moveIn(running, false, "", nil), "  operation 9: not heard of its progress yet\n"},
+		"unheard":        {moveIn(running, false, "", nil), "  operation 9: no progress reported yet\n"},
 		"begins":         {moveIn(running, false, "", &clusterv1.MoveProgress{}), "  operation 9: beginning\n"},
 		"copies":         {moveIn(running, false, "", copying(42<<20, 100<<20, 1<<20, "")), "  operation 9: copying, 42% of 100.0 MiB, 1.0 MiB/s, 58s left\n"},
 		"more than told": {moveIn(running, false, "", copying(12, 10, 1, "")), "  operation 9: copying, 12 B so far, 1 B/s\n"},
@@ -41,7 +41,7 @@ func TestMovesAreTold(t *testing.T) {
 		"waits": {
 			moveIn(running, false, "", copying(1, 4, 9, "a disk\x1b is full")),
 			"  operation 9: copying, 25% of 4 B; it waits: a disk? is full\n" +
-				"    do: nothing, if it passes; see: skerry doctor; or, to leave the range where it is: skerry operations cancel 9\n",
+				"    do: nothing, if this is temporary; see: skerry doctor; or, to leave the range where it is: skerry operations cancel 9\n",
 		},
 		"paused": {
 			moveIn(running, true, "", copying(1, 4, 9, "paused")),
@@ -50,9 +50,9 @@ func TestMovesAreTold(t *testing.T) {
 		"moved": {moveIn(moved, false, "", nil), "  operation 9: the range is in its new group; the old one removes its data\n"},
 		"moved, waits": {
 			moveIn(moved, true, "", copying(1, 4, 9, "no leader")),
-			"  operation 9: the range is in its new group; the old one removes its data; it waits: no leader\n    do: nothing, if it passes; see: skerry doctor\n",
+			"  operation 9: the range is in its new group; the old one removes its data; it waits: no leader\n    do: nothing, if this is temporary; see: skerry doctor\n",
 		},
-		"given up": {moveIn(givenUp, false, "too large", nil), "  operation 9: given up (too large); group 3 removes what it has of the range\n"},
+		"given up": {moveIn(givenUp, false, "too large", nil), "  operation 9: given up (too large); group 3 is removing its partial copy\n"},
 		"done":     {moveIn(clusterv1.Operation_STATE_DONE, false, "", nil), ""},
 		"failed":   {moveIn(clusterv1.Operation_STATE_FAILED, false, "too large", nil), ""},
 	} {
@@ -146,7 +146,7 @@ func TestWaitForTheRemovalOfAGroup(t *testing.T) {
 		t.Errorf("got %q, %v", left, err)
 	}
 	group.State = clusterv1.GroupState_GROUP_STATE_ACTIVE
-	if _, err := groupLeft(state, 2); err == nil || !strings.Contains(err.Error(), "group 2 stays after all") {
+	if _, err := groupLeft(state, 2); err == nil || !strings.Contains(err.Error(), "the removal of group 2 was cancelled") {
 		t.Errorf("a group that stays: %v", err)
 	}
 	if left, err := groupLeft(state, 7); left != "" || err != nil {

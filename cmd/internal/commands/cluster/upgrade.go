@@ -91,7 +91,7 @@ func heldBack(state State) error {
 	if len(steps) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not all nodes support data format %d: %s", newest, strings.Join(steps, "; "))
+	return fmt.Errorf("not all nodes work with data format %d: %s", newest, strings.Join(steps, "; "))
 }
 
 // commonFormat returns the highest data format that all nodes support, or 0 if there is none.

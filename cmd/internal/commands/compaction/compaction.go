@@ -40,7 +40,7 @@ jobs that failed. The age is that of the block that has waited longest.
 		controlCommand("compaction retry", "JOB", "reset a job's failure count, so that it can be assigned again", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
 		controlCommand("compaction cancel", "JOB", "cancel a job, and return its blocks to the queue", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
 		controlCommand("compaction pause", "", "stop creating and assigning jobs; results of running jobs are still accepted", nodev1.ControlCompactionRequest_ACTION_PAUSE),
-		controlCommand("resume compaction after a pause", "", "end a pause", nodev1.ControlCompactionRequest_ACTION_RESUME),
+		controlCommand("compaction resume", "", "resume compaction after a pause", nodev1.ControlCompactionRequest_ACTION_RESUME),
 	}
 }
 
