@@ -1,19 +1,18 @@
-// Package disk watches the disks that a node depends on: whether they still take
-// writes, and how much space is left.
+// Package disk watches the disks that a node depends on: whether they still accept writes, and how much space is left. This
+// package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 //	watchdog, err := disk.Watch(directories, disk.Options{}, log, registerer)
 //	unsubscribe := watchdog.Subscribe(func(directory string, status disk.Status) { ... })
 //	defer watchdog.Close()
 //
-// Each directory has a prober, which writes and syncs a small file, a measurer,
-// which asks for the free space, and a judge, which only looks at the clock. So a
-// sync that hangs, which nothing can interrupt, is noticed while it hangs.
+// For each directory, one goroutine writes and syncs a small probe file, and another reads the free space. A third one times
+// them and never touches the disk. So a hanging sync, which cannot be interrupted, is noticed while it hangs.
 //
-//	          2 s         10 s
-//	healthy ──────► slow ──────► stalled     a probe is under way for so long;
-//	   │ ▲                          │        slow, too: syncs take 100 ms lastingly
-//	   │ └──── a probe succeeds ────┤
+//	         2 s          10 s
+//	healthy ──────► slow ──────► stalled     a probe has been running for this long;
+//	   │  ▲                         │        also slow: syncs keep taking 100 ms or more
+//	   │  └──── a probe succeeds ───┤
 //	   └────► failed ◄──────────────┘        a probe ended with an error
 //
-// It decides nothing: what a node does about a bad disk is for who subscribes.
+// The package only reports. Subscribers decide what the node does about a bad disk.
 package disk

@@ -12,27 +12,25 @@ import (
 // It is removed when the watchdog is closed, and may be left after a crash.
 const ProbeFile = ".disk-probe"
 
-// FS is what a watchdog asks of the file system. One Probe and one Space of a
-// directory may run at the same time; both may hang for ever.
+// FS is the watchdog's interface to the file system. One Probe and one Space call per directory may run concurrently, and both
+// may hang forever.
 type FS interface {
-	// Probe writes a little to the directory's disk and syncs it. An error that wraps
-	// syscall.ENOSPC or EDQUOT means that there is no space, one of EMFILE, ENFILE,
-	// ENOMEM, EINTR or EAGAIN that no probe could be made, any other that the disk failed.
+	// Probe writes a few bytes into the directory and syncs them. An error that wraps syscall.ENOSPC or EDQUOT means that the disk
+	// is full. EMFILE, ENFILE, ENOMEM, EINTR and EAGAIN mean that the probe could not run. Any other error means that the disk has
+	// failed.
 	Probe(directory string) error
 	// Space returns the bytes that may still be used, and the disk's size. An error
 	// that wraps errors.ErrUnsupported means that the system cannot tell.
 	Space(directory string) (free, total uint64, err error)
-	// Clean removes what Probe left.
+	// Clean removes the file that Probe wrote.
 	Clean(directory string) error
 }
 
 // systemFS is the operating system's file system.
 type systemFS struct{}
 
-// Probe opens the file anew each time: one that is open outlives its directory,
-// and could be on a disk that the directory is not on any more. It overwrites the
-// same block, which needs no new space on most file systems; still sync has to
-// reach the disk, for the content and for the time of change.
+// Probe reopens the file each time, because an open file would outlive its directory or mount. It overwrites the same block,
+// which needs no new space on most file systems. The sync must still reach the disk, for the content and the modification time.
 func (systemFS) Probe(directory string) error {
 	file, err := os.OpenFile(filepath.Join(directory, ProbeFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {

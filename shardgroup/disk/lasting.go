@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// One hiccup is no slow disk: what counts is the median of so many intervals, of which
-	// half must be known.
+	// lastingWindow is the number of intervals over which the median sync time is taken, so that a single spike does not mark the
+	// disk as slow. More than half of them must have a measurement.
 	lastingWindow = 15
-	// A disk that is slow now and then does not change its state each time: the worst
-	// median of so many intervals counts.
+	// lastingMemory is the number of intervals over which the worst median is kept, so that the state of an intermittently slow disk
+	// does not flap.
 	lastingMemory = 120
-	// Above that a disk is slow. Disks that turn do better, unless they are overloaded.
+	// slowSync is the sync time from which a disk counts as slow. Even spinning disks are faster, unless they are overloaded.
 	slowSync = 100 * time.Millisecond
 )
 
-// syncs are those that ended since they were looked at last.
+// syncs accumulates the syncs that completed since the last call of take.
 type syncs struct {
 	mu    sync.Mutex
 	took  time.Duration
@@ -31,7 +31,7 @@ func (s *syncs) add(took time.Duration) {
 	s.count++
 }
 
-// take returns the mean, and forgets them.
+// take returns the mean sync time, and resets the counters.
 func (s *syncs) take() (mean time.Duration, some bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -42,12 +42,12 @@ func (s *syncs) take() (mean time.Duration, some bool) {
 	return mean, some
 }
 
-// lasting is how long syncs take, but for what passes.
+// lasting measures the sustained sync time, ignoring short spikes.
 type lasting struct {
-	means, medians []time.Duration // the last ones
+	means, medians []time.Duration // sliding windows, oldest first
 }
 
-// add takes the mean of an interval.
+// add records the mean sync time of one interval.
 func (l *lasting) add(mean time.Duration) {
 	l.means = keep(l.means, mean, lastingWindow)
 	if len(l.means) > lastingWindow/2 {
@@ -56,7 +56,7 @@ func (l *lasting) add(mean time.Duration) {
 	}
 }
 
-// worst is 0 as long as too little is known.
+// worst returns the highest recent median, or 0 if there are too few measurements.
 func (l *lasting) worst() time.Duration {
 	if len(l.medians) == 0 {
 		return 0

@@ -34,7 +34,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.probes, m.state, m.level, m.free, m.total, m.sync, m.failures}
 }
 
-// register registers all or nothing.
+// register registers all metrics, or none if one of them fails.
 func (m *metrics) register(registerer prometheus.Registerer) error {
 	for i, collector := range m.collectors() {
 		if err := registerer.Register(collector); err != nil {

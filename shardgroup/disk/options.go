@@ -8,14 +8,13 @@ import (
 
 // Options are the settings of a watchdog; zero values stand for the defaults.
 type Options struct {
-	// Interval is the time between the begins of two probes, and of two looks at the
-	// free space. Default 1 s.
+	// Interval is the period of the probes and of the free space checks. Default 1 s.
 	Interval time.Duration
-	// A disk is slow, or stalled, while a probe takes longer. Defaults 2 s and 10 s.
+	// A disk counts as slow while a probe has been running for longer than SlowAfter (default 2 s), and as stalled after StallAfter
+	// (default 10 s).
 	SlowAfter, StallAfter time.Duration
-	// SoftBytes and HardBytes are the limits of free space below which a disk is low
-	// and full. Defaults: 2 % of the disk, from 256 MiB to 5 GiB; a quarter of the
-	// soft limit, at least 64 MiB.
+	// A disk counts as low below SoftBytes of free space, and as full below HardBytes. SoftBytes defaults to 2% of the disk, between
+	// 256 MiB and 5 GiB. HardBytes defaults to a quarter of the soft limit, and at least 64 MiB.
 	SoftBytes, HardBytes uint64
 	// FS is the file system. Default: the operating system's.
 	FS FS
@@ -33,7 +32,7 @@ const (
 	hardBytesMin = 64 << 20
 )
 
-// Validate reports every fault of the settings.
+// Validate returns an error that lists all invalid options.
 func (o Options) Validate() error {
 	var errs []error
 	for _, d := range []struct {
@@ -69,8 +68,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// limits returns the soft and the hard limit for a disk; the hard one is not
-// larger.
+// limits returns the soft and the hard limit for a disk of the given size. The hard limit never exceeds the soft one.
 func (o Options) limits(total uint64) (soft, hard uint64) {
 	if soft = o.SoftBytes; soft == 0 {
 		soft = max(min(total/softShare, softBytesMax), softBytesMin, o.HardBytes)
@@ -81,8 +79,8 @@ func (o Options) limits(total uint64) (soft, hard uint64) {
 	return soft, hard
 }
 
-// level judges free space. A disk gets better only with a quarter more than the
-// limit that it fell below, so that its level does not flutter.
+// level classifies the free space. To leave a bad level, the free space must exceed that level's limit by 25%, so that the level
+// does not flap.
 func (o Options) level(before Level, free, total uint64) Level {
 	soft, hard := o.limits(total)
 	below := func(limit uint64, already bool) bool {

@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// space counts what is kept for root as used.
+// space returns the free and total bytes of a disk. Blocks that are reserved for root count as used.
 func space(directory string) (free, total uint64, err error) {
 	var stat syscall.Statfs_t
 	for {

@@ -8,8 +8,8 @@ type State int
 // The states of a disk, from good to bad.
 const (
 	Healthy State = iota // probes succeed in time
-	Slow                 // syncs take long lastingly, or a probe is under way for longer than SlowAfter
-	Stalled              // a probe is under way for longer than StallAfter
+	Slow                 // syncs are persistently slow, or a probe has been running for longer than SlowAfter
+	Stalled              // a probe has been running for longer than StallAfter
 	Failed               // the last probe ended with an error
 )
 
@@ -24,7 +24,7 @@ type Level int
 const (
 	Normal Level = iota
 	Low          // free space is below the soft limit
-	Full         // it is below the hard limit, or a probe found no space
+	Full         // free space is below the hard limit, or a probe failed for lack of space
 )
 
 func (l Level) String() string { return [...]string{"normal", "low", "full"}[l] }
@@ -32,12 +32,12 @@ func (l Level) String() string { return [...]string{"normal", "low", "full"}[l] 
 // Status is what is known of the disk of a directory.
 type Status struct {
 	State State
-	// Since is when the disk came into the state.
+	// Since is when the disk entered its current State.
 	Since time.Time
 	// Err is why a disk failed, nil in other states.
 	Err error
-	// Sync is how long syncs take, but for what passes; of a probe that is late, how long it
-	// is under way. 0 while it is not known yet.
+	// Sync is the sustained sync time, ignoring short spikes. While a probe is overdue, it is at least that probe's running time. It
+	// is 0 until enough syncs have been measured.
 	Sync  time.Duration
 	Level Level
 	// FreeBytes is what the node may still use; TotalBytes is the size of the disk,

@@ -20,17 +20,16 @@ type Watchdog struct {
 	registerer prometheus.Registerer
 	metrics    *metrics
 	cancel     context.CancelFunc
-	// Watchers, which always end, and what they asked of the file system, which may
-	// hang.
+	// watchers tracks the watcher goroutines, which always end. asked tracks their file system calls, which may hang.
 	watchers sync.WaitGroup
 	asked    sync.WaitGroup
 	close    sync.Once
-	// One for each watcher, closed when it had its first answers.
+	// judged has a channel per watcher, which is closed after its first probe and its first free space check.
 	judged []chan struct{}
-	// What was synced, by directory; the map does not change.
+	// synced collects the sync times of each directory. The map does not change after Watch.
 	synced map[string]*syncs
 
-	// Held while subscribers are told, so that each hears everything in order.
+	// telling is held while subscribers are called, so that each one sees all changes in order.
 	telling     sync.Mutex
 	subscribers map[int]func(string, Status)
 	next        int
@@ -42,8 +41,8 @@ type Watchdog struct {
 // closeWait bounds how long Close waits for a disk that hangs.
 const closeWait = time.Second
 
-// Watch begins to watch directories, which must exist. Two of them may be on one
-// disk. Until the first answers are there, disks count as healthy and normal.
+// Watch starts to watch directories, which must exist and may share a disk. Until the first results arrive, each disk counts as
+// Healthy and Normal.
 func Watch(directories []string, options Options, log *zap.Logger, registerer prometheus.Registerer) (*Watchdog, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
@@ -79,8 +78,8 @@ func Watch(directories []string, options Options, log *zap.Logger, registerer pr
 	return w, nil
 }
 
-// Await returns when each disk has been probed and measured once, whatever came of
-// it, and subscribers have been told; or with the context's error.
+// Await returns when each disk has been probed and measured once, successfully or not, and subscribers have been notified. It
+// returns the context's error if the context ends first.
 func (w *Watchdog) Await(ctx context.Context) error {
 	for _, judged := range w.judged {
 		select {
@@ -92,8 +91,8 @@ func (w *Watchdog) Await(ctx context.Context) error {
 	return nil
 }
 
-// Close stops watching. Subscribers are not called any more when it returns. A
-// probe that hangs cannot be stopped: after a second it is left alone.
+// Close stops the watchdog. No subscriber is called after it returns. A hanging probe cannot be interrupted, so Close abandons
+// it after a second.
 func (w *Watchdog) Close() {
 	w.close.Do(func() {
 		w.cancel()
@@ -119,14 +118,14 @@ func (w *Watchdog) Close() {
 	})
 }
 
-// Synced tells how long a sync in a watched directory took that somebody waited for.
+// Synced records the duration of a sync that the caller did in a watched directory.
 func (w *Watchdog) Synced(directory string, took time.Duration) {
 	if s := w.synced[directory]; s != nil {
 		s.add(took)
 	}
 }
 
-// Directories returns what is watched, sorted.
+// Directories returns the watched directories, sorted.
 func (w *Watchdog) Directories() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,10 +157,9 @@ func (w *Watchdog) Worst() (State, Level) {
 	return state, level
 }
 
-// Subscribe calls back with each directory's present status, before it returns,
-// and then each time that a state or a level changes. Calls come one at a time and
-// in order. They must return soon, since disks are not judged meanwhile, and must
-// not subscribe, unsubscribe or close. After unsubscribe returned there are none.
+// Subscribe calls the function with each directory's current status before it returns, and later on each change of state or
+// level. Calls are made one at a time and in order, and none is made after unsubscribe has returned. The function must return
+// quickly, because it blocks the watcher. It must not subscribe, unsubscribe or call Close.
 func (w *Watchdog) Subscribe(tell func(directory string, status Status)) (unsubscribe func()) {
 	w.telling.Lock()
 	defer w.telling.Unlock()
@@ -179,7 +177,7 @@ func (w *Watchdog) Subscribe(tell func(directory string, status Status)) (unsubs
 	}
 }
 
-// publish makes a status known, and tells subscribers if they should know.
+// publish stores a status, and notifies the subscribers if the state or the level has changed.
 func (w *Watchdog) publish(directory string, status Status) {
 	w.telling.Lock()
 	defer w.telling.Unlock()

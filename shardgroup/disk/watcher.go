@@ -9,45 +9,45 @@ import (
 	"go.uber.org/zap"
 )
 
-// watcher is the judge of one directory's disk. Its fields belong to the
-// goroutine of run, which never touches the disk.
+// watcher determines the status of one directory's disk. Only the goroutine of run uses its fields, and that goroutine never
+// touches the disk.
 type watcher struct {
 	*Watchdog
 	directory string
 	status    Status
-	// Whether the last probe found no space, whatever the file system counts.
+	// noSpace is true if the last probe failed for lack of space, regardless of the free space that the file system reports.
 	noSpace bool
-	// Level by what the file system counts.
+	// counted is the level according to the free space that the file system reports.
 	counted     Level
 	spaceFailed bool
 	saidScarce  time.Time
-	// What had its first answer already, and what is told when both had.
+	// judged is closed once both the first probe and the first free space check have completed.
 	wasProbed, wasMeasured bool
 	judged                 chan struct{}
-	// Syncs that ended since the last tick, and what they come to.
+	// syncs holds the syncs since the last tick, and lasting derives the sustained sync time from them.
 	syncs   *syncs
 	lasting lasting
-	// The probe under way takes longer than SlowAfter.
+	// late is true while the running probe has taken longer than SlowAfter.
 	late bool
 }
 
-// scarceLog is the time between two lines of the log about probes that cannot be made.
+// scarceLog is the minimum time between log lines about probes that could not run.
 const scarceLog = 30 * time.Second
 
-// answer is what a probe or a look at the free space found.
+// answer is the result of a probe or of a free space check.
 type answer struct {
 	free, total uint64
 	took        time.Duration
 	err         error
 }
 
-// run asks at each tick what is not being asked, and judges what comes, or does
-// not come.
+// run starts a probe and a free space check at each tick, unless the previous one is still running. It updates the status from
+// their results, and when a probe is overdue.
 func (w *watcher) run(ctx context.Context) {
-	// With room for the answer: it may come when nobody listens any more.
+	// The channels are buffered, because a result may arrive after run has returned.
 	probed, measured := make(chan answer, 1), make(chan answer, 1)
 	probing, measuring := false, false
-	var began time.Time // of the last probe
+	var began time.Time // start of the last probe
 	late := [...]struct {
 		state State
 		after time.Duration
@@ -114,7 +114,7 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// tellJudged lets go of those that wait for the first answers.
+// tellJudged releases the callers of Await once both first results have arrived.
 func (w *watcher) tellJudged(probed, measured bool) {
 	if first := !w.wasProbed || !w.wasMeasured; first && probed && measured {
 		close(w.judged)
@@ -122,7 +122,7 @@ func (w *watcher) tellJudged(probed, measured bool) {
 	w.wasProbed, w.wasMeasured = probed, measured
 }
 
-// ask does what may hang in a goroutine of its own.
+// ask runs a file system call in its own goroutine, because the call may hang.
 func (w *watcher) ask(to chan<- answer, do func() answer) {
 	w.asked.Go(func() {
 		begin := time.Now()
@@ -132,8 +132,8 @@ func (w *watcher) ask(to chan<- answer, do func() answer) {
 	})
 }
 
-// tick looks at the syncs of an interval, and at how long the probe is under way, 0 for
-// none: if no sync ended, they take longer than that.
+// tick updates the sustained sync time from the syncs of the last interval. probing is the running time of the current probe, or
+// 0. If no sync completed, that time is used as a lower bound.
 func (w *watcher) tick(probing time.Duration) {
 	mean, some := w.syncs.take()
 	switch {
@@ -152,7 +152,7 @@ func (w *watcher) tick(probing time.Duration) {
 	w.publish(w.directory, w.status)
 }
 
-// working is the state of a disk on which probes end well.
+// working returns the state of a disk whose probes succeed: Slow or Healthy.
 func (w *watcher) working() State {
 	if w.lasting.worst() >= slowSync {
 		return Slow
@@ -174,8 +174,7 @@ func (w *watcher) probed(found answer) {
 	}
 	switch {
 	case scarce(found.err):
-		// Nothing was learnt of the disk: what was known stays, but for a probe that was
-		// late and has ended.
+		// This error says nothing about the disk, so keep a Failed state. Only clear the effect of the overdue probe, which has ended.
 		w.tellScarce(found.err)
 		if w.status.State != Failed {
 			w.enter(w.working(), nil)
@@ -188,7 +187,7 @@ func (w *watcher) probed(found answer) {
 	w.judgeSpace()
 }
 
-// scarce tells whether the process or the system lacked something else than a disk.
+// scarce reports whether an error means a lack of file descriptors, memory or the like, and not a disk problem.
 func scarce(err error) bool {
 	for _, lack := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EINTR, syscall.EAGAIN} {
 		if errors.Is(err, lack) {
@@ -198,7 +197,7 @@ func scarce(err error) bool {
 	return false
 }
 
-// tellScarce says now and then that a probe could not be made.
+// tellScarce logs, at a limited rate, that a probe could not run.
 func (w *watcher) tellScarce(err error) {
 	if now := time.Now(); w.saidScarce.IsZero() || now.Sub(w.saidScarce) >= scarceLog {
 		w.saidScarce = now
@@ -207,8 +206,7 @@ func (w *watcher) tellScarce(err error) {
 	}
 }
 
-// hangs is called while a probe is under way. A disk that failed is not merely
-// slow, but one that hangs has stalled.
+// hangs is called when a running probe is overdue. A Failed disk does not change to Slow, but it does change to Stalled.
 func (w *watcher) hangs(state State, after time.Duration) {
 	w.late, w.status.Sync = true, max(w.status.Sync, after)
 	if state == Slow && w.status.State == Failed {
@@ -233,7 +231,7 @@ func (w *watcher) measured(found answer) {
 		w.judgeSpace()
 		return
 	}
-	// What was known stays; a disk that is gone fails its probes.
+	// Keep the last known values. If the disk is gone, its probes fail.
 	if errors.Is(found.err, errors.ErrUnsupported) {
 		return
 	}

@@ -12,10 +12,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// checkBytes is how much Check reads at a time. Saves wait meanwhile.
+// checkBytes is how much Check reads at a time. Saves are blocked during each such read.
 const checkBytes = 1 << 20
 
-// Check reads a replica's rows, and its entries from an index on. It returns the first damage. The replica must not run.
+// Check reads a replica's metadata, and its entries from an index on. It returns the first damage that it finds. The replica
+// must not be running.
 func (l *Log) Check(groupID, replicaID, from uint64) error {
 	if _, err := l.GetBootstrapInfo(groupID, replicaID); err != nil && !errors.Is(err, raftio.ErrNoBootstrapInfo) {
 		return err
@@ -29,7 +30,7 @@ func (l *Log) Check(groupID, replicaID, from uint64) error {
 	return nil
 }
 
-// checkSome reads about checkBytes of entries from an index on, and returns where to go on.
+// checkSome reads about checkBytes of entries from an index on, and returns the index at which to continue.
 func (l *Log) checkSome(of id, from uint64) (next uint64, more bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,7 +69,7 @@ func (l *Log) firstFrom(r *replica, from uint64) (uint64, error) {
 	return first, iterator.Close()
 }
 
-// Damage returns an error that names a damaged file of the log's rows, if one was met. See paced.Damage.
+// Damage returns an error that names a damaged Pebble file of the log, if one was found. See paced.Damage.
 func (l *Log) Damage() (blocksWrites bool, err error) { return l.events.damage.Check(l.fs) }
 
 // OpenReadOnly opens the log of a stopped node, in the folder "log" that Create has made. It changes no file and takes no lock.
@@ -77,7 +78,7 @@ func OpenReadOnly(dir string) (*Log, error) {
 	return open(readOnlyFS{vfs.Default}, dir, 0, zap.NewNop(), prometheus.NewRegistry())
 }
 
-// readOnlyFS leaves out the writes with which a start tidies up the journal after a crash. No read depends on them.
+// readOnlyFS discards the writes that clean up the journal when it is opened after a crash. No read depends on them.
 type readOnlyFS struct{ vfs.FS }
 
 func (readOnlyFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }

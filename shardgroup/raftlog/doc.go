@@ -1,23 +1,24 @@
-// Package raftlog is where dragonboat keeps the Raft logs of a node's replicas: one
-// Pebble and one journal, so that one sync makes durable what all groups wrote meanwhile.
+// Package raftlog is dragonboat's log store for all replicas of a node. It uses one Pebble database and one journal, so that a
+// single sync covers the writes of all groups. This package is a part of the Skerry server, and is not meant for other programs;
+// its released names keep working.
 //
-// Dragonboat brings a log store of its own. It also syncs each change of a commit
-// index, twice as many syncs as there are entries: the second one tells nothing that
-// a quorum would not find out again (Raft keeps the commit index in memory only,
-// figure 2 of the paper). Here such a change waits for the next entry, or vote. Only
-// if it commits a change of membership it is synced: dragonboat takes the quorum from
-// what is committed, and the last of two voters would ask the one that left, in vain.
+// Dragonboat's own log store also syncs each change of the commit index, which doubles the number of syncs. That is unnecessary,
+// because a quorum can recover the commit index (figure 2 of the Raft paper keeps it in memory only). Here a new commit index is
+// stored with the next entry or vote. It is synced at once only if it commits a membership change: dragonboat derives the quorum
+// from the committed membership, so the last of two voters would otherwise wait forever for the voter that left.
 //
-// Rows, all numbers big endian:
+// Rows in Pebble, all numbers big endian:
 //
-//	'b' group replica        bootstrap record
-//	's' group replica        term, vote and a commit index, perhaps an old one
-//	'p' group replica        the last snapshot record
-//	'e' group replica index  entry
-//	'x' group replica        places of the entries that are in the journal (places.go)
-//	'j'                      up to where the rows tell what the journal holds (journal.go)
+//	'b' group replica         bootstrap record
+//	's' group replica         term, vote and commit index, which may be stale
+//	'p' group replica         the last snapshot record
+//	'e' group replica index   entry
+//	'x' group replica         locations of the entries that are in the journal (places.go)
+//	'j'                       journal position of the last seal (journal.go)
 //
-// The journal is files of records (segment.go, record.go). There is no record of the
-// last index: entries that a new leader replaced are removed together with the write
-// that replaces them, so the last row or place is it.
+// The journal is a sequence of segment files with records (segment.go, record.go). A seal is a checkpoint: one Pebble write that
+// brings the rows up to date with the journal.
+//
+// The last index is not stored separately. Entries that a new leader replaces are removed by the write that replaces them, so
+// the last entry in the rows or the journal is the end of the log.
 package raftlog

@@ -13,22 +13,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// journalSizes are those of the first segment, of the largest, and of all together.
+// journalSizes holds the size of the first segment, the maximum size of a segment, and the maximum size of the journal.
 type journalSizes struct{ first, segment, all int }
 
-// All is what five rounds of snapshot records write, and some more: so long an entry is usually kept.
+// The default journal holds a little more than five rounds of snapshot records, which is how long an entry is normally kept.
 var defaultSizes = journalSizes{first: 2 << 20, segment: 16 << 20, all: 384 << 20}
 
-// journal is the files that saves are appended to.
+// journal is the sequence of segment files to which saves are appended.
 type journal struct {
 	fs    vfs.FS
 	dir   string
 	sizes journalSizes
 	salt  uint64
-	// Their numbers ascend. The last one is written to, at the end.
+	// segments is sorted by number. The next record is written to the last segment, at the offset end.
 	segments []*segment
 	end      int
-	// The next one, if it is ready.
+	// spare is the next segment, or nil if it is not ready yet.
 	spare *segment
 }
 
@@ -38,8 +38,8 @@ func (j *journal) pathOf(number uint64) string {
 	return j.fs.PathJoin(j.dir, fmt.Sprintf("%010d%s", number, segmentSuffix))
 }
 
-// markOf returns what a segment's records begin with. The salt is random: users' text in the records of a
-// file's last use cannot look like a record.
+// markOf returns the 8 bytes that start each record of a segment. The salt is random, so that user data left over from the
+// file's previous use cannot be mistaken for a record.
 func (j *journal) markOf(number uint64) uint64 { return j.salt + number }
 
 // active returns the segment that is written to, nil if there is none.
@@ -50,7 +50,7 @@ func (j *journal) active() *segment {
 	return j.segments[len(j.segments)-1]
 }
 
-// segment returns nil if there is none of the number.
+// segment returns the segment with the given number, or nil.
 func (j *journal) segment(number uint64) *segment {
 	if i := slices.IndexFunc(j.segments, func(s *segment) bool { return s.number == number }); i >= 0 {
 		return j.segments[i]
@@ -58,7 +58,7 @@ func (j *journal) segment(number uint64) *segment {
 	return nil
 }
 
-// lacks returns a place that no segment has, if there is one.
+// lacks returns an entry location whose segment is missing or too short, if there is one.
 func (j *journal) lacks(all places) (place, bool) {
 	for len(all) > 0 {
 		in := all.upTo(all[0].segment)
@@ -71,7 +71,7 @@ func (j *journal) lacks(all places) (place, bool) {
 	return place{}, false
 }
 
-// room is what the active segment has left.
+// room returns the free bytes in the active segment.
 func (j *journal) room() int {
 	if s := j.active(); s != nil {
 		return s.size - j.end
@@ -79,7 +79,7 @@ func (j *journal) room() int {
 	return 0
 }
 
-// wantsSpare tells whether it is time to make one.
+// wantsSpare reports whether it is time to prepare the next segment.
 func (j *journal) wantsSpare() bool {
 	return j.spare == nil && (j.active() == nil || j.room() < j.active().size/2)
 }
@@ -107,13 +107,13 @@ func (j *journal) files() []*segment {
 	return append(slices.Clip(j.segments), j.spare)
 }
 
-// leaveGap moves the end on, for a seal. A start that does not find the seal stops at the gap, and sees the records behind it.
-// The next header lies within one sector of the disk, so it cannot be torn.
+// leaveGap skips up to 16 bytes before the next record, and is called for each seal. If the seal is lost, recovery stops at the
+// gap, finds records after it, and reports damage. The next header is aligned within one disk sector, so it cannot be torn.
 func (j *journal) leaveGap() {
 	j.end = min((j.end/headerBytes+1)*headerBytes, j.active().size)
 }
 
-// position is the row that tells where the journal ends: salt, segment, its size, offset.
+// position encodes the end of the journal as a row: salt, segment number, segment size and offset.
 func (j *journal) position() []byte {
 	var row []byte
 	for _, word := range []uint64{j.salt, j.active().number, uint64(j.active().size), uint64(j.end)} {
@@ -122,7 +122,7 @@ func (j *journal) position() []byte {
 	return row
 }
 
-// open takes the segments up to a stored position, nil for none. Later ones were spares.
+// open opens the segments up to the stored position, which is nil if there is none. A later segment is an unused spare.
 func (j *journal) open(position []byte) error {
 	var last, size uint64
 	word := func(i int) uint64 { return binary.BigEndian.Uint64(position[8*i:]) }
@@ -170,8 +170,9 @@ func (j *journal) open(position []byte) error {
 	return nil
 }
 
-// dropSpare removes a segment that the position does not reach, as it may be half made. If it has a record, the seal
-// that began it was lost. Without any position the salt is lost, too, but the first spare has only zeros.
+// dropSpare removes a segment after the stored position, because it may be incomplete. If it contains a record, the seal that
+// activated it was lost, which is damage. If there is no stored position, the salt is unknown, so any nonzero byte counts as a
+// record.
 func (j *journal) dropSpare(s *segment, first bool) error {
 	content := make([]byte, s.size)
 	err := s.read(content, 0)
@@ -198,11 +199,12 @@ func (j *journal) openSegment(number uint64) (*segment, error) {
 	return s, nil
 }
 
-// Zeros are written in small pieces, as the kernel may keep each as one page, and synced in steps,
-// for which saves have to wait.
+// A new segment is filled with zeros in writes of fillBytes, because the kernel may cache each write as one large page. It is
+// synced every fillStep bytes, because saves must wait for these syncs.
 const fillBytes, fillStep = 16 << 10, 512 << 10
 
-// create makes a segment of zeros, durably, and calls rest after each step. Like recycle, it leaves the list of segments alone.
+// create makes a durable segment that is filled with zeros, and calls rest after each fillStep. Like recycle, it does not change
+// the list of segments.
 func (j *journal) create(number uint64, size int, rest func()) (*segment, error) {
 	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), j.syncDir(j.fs.PathDir(j.dir))); err != nil {
 		return nil, err
@@ -228,14 +230,14 @@ func (j *journal) create(number uint64, size int, rest func()) (*segment, error)
 	return s, nil
 }
 
-// recycle makes a segment of one that nothing refers to any more. If that has another size it is removed, and
-// there is none. After a failure it may be repeated.
+// recycle renames an unreferenced segment for reuse. If the segment has the wrong size, recycle removes it and returns nil. The
+// call may be retried after a failure.
 func (j *journal) recycle(old *segment, number uint64, size int) (*segment, error) {
 	if old.size != size {
 		if err := j.fs.Remove(old.path); err != nil {
 			return nil, err
 		}
-		_ = old.file.Close() // nothing of it is needed
+		_ = old.file.Close() // the file is deleted, so errors do not matter
 		return nil, nil
 	}
 	if path := j.pathOf(number); old.path != path {

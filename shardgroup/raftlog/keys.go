@@ -33,11 +33,10 @@ func appendEntryKey(key []byte, of id, index uint64) []byte {
 
 func entryKey(of id, index uint64) []byte { return appendEntryKey(make([]byte, 0, 25), of, index) }
 
-// entriesEnd is behind all entries of a replica: the last byte of an entry's key is
-// its index's, so one more byte is behind the largest.
+// entriesEnd returns a key that sorts after all entries of a replica: the largest entry key with one more byte.
 func entriesEnd(of id) []byte { return append(entryKey(of, ^uint64(0)), 0) }
 
-// decodeRow returns the replica that a row of one is of; false if it is no such key.
+// decodeRow returns the replica that a per-replica key belongs to. It returns false for other keys.
 func decodeRow(key []byte) (id, bool) {
 	if len(key) != 17 {
 		return id{}, false

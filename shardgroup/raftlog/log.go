@@ -39,22 +39,22 @@ type Factory struct {
 
 var _ config.LogDBFactory = Factory{}
 
-// NewFactory returns a factory. A log registers its metrics when it is opened and
-// gives them back when it is closed. It compacts nothing until it was open for the
-// duration.
+// NewFactory returns a factory of logs. A log registers its metrics when it is opened, and unregisters them when it is closed.
+// It delays its compactions until it has been open for compactAfter.
 func NewFactory(compactAfter time.Duration, log *zap.Logger, registerer prometheus.Registerer) Factory {
 	return Factory{compactAfter: compactAfter, log: log, registerer: registerer}
 }
 
-// Telling returns a factory of logs that also tell how long each sync took. The function
-// is called concurrently, and must not wait.
+// Telling returns a factory whose logs call synced with the duration of each sync. The function is called concurrently, and must
+// not block.
 func (f Factory) Telling(synced func(took time.Duration)) Factory {
 	f.synced = synced
 	return f
 }
 
-// Journaling returns a factory of logs that begin a journal once the function allows it. Releases that know none would
-// lose what is in it, so they must refuse the directory by then. The function is called during saves, and must not wait.
+// Journaling returns a factory whose logs start a journal once allowed returns true. By then, releases without journal support
+// must refuse the data directory, because they would lose the journal's entries. The function is called during saves, and must
+// not block.
 func (f Factory) Journaling(allowed func() bool) Factory {
 	f.journaling = allowed
 	return f
@@ -63,9 +63,8 @@ func (f Factory) Journaling(allowed func() bool) Factory {
 // Name implements config.LogDBFactory.
 func (Factory) Name() string { return name }
 
-// Create implements config.LogDBFactory: it opens the log in the first directory. The
-// callback is not told when saves have to wait: it takes a lock under which dragonboat
-// itself saves, and the one worker that would read what it tells waits in a save.
+// Create implements config.LogDBFactory. It opens the log in the first directory. The busy callback is never called: it takes a
+// lock that dragonboat holds while it saves, and the only worker that would act on it is blocked in that save anyway.
 func (f Factory) Create(_ config.NodeHostConfig, _ config.LogDBCallback, dirs, _ []string) (raftio.ILogDB, error) {
 	l, err := open(vfs.Default, filepath.Join(dirs[0], "log"), f.compactAfter, f.log, f.registerer)
 	if err != nil {
@@ -88,29 +87,29 @@ type Log struct {
 	log     *zap.Logger
 	metrics *metrics
 	events  *events
-	// Bytes of entries; tests have less.
+	// maxBatch is maxBatchBytes, except in tests.
 	maxBatch int
-	// Told how long each sync took; may be nil.
+	// synced, if not nil, is called with the duration of each sync.
 	synced func(time.Duration)
-	// Tells whether there may be a journal.
+	// journaling reports whether the log may use a journal.
 	journaling func() bool
 
-	// Of the goroutine that makes segments.
+	// These fields control the goroutine that prepares spare segments.
 	spareWanted chan struct{}
 	rest        func()
 	stop        context.CancelFunc
 	working     sync.WaitGroup
 
-	// Held by who changes a replica's log. It is taken first.
+	// writing is held while a replica's log is changed. It is acquired before mu.
 	writing sync.Mutex
-	// Not held while the disk syncs, or Pebble writes: see aside.
+	// mu guards the fields below. It is released during syncs and Pebble writes; see aside.
 	mu       sync.Mutex
 	replicas map[id]*replica
 	journal  journal
-	record   []byte // the last one, for its room
+	record   []byte // buffer of the last record, kept for reuse
 	failed   error
 
-	// Held for reading by the calls that use Pebble without the locks above. It is taken last.
+	// using is read-locked by calls that use Pebble without the locks above. It is acquired last.
 	using  sync.RWMutex
 	closed bool
 	// Only the first Close does anything.
@@ -120,7 +119,7 @@ type Log struct {
 
 var _ raftio.ILogDB = (*Log)(nil)
 
-// open returns a log that makes no segments by itself.
+// open opens a log without starting the goroutine that prepares segments.
 func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, registerer prometheus.Registerer) (*Log, error) {
 	metrics := newMetrics(registerer)
 	events := newEvents(log, metrics)
@@ -138,8 +137,8 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 		replicas: map[id]*replica{}, journal: journal{fs: fs, dir: fs.PathJoin(dir, "journal"), sizes: defaultSizes},
 	}
 	if absent != nil {
-		// Pebble starts a new store's first write-ahead log in an old format, in which any damage passes for the end.
-		// A flush starts the next one.
+		// Pebble writes a new store's first write-ahead log in an old format, in which any damage looks like the end of the file. A
+		// flush switches to the next file.
 		err = db.Flush()
 	}
 	if err == nil {
@@ -155,7 +154,7 @@ func open(fs vfs.FS, dir string, compactAfter time.Duration, log *zap.Logger, re
 	return l, nil
 }
 
-// openJournal loads the replicas that have entries in it, and reads it from the last seal on.
+// openJournal loads the replicas that have entries in the journal, and replays the records after the last seal.
 func (l *Log) openJournal() error {
 	j := &l.journal
 	position, err := l.row([]byte{kindPosition})
@@ -201,8 +200,8 @@ func (l *Log) whileOpen(use func() error) error {
 	return use()
 }
 
-// Close implements raftio.ILogDB. Commit indexes that were not worth a sync are
-// stored, so that the next start knows all that was committed. All later calls return an error.
+// Close implements raftio.ILogDB. It stores the commit indexes that were not synced yet, so that the next start knows everything
+// that was committed. All later calls return an error.
 func (l *Log) Close() error {
 	if l.closing.Swap(true) {
 		return errClosed

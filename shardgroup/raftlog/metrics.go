@@ -17,12 +17,12 @@ type metrics struct {
 	bytes      prometheus.Counter
 	avoided    prometheus.Counter
 	stalls     prometheus.Counter
-	// Of the journal.
+	// Metrics of the journal.
 	bypassed, moved, unmade prometheus.Counter
 	journalBytes            atomic.Int64
 
 	mu sync.Mutex
-	db *pebble.DB // nil unless it is open
+	db *pebble.DB // nil unless the log is open
 }
 
 func newMetrics(registerer prometheus.Registerer) *metrics {
@@ -57,7 +57,7 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	return m
 }
 
-// register begins to tell of a store.
+// register registers the metrics for an open store.
 func (m *metrics) register(db *pebble.DB) error {
 	m.db = db
 	for i, c := range m.all {
@@ -70,7 +70,7 @@ func (m *metrics) register(db *pebble.DB) error {
 	return nil
 }
 
-// unregister ends it, before the store is closed.
+// unregister unregisters the metrics. It must be called before the store is closed.
 func (m *metrics) unregister() {
 	m.mu.Lock()
 	m.db = nil

@@ -6,22 +6,22 @@ import (
 	"slices"
 )
 
-// place is where the journal has an entry, behind its checksum.
+// place is the location of an entry in the journal. The offset points just past the entry's checksum.
 type place struct {
 	index, segment uint64
 	offset, size   uint32
 }
 
-// places are those of a replica. Indexes ascend, and so do segments and the offsets within each.
+// places lists the locations of one replica's entries, sorted by index and therefore by segment and offset.
 type places []place
 
-// from returns the position of the first with at least the index.
+// from returns the position of the first place whose entry index is at least index.
 func (p places) from(index uint64) int {
 	i, _ := slices.BinarySearchFunc(p, index, func(at place, index uint64) int { return cmp.Compare(at.index, index) })
 	return i
 }
 
-// upTo returns those in a segment and the ones before it.
+// upTo returns the places in the given segment and in earlier segments.
 func (p places) upTo(segment uint64) places {
 	i, _ := slices.BinarySearchFunc(p, segment+1, func(at place, segment uint64) int { return cmp.Compare(at.segment, segment) })
 	return p[:i]
@@ -34,8 +34,8 @@ func (p places) bytes() (sum int) {
 	return sum
 }
 
-// Encoded, each is four varints: by how much index, segment and offset have grown, and the size. Offsets
-// begin anew in each segment.
+// encode writes each place as four varints: the deltas of index, segment and offset, and the size. The offset restarts from 0 in
+// each segment.
 func (p places) encode() []byte {
 	row := make([]byte, 0, 8*len(p))
 	var before place
@@ -71,7 +71,7 @@ func appendNumbers(to []byte, all ...uint64) []byte {
 	return to
 }
 
-// numbers reads varints. Nothing is left once one was malformed.
+// numbers reads a sequence of varints. After a malformed one, it discards the rest of the input.
 type numbers struct {
 	rest      []byte
 	malformed bool

@@ -11,8 +11,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// ReadRaftState implements raftio.ILogDB. The commit index may be lower than it once
-// was, but not lower than the snapshot's: Raft demands that.
+// ReadRaftState implements raftio.ILogDB. After a crash the commit index may be lower than before, but never lower than the
+// snapshot's index, as Raft requires.
 func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.RaftState, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -39,8 +39,8 @@ func (l *Log) ReadRaftState(groupID, replicaID, snapshotIndex uint64) (raftio.Ra
 	return state, nil
 }
 
-// IterateEntries implements raftio.ILogDB: it appends entries from low on, up to
-// high, or until their size is over a limit.
+// IterateEntries implements raftio.ILogDB. It appends the entries in [low, high), and stops early once their size exceeds
+// maxSize.
 func (l *Log) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,8 +59,8 @@ func (l *Log) IterateEntries(entries []raftpb.Entry, size, groupID, replicaID, l
 	return entries, size, nil
 }
 
-// walk shows entries from low to high (0 for no end), until one is missing or visit wants no more. What the journal has
-// comes first: a row of the same index may be of an entry that was replaced.
+// walk visits the entries in [low, high), where a high of 0 means no limit. It stops at a missing entry, or when visit returns
+// false. The journal takes precedence over the rows, because a row with the same index may hold a replaced entry.
 func (l *Log) walk(r *replica, low, high uint64, visit func(raftpb.Entry) (more bool)) (err error) {
 	var rows *pebble.Iterator
 	defer func() {
@@ -93,7 +93,7 @@ func (l *Log) walk(r *replica, low, high uint64, visit func(raftpb.Entry) (more 
 	return err
 }
 
-// advance goes on to the row of an entry, and reports whether there is one.
+// advance moves the iterator to an entry's row, and reports whether that row exists.
 func advance(rows *pebble.Iterator, of id, index uint64) bool {
 	if rows.Valid() && indexOf(rows.Key()) == index-1 {
 		rows.Next()
@@ -103,8 +103,7 @@ func advance(rows *pebble.Iterator, of id, index uint64) bool {
 	return rows.Valid() && indexOf(rows.Key()) == index
 }
 
-// entries returns an iterator over entries from low to high, which does not belong
-// to them; 0 is for no end.
+// entries returns an iterator over the rows of the entries in [low, high). A high of 0 means no limit.
 func (l *Log) entries(of id, low, high uint64) (*pebble.Iterator, error) {
 	end := entriesEnd(of)
 	if high > 0 {
@@ -115,8 +114,8 @@ func (l *Log) entries(of id, low, high uint64) (*pebble.Iterator, error) {
 
 func indexOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[len(key)-8:]) }
 
-// Last returns where a replica's log ends, 0 if it has none: its last entry, or its last snapshot
-// record if that is later.
+// Last returns the index of a replica's last entry, or of its last snapshot record if that is higher. It returns 0 for an empty
+// log.
 func (l *Log) Last(groupID, replicaID uint64) (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,8 +126,8 @@ func (l *Log) Last(groupID, replicaID uint64) (uint64, error) {
 	return max(r.last, r.snapshot), nil
 }
 
-// SinceSnapshot returns how many entries follow a replica's last snapshot record, and what is known of
-// the space that they take: rows that were just written do not count.
+// SinceSnapshot returns the number of entries after a replica's last snapshot record, and an estimate of their size. The
+// estimate omits rows that Pebble has not flushed yet.
 func (l *Log) SinceSnapshot(groupID, replicaID uint64) (entries, bytes uint64, err error) {
 	of := id{ShardID: groupID, ReplicaID: replicaID}
 	l.mu.Lock()
@@ -205,7 +204,7 @@ func (l *Log) get(kind byte, of id, row unmarshaller) (exists bool, err error) {
 	return exists, err
 }
 
-// row returns a copy, nil if there is none.
+// row returns a copy of a key's value, or nil if the key does not exist.
 func (l *Log) row(key []byte) ([]byte, error) {
 	stored, closer, err := l.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {

@@ -7,7 +7,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// The body of a record is one save. It has this of each replica, numbers as varints:
+// The body of a journal record holds one save. It has these fields for each replica, with numbers as varints:
 //
 //	group replica term vote commit count, and of each entry: index size CRC-32C (4) entry
 const (
@@ -16,7 +16,7 @@ const (
 	maxEntryNumbers  = 2*binary.MaxVarintLen64 + checksumBytes
 )
 
-// recordBytes is the most that the record of updates takes.
+// recordBytes returns an upper bound on the size of the record for the updates.
 func recordBytes(updates []raftpb.Update) int {
 	sum := headerBytes
 	for i := range updates {
@@ -42,7 +42,7 @@ func (l *Log) appendUpdate(record []byte, r *replica, entries []raftpb.Entry) ([
 	return record, nil
 }
 
-// replayRecord does to the replicas what the save of a record did.
+// replayRecord applies a journal record to the in-memory state of the replicas, as the original save did.
 func (l *Log) replayRecord(offset int, body []byte) error {
 	s := l.journal.active()
 	in := numbers{rest: body}
@@ -71,7 +71,7 @@ func (l *Log) replayRecord(offset int, body []byte) error {
 	return nil
 }
 
-// entry returns the entry at a place, and its encoding in a buffer that it may have to replace.
+// entry reads the entry at a place. It also returns the encoded entry, which is stored in buffer; the buffer grows if necessary.
 func (s *segment) entry(at place, buffer *[]byte) (entry raftpb.Entry, encoded []byte, err error) {
 	length := checksumBytes + int(at.size)
 	*buffer = slices.Grow((*buffer)[:0], length)[:length]
@@ -82,7 +82,7 @@ func (s *segment) entry(at place, buffer *[]byte) (entry raftpb.Entry, encoded [
 	if checksum(encoded) != binary.BigEndian.Uint32(*buffer) {
 		return entry, nil, damaged(s.path, "entry %d at byte %d has a wrong checksum", at.index, at.offset)
 	}
-	// An entry of the file's last use has a good checksum, too.
+	// Check the index too, because a stale entry from the file's previous use also has a valid checksum.
 	if err := entry.Unmarshal(encoded); err != nil || entry.Index != at.index {
 		return entry, nil, damaged(s.path, "byte %d has something else than entry %d: a write was lost", at.offset, at.index)
 	}

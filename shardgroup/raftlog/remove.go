@@ -17,8 +17,8 @@ func (l *Log) SaveBootstrapInfo(groupID, replicaID uint64, bootstrap raftpb.Boot
 	return l.whileOpen(func() error { return l.db.Set(key, encoded, pebble.Sync) })
 }
 
-// RemoveEntriesTo implements raftio.ILogDB: it removes the entries before an index.
-// They may be back after a crash, and are removed again then.
+// RemoveEntriesTo implements raftio.ILogDB. It removes the entries before an index, without a sync. If they reappear after a
+// crash, they are removed again.
 func (l *Log) RemoveEntriesTo(groupID, replicaID, index uint64) error {
 	of := id{ShardID: groupID, ReplicaID: replicaID}
 	defer l.lockForWriting()()
@@ -30,22 +30,20 @@ func (l *Log) RemoveEntriesTo(groupID, replicaID, index uint64) error {
 	return l.aside(func() error { return l.db.DeleteRange(entryKey(of, 0), entryKey(of, index), pebble.NoSync) })
 }
 
-// CompactEntriesTo implements raftio.ILogDB. The store gives removed entries' space
-// back by itself: it drops whole tables, and uses segments again.
+// CompactEntriesTo implements raftio.ILogDB. It does nothing, because the log reclaims space by itself: Pebble drops whole
+// tables, and journal segments are reused.
 func (l *Log) CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error) {
 	done := make(chan struct{})
 	close(done)
 	return done, l.whileOpen(func() error { return nil })
 }
 
-// RemoveNodeData implements raftio.ILogDB: nothing of the replica is left when it
-// returns.
+// RemoveNodeData implements raftio.ILogDB. It durably removes all data of the replica.
 func (l *Log) RemoveNodeData(groupID, replicaID uint64) error {
 	return l.replace(id{ShardID: groupID, ReplicaID: replicaID}, func(*pebble.Batch) error { return nil })
 }
 
-// ImportSnapshot implements raftio.ILogDB: the snapshot takes the place of all that
-// there was of the replica.
+// ImportSnapshot implements raftio.ILogDB. It replaces all data of the replica with the snapshot.
 func (l *Log) ImportSnapshot(snapshot raftpb.Snapshot, replicaID uint64) error {
 	of := id{ShardID: snapshot.ShardID, ReplicaID: replicaID}
 	return l.replace(of, func(batch *pebble.Batch) error {
@@ -56,10 +54,10 @@ func (l *Log) ImportSnapshot(snapshot raftpb.Snapshot, replicaID uint64) error {
 	})
 }
 
-// replace removes all rows of a replica, and puts others, durably.
+// replace durably deletes all rows of a replica, and writes the rows that the function others adds.
 func (l *Log) replace(of id, others func(*pebble.Batch) error) error {
 	defer l.lockForWriting()()
-	// Nothing of it is left to be sealed or moved, and what is known of it is read again.
+	// Clear the in-memory state, so that no seal or move writes it back. The next use reloads it from the rows.
 	if r := l.replicas[of]; r != nil {
 		*r = replica{id: of}
 	}

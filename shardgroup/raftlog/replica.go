@@ -7,25 +7,25 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// replica is what is known of one replica's log.
+// replica is the in-memory state of one replica's log.
 type replica struct {
 	id
-	// What is durable of term, vote and commit index, and what they are.
+	// saved is the durable term, vote and commit index. state holds their current values.
 	saved, state raftpb.State
 	// Index of the last entry, 0 for none, and of the last snapshot record.
 	last, snapshot uint64
-	// No change of membership has a higher index; see mustStore.
+	// change is an upper bound on the index of the last membership change; see mustStore.
 	change uint64
-	// Of the entries that are in the journal. All others are rows.
+	// places locates the entries that are in the journal. All other entries are rows in Pebble.
 	places places
 
-	// What the rows do not say yet: from which index on entries were replaced (0: none), and
-	// whether the state and the places have changed.
+	// These fields track changes that the rows do not have yet. replaced is the first index of the replaced entries, or 0. newState
+	// and newPlaces are true if the state or the places have changed.
 	replaced            uint64
 	newState, newPlaces bool
 }
 
-// replica returns one, with what is stored of it.
+// replica returns the state of a replica, and loads it from the rows on first use.
 func (l *Log) replica(of id) (*replica, error) {
 	if l.failed != nil {
 		return nil, l.failed
@@ -68,14 +68,13 @@ func (l *Log) load(of id) (*replica, error) {
 	if n := len(r.places); n > 0 {
 		r.last = max(r.last, r.places[n-1].index)
 	}
-	// What the entries are is not looked up.
+	// The entries are not read here, so assume that the last one may be a membership change.
 	r.change = r.last
 	r.state, r.snapshot = r.saved, snapshot.Index
 	return r, iterator.Close()
 }
 
-// take notes an update's state, and that its entries follow. It reports whether anything of
-// that must be durable.
+// take applies an update's state, and drops the entries that the update replaces. It reports whether the update needs a sync.
 func (r *replica) take(u *raftpb.Update) bool {
 	if !raftpb.IsEmptyState(u.State) {
 		r.state = u.State
@@ -94,9 +93,9 @@ func (r *replica) take(u *raftpb.Update) bool {
 	return true
 }
 
-// mustStore reports whether the state is more than a commit index that a quorum would
-// find out again. A change of membership says who the quorum is: once it is committed,
-// those that left may forget the group, and no vote of theirs can be had any more.
+// mustStore reports whether the state must be synced: the term or vote has changed, or the commit index may cover a membership
+// change. A quorum can recover any other commit index. But after a membership change, the removed members may forget the group,
+// and the old quorum is then unreachable.
 func (r *replica) mustStore() bool {
 	return r.state.Term != r.saved.Term || r.state.Vote != r.saved.Vote ||
 		r.state.Commit != r.saved.Commit && r.saved.Commit < r.change
@@ -119,18 +118,18 @@ func (r *replica) replaceFrom(index uint64) {
 	}
 }
 
-// placed notes where the entry is that follows the last one.
+// placed records the journal location of a newly appended entry.
 func (r *replica) placed(at place) {
 	r.places, r.newPlaces, r.last = append(r.places, at), true, at.index
 }
 
-// keepPlaces drops all others.
+// keepPlaces replaces the replica's places with a subset of them.
 func (r *replica) keepPlaces(some places) {
 	r.newPlaces = r.newPlaces || len(some) < len(r.places)
 	r.places = some
 }
 
-// dropReplaced takes the rows of entries away that others have replaced.
+// dropReplaced deletes the rows of entries that a new leader has replaced.
 func (r *replica) dropReplaced(batch *pebble.Batch) error {
 	from := r.replaced
 	if r.replaced = 0; from == 0 {

@@ -12,14 +12,13 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
-// maxBatchBytes is when a batch is written before the next replica's updates: a node
-// that catches up gets 64 MiB for each group at once, and the store panics over 4 GiB.
+// maxBatchBytes limits a Pebble batch that combines the updates of several replicas. A node that catches up receives 64 MiB per
+// group at once, and Pebble panics on batches over 4 GiB.
 const maxBatchBytes = 32 << 20
 
-// SaveRaftState implements raftio.ILogDB: it makes entries, votes, terms and
-// snapshot records durable at once. What only moves commit indexes on is
-// remembered, and stored with the next of these, but for changes of membership. Each
-// replica's update is written wholly or not at all.
+// SaveRaftState implements raftio.ILogDB. It syncs entries, votes, terms and snapshot records before it returns. An update that
+// only advances the commit index is stored with the replica's next sync, unless it commits a membership change. Each replica's
+// update is atomic.
 func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 	defer l.lockForWriting()()
 	fits, err := l.makeRoom(updates)
@@ -36,8 +35,8 @@ func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 	return l.unlessFailed(err)
 }
 
-// makeRoom goes on to the next segment if that helps, and reports whether the journal takes the updates.
-// No save waits for a segment to be made.
+// makeRoom reports whether the updates fit into the journal, and switches to the spare segment if necessary. It never waits for
+// a segment to be created.
 func (l *Log) makeRoom(updates []raftpb.Update) (bool, error) {
 	if l.failed != nil || slices.ContainsFunc(updates, func(u raftpb.Update) bool { return !raftpb.IsEmptySnapshot(u.Snapshot) }) {
 		return false, l.failed
@@ -103,7 +102,7 @@ func (l *Log) saveInStore(updates []raftpb.Update) error {
 
 func (l *Log) saveBatch(updates []raftpb.Update) error {
 	batch := l.db.NewBatch()
-	defer func() { _ = batch.Close() }() // it only fails for batches that were closed
+	defer func() { _ = batch.Close() }() // Close fails only if the batch is already closed
 	durable := false
 	for i := range updates {
 		r, err := l.replica(id{ShardID: updates[i].ShardID, ReplicaID: updates[i].ReplicaID})
@@ -166,7 +165,7 @@ func (r *replica) add(batch *pebble.Batch, u *raftpb.Update) (bool, error) {
 		return false, err
 	}
 	if newer {
-		// It takes the place of all entries: those of this update follow it.
+		// The snapshot replaces all existing entries. The entries of this update come after it.
 		r.replaceFrom(1)
 		r.change = 0
 	}

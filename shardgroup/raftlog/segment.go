@@ -11,13 +11,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// segment is a file of the journal. It has its full size before the first record comes, so a
-// sync allocates nothing. Behind the last record are zeros, or records of the file's
-// earlier uses.
+// segment is a file of the journal. It is preallocated in full, so a sync never allocates disk space. After the last record come
+// zeros, or stale records from the file's previous uses.
 //
 //	record = mark (8) length of the body (4) CRC-32C of the body (4) body
 //
-// The mark is another in each segment, and no entry can know it: see journal.markOf.
+// Each segment has a different, unpredictable mark; see journal.markOf.
 type segment struct {
 	number uint64
 	mark   uint64
@@ -28,7 +27,7 @@ type segment struct {
 
 const (
 	headerBytes = 16
-	// Writes end with a page, or the kernel would first read the rest of it from the disk.
+	// Writes are padded to a multiple of pageBytes. Otherwise the kernel would first read the rest of the page from the disk.
 	pageBytes = 4 << 10
 )
 
@@ -41,16 +40,15 @@ var (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// damaged words what is wrong with a file of the journal. The node adds the way out, which depends on who has read it.
+// damaged returns an ErrDamaged error about a file of the journal. Callers add the recovery advice, which depends on the caller.
 func damaged(path, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s", ErrDamaged, path, fmt.Sprintf(format, args...))
 }
 
-// write fills in the header of a record, and writes it without a sync. It uses what the slice
-// has room for.
+// write fills in the header of a record, and writes the record without a sync. It may overwrite the slice's spare capacity.
 //
-// Zeros follow it, also in the whole place of the next header. That may lie on two pages, of which a
-// crash leaves one unwritten: the new mark would get length, checksum and body of an old record.
+// It also zeroes the space of the next header. That header may span two pages, and a crash may write only one of them. Without
+// the zeros, a new mark could then precede the length, checksum and body of an old record.
 func (s *segment) write(offset int, record []byte) error {
 	body := record[headerBytes:]
 	binary.BigEndian.PutUint64(record, s.mark)
@@ -63,7 +61,7 @@ func (s *segment) write(offset int, record []byte) error {
 	return err
 }
 
-// read fills a slice.
+// read fills into with the bytes at an offset. A short file counts as damage.
 func (s *segment) read(into []byte, offset int) error {
 	if n, err := s.file.ReadAt(into, int64(offset)); n < len(into) {
 		if errors.Is(err, io.EOF) {
@@ -74,7 +72,7 @@ func (s *segment) read(into []byte, offset int) error {
 	return nil
 }
 
-// recordAt returns the record that the data begins with, nil unless it is whole.
+// recordAt returns the record at the start of data, or nil if there is no complete and valid record.
 func (s *segment) recordAt(data []byte) []byte {
 	if len(data) < headerBytes || binary.BigEndian.Uint64(data) != s.mark {
 		return nil
@@ -86,8 +84,8 @@ func (s *segment) recordAt(data []byte) []byte {
 	return data[:length:length]
 }
 
-// recordIn tells whether a whole record begins anywhere in the data. A mark alone says nothing: a torn
-// record can make one of an old mark.
+// recordIn reports whether a valid record starts anywhere in data. A mark alone proves nothing, because a torn write can turn an
+// old mark into the current one.
 func (s *segment) recordIn(data []byte) bool {
 	mark := binary.BigEndian.AppendUint64(nil, s.mark)
 	for at := bytes.Index(data, mark); at >= 0; at = bytes.Index(data, mark) {
@@ -99,11 +97,11 @@ func (s *segment) recordIn(data []byte) bool {
 	return false
 }
 
-// replay shows the bodies of the records from an offset on, and returns where they end. They
-// are durable then.
+// replay visits the bodies of the records from an offset on, and returns the offset of their end. The records are durable when
+// it returns.
 //
-// A record is written only once the one before it, or the seal that leads to it, is durable. So
-// a crash can tear the last one alone. If a record lies behind the end, one before it was damaged, or a seal is lost.
+// A record is written only after the previous record or seal is durable, so a crash can tear only the last record. A valid
+// record after the end therefore means that an earlier record is damaged, or that a seal was lost.
 func (s *segment) replay(from int, visit func(offset int, body []byte) error) (end int, err error) {
 	rest := make([]byte, s.size-from)
 	if err := s.read(rest, from); err != nil {
@@ -121,10 +119,10 @@ func (s *segment) replay(from int, visit func(offset int, body []byte) error) (e
 		return 0, damaged(s.path, "records follow byte %d, but the one there cannot be read, or the store beside it has lost a write", end)
 	}
 	if last == nil {
-		// Whatever is there, the next header needs zeros: see write.
+		// The space of the next header must be zeroed; see write.
 		_, err := s.file.WriteAt(make([]byte, min(headerBytes, len(rest))), int64(end))
 		return end, errors.Join(err, s.file.SyncData())
 	}
-	// Its sync may have failed. Then the kernel shows it, but would never write it.
+	// Rewrite the last record. If its sync failed earlier, it is in the page cache, but the kernel would never write it to the disk.
 	return end, errors.Join(s.write(end-len(last), last), s.file.SyncData())
 }

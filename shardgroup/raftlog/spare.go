@@ -13,19 +13,19 @@ import (
 )
 
 const (
-	// A segment of which at most this part is still needed is used again before the journal grows:
-	// groups that write little keep their entries for long.
+	// The oldest segment is reused, instead of growing the journal, once at most 1/neededPart of it is still needed. It rarely
+	// becomes completely free, because quiet groups keep their entries for a long time.
 	neededPart = 8
-	// Entries that become rows at once. Saves wait meanwhile.
+	// moveBytes is how many bytes of entries are moved from the journal to rows at a time. Saves are blocked during each move.
 	moveBytes = 256 << 10
-	// After a segment could not be made.
+	// sparePause is the pause after a failure to prepare a segment.
 	sparePause = 5 * time.Second
-	// After each step of filling a segment, which makes 25 MiB a second. A disk with a bound on its throughput
-	// would else spend it on zeros, and hold up saves.
+	// fillRest is the pause after each step of zeroing a segment, and limits that to 25 MiB/s. Otherwise the zeros would use up the
+	// throughput of a throttled disk, and delay saves.
 	fillRest = 20 * time.Millisecond
 )
 
-// keepSpare makes the next segment whenever that is wanted, until the context ends.
+// keepSpare prepares the next segment whenever one is needed, until the context ends.
 func (l *Log) keepSpare(ctx context.Context) {
 	for {
 		select {
@@ -47,7 +47,7 @@ func (l *Log) keepSpare(ctx context.Context) {
 	}
 }
 
-// makeSpare empties the oldest segment if it can go, and else lets the journal grow.
+// makeSpare prepares the next segment. It reuses the oldest segment if that is expendable, and otherwise creates a new file.
 func (l *Log) makeSpare() error {
 	j := &l.journal
 	for {
@@ -76,7 +76,7 @@ func (l *Log) makeSpare() error {
 	}
 }
 
-// restUnlessPressed rests while the segment in use has a quarter left.
+// restUnlessPressed pauses the zeroing of a new segment, unless the active segment has less than a quarter left.
 func (l *Log) restUnlessPressed() {
 	l.mu.Lock()
 	active := l.journal.active()
@@ -87,7 +87,8 @@ func (l *Log) restUnlessPressed() {
 	}
 }
 
-// expendable returns the oldest segment if little of it is needed, or there is no room for more.
+// expendable returns the oldest segment if little of it is still needed, or if the journal cannot grow by more bytes. Otherwise
+// it returns nil.
 func (l *Log) expendable(more int) *segment {
 	j := &l.journal
 	if len(j.segments) < 2 {
@@ -103,14 +104,14 @@ func (l *Log) expendable(more int) *segment {
 	return nil
 }
 
-// empty makes rows of the entries that are left in the oldest segment: no start needs it afterwards.
+// empty moves the live entries of the oldest segment to rows, so that the segment can be reused.
 func (l *Log) empty(oldest *segment) error {
 	for {
 		of, some := l.leftIn(oldest)
 		if len(some) == 0 {
 			break
 		}
-		// Saves do not wait for reading.
+		// Read without the locks, so that saves are not blocked.
 		encoded := make([][]byte, len(some))
 		for i, at := range some {
 			var err error
@@ -118,7 +119,7 @@ func (l *Log) empty(oldest *segment) error {
 				return err
 			}
 		}
-		// Nor, in the end, for a sync of all of it.
+		// Sync each batch now, so that the final seal does not block saves for one large sync.
 		if err := errors.Join(l.move(of, some, encoded), l.syncRows()); err != nil {
 			return err
 		}
@@ -127,7 +128,7 @@ func (l *Log) empty(oldest *segment) error {
 	return l.sealWith(nil)
 }
 
-// leftIn returns the first places that some replica has in the oldest segment.
+// leftIn returns a replica that has entries in the oldest segment, and the places of about moveBytes of them.
 func (l *Log) leftIn(oldest *segment) (*replica, places) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -143,8 +144,8 @@ func (l *Log) leftIn(oldest *segment) (*replica, places) {
 	return nil, nil
 }
 
-// move makes rows of those entries that were neither replaced nor removed while they were read. Until the next
-// seal a start finds them in the journal.
+// move writes entries as rows, skipping those that were replaced or removed while they were being read. Until the next seal, a
+// restart still finds the entries in the journal.
 func (l *Log) move(r *replica, some places, encoded [][]byte) error {
 	defer l.lockForWriting()()
 	if l.failed != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// lockForWriting takes both locks, and returns what gives them back.
+// lockForWriting acquires writing and mu, and returns a function that releases them.
 func (l *Log) lockForWriting() (unlock func()) {
 	l.writing.Lock()
 	l.mu.Lock()
@@ -17,8 +17,8 @@ func (l *Log) lockForWriting() (unlock func()) {
 	}
 }
 
-// aside lets readers go on during what may wait for the disk. Until a save returns, Raft has its entries in memory
-// and asks for none of them.
+// aside runs a disk write with mu released, so that reads are not blocked. That is safe: until a save returns, Raft has its
+// entries in memory and does not read them from the log.
 func (l *Log) aside(write func() error) error {
 	l.mu.Unlock()
 	defer l.mu.Lock()
@@ -29,13 +29,13 @@ func (l *Log) commit(batch *pebble.Batch, options *pebble.WriteOptions) error {
 	return l.aside(func() error { return batch.Commit(options) })
 }
 
-// syncRows makes all rows durable that were written.
+// syncRows syncs all rows that have been written to Pebble.
 func (l *Log) syncRows() error {
 	return l.whileOpen(func() error { return l.db.LogData(nil, pebble.Sync) })
 }
 
-// unlessFailed takes the outcome of a write. After a failure nobody knows what the disk holds, and
-// the log refuses all.
+// unlessFailed records the result of a write, and returns the log's first failure. After a failed write the state of the disk is
+// unknown, so the log refuses all further calls.
 func (l *Log) unlessFailed(err error) error {
 	if err != nil && l.failed == nil {
 		l.failed = fmt.Errorf("write the Raft log: %w", err)
@@ -43,8 +43,8 @@ func (l *Log) unlessFailed(err error) error {
 	return l.failed
 }
 
-// seal makes a batch durable, with all that the rows lack of the journal: a start reads the journal
-// from here on.
+// seal is a checkpoint. It adds to the batch all changes that so far exist only in the journal, and syncs the batch. A restart
+// replays the journal from this position.
 func (l *Log) seal(batch *pebble.Batch) error {
 	for _, r := range l.replicas {
 		if err := r.seal(batch); err != nil {
@@ -68,7 +68,7 @@ func (l *Log) seal(batch *pebble.Batch) error {
 	return nil
 }
 
-// sealWith seals with what a function writes; nil for nothing.
+// sealWith seals with a new batch, to which write adds rows first. write may be nil.
 func (l *Log) sealWith(write func(*pebble.Batch) error) error {
 	if l.failed != nil {
 		return l.failed

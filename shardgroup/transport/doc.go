@@ -1,5 +1,5 @@
-// Package transport carries Raft messages and snapshots between nodes: it is
-// dragonboat's raftio.ITransport over TCP or TLS.
+// Package transport carries Raft messages and snapshots between nodes. It implements dragonboat's raftio.ITransport over TCP or
+// TLS. This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 //	factory, err := transport.NewFactory(transport.Options{...}, log, registerer)
 //	...
@@ -16,8 +16,6 @@
 //	  │── frame …                         │
 //	  │◄───────── ack of a whole snapshot │
 //
-// It never decides who may speak: that is for the TLS configurations that it is
-// given. Whoever passes them and belongs to the cluster is trusted with what is
-// in a frame, as Raft trusts its peers; all others can neither crash the node nor
-// make it use memory without bound.
+// Authentication is left to the TLS configurations. A peer that passes them and belongs to the cluster is trusted with the
+// content of its frames, as Raft trusts its peers. Other callers can neither crash the node nor make it use unbounded memory.
 package transport

@@ -23,8 +23,8 @@ type Factory struct {
 
 var _ config.TransportFactory = (*Factory)(nil)
 
-// NewFactory checks the settings. A transport registers its metrics when it
-// starts and gives them back when it is closed.
+// NewFactory validates the options and returns a factory. A transport registers its metrics when it starts, and unregisters them
+// when it is closed.
 func NewFactory(options Options, log *zap.Logger, registerer prometheus.Registerer) (*Factory, error) {
 	if err := options.Validate(); err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func NewFactory(options Options, log *zap.Logger, registerer prometheus.Register
 	return &Factory{options: options.withDefaults(), log: quiet(log), registerer: registerer, timeouts: defaultTimeouts}, nil
 }
 
-// quiet bounds the lines that strangers can cause: ten of each kind in a minute.
+// quiet limits the log to ten lines of each kind per minute, so that unknown callers cannot flood it.
 func quiet(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 		return zapcore.NewSamplerWithOptions(core, time.Minute, 10, 0)
@@ -53,9 +53,8 @@ func (f *Factory) create(host config.NodeHostConfig, messages raftio.MessageHand
 	return newTransport(f, listen, hello{deployment: host.GetDeploymentID(), address: host.RaftAddress}, messages, chunks)
 }
 
-// Validate implements config.TransportFactory: an address is HOST:PORT, where
-// the host may be a name or an IP address, version 6 in brackets. Without a host it
-// is one to listen on.
+// Validate implements config.TransportFactory. A valid address is HOST:PORT, where the host is a name or an IP address (IPv6 in
+// brackets). The host of a listen address may be empty.
 func (f *Factory) Validate(address string) bool {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil || len(address) > addressBytesMax {

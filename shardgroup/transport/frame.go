@@ -16,26 +16,25 @@ import (
 //
 //	mark 2, method 1, 0, payload length 4, CRC32C of the payload 4, CRC32C of the header 4
 //
-// The checksums are kept under TLS too: they also cover the way from memory to
-// the socket, and cost little.
+// The checksums are used with TLS too, because they are cheap and also detect corruption between memory and the socket.
 const (
 	headerBytes        = 16
 	mark        uint16 = 0x5b52
 
-	// Dragonboat gathers messages up to 64 MiB, and sends a larger one alone: one of
-	// a single Raft entry, or of entries of 64 MiB and what is around them.
+	// messagesBytesMax limits the payload of a batch of messages. Dragonboat batches up to 64 MiB, and sends a larger message alone.
+	// Such a message holds a single Raft entry, or 64 MiB of entries plus overhead.
 	messagesBytesMax = 80 << 20
 	// A chunk holds 2 MiB of a snapshot, and the group's membership.
 	chunkBytesMax = 4 << 20
 
-	// Payloads are read and written in pieces, each with a deadline. Memory is taken
-	// as pieces come, not as the header promises.
+	// Payloads are read and written in pieces of pieceBytes, each with its own deadline. Memory is allocated as the pieces arrive,
+	// so a header alone cannot cause a large allocation.
 	pieceBytes = 256 << 10
-	// Buffers beyond are given back after use.
+	// Buffers larger than keepBytesMax are released after use.
 	keepBytesMax = 4 << 20
 )
 
-// ErrFrame means that what came is no frame: damaged, too large, or unexpected.
+// ErrFrame means that a frame is damaged, too large, or unexpected.
 var ErrFrame = errors.New("bad frame")
 
 type method byte
@@ -43,7 +42,7 @@ type method byte
 const (
 	messagesMethod method = 1 // raftpb.MessageBatch
 	chunkMethod    method = 2 // raftpb.Chunk
-	ackMethod      method = 3 // no payload: all chunks so far were taken
+	ackMethod      method = 3 // no payload; acknowledges all chunks so far
 )
 
 func (m method) payloadBytesMax() int {
@@ -63,7 +62,7 @@ type header struct {
 	crc    uint32
 }
 
-// put writes the header into its place.
+// put encodes the header into the first headerBytes of a buffer.
 func (h header) put(to []byte) {
 	binary.BigEndian.PutUint16(to, mark)
 	to[2], to[3] = byte(h.method), 0
@@ -72,7 +71,7 @@ func (h header) put(to []byte) {
 	binary.BigEndian.PutUint32(to[12:], crc32.Checksum(to[:12], castagnoli))
 }
 
-// parseHeader checks all but the payload. Only one method is expected.
+// parseHeader decodes and validates a frame's header. It refuses any method other than the expected one.
 func parseHeader(from []byte, only method) (header, error) {
 	if binary.BigEndian.Uint16(from) != mark {
 		return header{}, fmt.Errorf("%w: it begins with %x", ErrFrame, from[:4])
@@ -94,12 +93,12 @@ func parseHeader(from []byte, only method) (header, error) {
 	return h, nil
 }
 
-// frameReader reads the frames of a connection. It belongs to one goroutine.
+// frameReader reads the frames of a connection. Only one goroutine may use it.
 type frameReader struct {
 	conn   net.Conn
 	from   *bufio.Reader
 	only   method
-	idle   time.Duration // between frames; 0 for ever
+	idle   time.Duration // timeout between frames; 0 for none
 	piece  time.Duration
 	buffer []byte
 }
@@ -147,7 +146,7 @@ func (r *frameReader) next() (header, []byte, error) {
 	return h, payload, nil
 }
 
-// fill reads one piece within its time.
+// fill reads one piece of a frame, with a deadline.
 func (r *frameReader) fill(piece []byte) error {
 	if r.from.Buffered() < len(piece) {
 		if err := r.conn.SetReadDeadline(time.Now().Add(r.piece)); err != nil {
@@ -161,7 +160,7 @@ func (r *frameReader) fill(piece []byte) error {
 	return err
 }
 
-// frameWriter writes frames to a connection. It belongs to one goroutine.
+// frameWriter writes frames to a connection. Only one goroutine may use it.
 type frameWriter struct {
 	conn   net.Conn
 	piece  time.Duration
@@ -173,8 +172,7 @@ type marshaler interface {
 	MarshalTo([]byte) (int, error)
 }
 
-// write sends a frame and returns its bytes. sizeMax is at least the size of the
-// message.
+// write sends a frame and returns its size. sizeMax is an upper bound on the size of the encoded message.
 func (w *frameWriter) write(method method, message marshaler, sizeMax int) (int, error) {
 	if cap(w.buffer) > keepBytesMax {
 		w.buffer = nil

@@ -8,31 +8,28 @@ import (
 )
 
 const (
-	// How long messages may wait for those of other groups.
+	// gatherFor is how long heartbeats wait to be batched with those of other groups.
 	gatherFor = 3 * time.Millisecond
-	// How long those may wait that tell only of commits, for what makes them
-	// unnecessary: a group's next entry, at a hundred entries a second or more.
+	// gatherCommitsFor is how long commit notifications wait. At 100 or more entries per second, the group's next entry arrives
+	// within this time and makes the notification unnecessary.
 	gatherCommitsFor = 10 * time.Millisecond
-	gatherMax        = 4096 // messages
+	gatherMax        = 4096 // maximum number of waiting messages
 )
 
-// gathered are messages that nobody waits for, so that they may: for those of other
-// groups, instead of a frame each. What waited goes ahead of what does not wait, so
-// the order of messages stays. They are
+// gathered holds non-urgent messages, which are delayed briefly so that several groups share a frame. They are sent before any
+// later message, so the order is preserved. Two kinds of message are not urgent:
 //
-//   - heartbeats and answers to them, but for those with a hint: these confirm a
-//     leadership for a read;
-//   - what tells a follower only that more is committed. A leader sends that after each
-//     entry, and tells it again with the next: if that comes in time, one of the two
-//     messages, and the answer to it, are saved. A follower that reads meanwhile
-//     hears of it from the heartbeat that confirms the leadership.
+// - Heartbeats and their responses, except those with a hint, which confirm leadership for a read.
+// - Commit notifications: Replicate messages without entries. A leader sends one after each entry, and the next entry carries
+// the same information. If that entry comes in time, the notification and its response are saved. A follower that reads
+// meanwhile learns the commit index from the heartbeat that confirms leadership.
 type gathered struct {
 	waiting raftpb.MessageBatch
-	most    time.Duration // how long what waits may, since it began or since this became less
-	flush   *time.Timer   // sends what waits
+	most    time.Duration // the delay with which the flush timer was last set
+	flush   *time.Timer   // sends the waiting messages
 }
 
-// hold keeps a batch if all of it may wait.
+// hold queues a batch and returns true if none of its messages is urgent.
 func (g *gathered) hold(batch raftpb.MessageBatch) bool {
 	if len(g.waiting.Requests)+len(batch.Requests) > gatherMax {
 		return false
@@ -50,12 +47,13 @@ func (g *gathered) hold(batch raftpb.MessageBatch) bool {
 		g.most = most
 		g.flush.Reset(most)
 	}
-	waiting := append(dropTold(g.waiting.Requests, batch.Requests), batch.Requests...) // a copy: the slice is the caller's
+	waiting := append(dropTold(g.waiting.Requests, batch.Requests), batch.Requests...) // copy the messages, because the caller owns the slice
 	g.waiting, g.waiting.Requests = batch, waiting
 	return true
 }
 
-// with returns what waits, followed by a batch. It is valid until the next hold.
+// with returns the waiting messages followed by the batch, and empties the queue. The result is valid until the next call of
+// hold.
 func (g *gathered) with(batch raftpb.MessageBatch) raftpb.MessageBatch {
 	waiting := g.waiting
 	if len(waiting.Requests) == 0 {
@@ -82,8 +80,7 @@ func patient(m *raftpb.Message) bool {
 
 func onlyCommits(m *raftpb.Message) bool { return m.Type == raftpb.Replicate && len(m.Entries) == 0 }
 
-// dropTold removes what tells a follower of commits, if another message tells it that
-// and more.
+// dropTold removes the waiting commit notifications that a message in others makes redundant.
 func dropTold(waiting, others []raftpb.Message) []raftpb.Message {
 	return slices.DeleteFunc(waiting, func(m raftpb.Message) bool {
 		return onlyCommits(&m) && slices.ContainsFunc(others, func(o raftpb.Message) bool {

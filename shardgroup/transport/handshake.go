@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// A connection begins with a hello, and its answer. Both begin with the magic and
-// the version, in all versions to come; the rest may change with the version.
+// A connection starts with a hello and its response. Both start with the magic and the version, in all future versions too. The
+// rest may change with the version.
 //
 //	hello   magic 8, version 2, kind 2, deployment 8, address length 2, address, CRC32C 4
 //	answer  magic 8, version 2, verdict 2, deployment 8, CRC32C 4
@@ -24,7 +24,7 @@ const (
 	addressBytesMax = 512
 )
 
-// Faults of a handshake. They are told apart by metrics and by tests.
+// Errors of the handshake. Metrics and tests distinguish them.
 var (
 	// ErrStranger means that the other side does not speak this protocol.
 	ErrStranger = errors.New("not a Raft peer")
@@ -51,7 +51,7 @@ func (k kind) String() string {
 	return "messages"
 }
 
-// hello is how a caller presents itself.
+// hello is the first message of a connection, in which the caller identifies itself.
 type hello struct {
 	kind       kind
 	deployment uint64
@@ -90,13 +90,13 @@ func readPrefix(from io.Reader) ([]byte, error) {
 }
 
 func stranger(begin []byte) error {
-	if begin[0] == 0x16 || begin[0] == 0x15 { // records of TLS: handshake, alert
+	if begin[0] == 0x16 || begin[0] == 0x15 { // TLS record types: handshake, alert
 		return fmt.Errorf("%w: it speaks TLS, and this node is configured without", ErrStranger)
 	}
 	return fmt.Errorf("%w: it begins with %q", ErrStranger, begin)
 }
 
-// readHello fails with ErrStranger or ErrVersion, or because the caller went away.
+// readHello reads the caller's hello. It fails with ErrStranger, ErrVersion or an I/O error.
 func readHello(from io.Reader) (hello, error) {
 	content, err := readPrefix(from)
 	if err != nil {
@@ -126,7 +126,7 @@ func readHello(from io.Reader) (hello, error) {
 	return h, nil
 }
 
-// verdict is a listener's answer to a hello.
+// verdict is the listener's response to a hello.
 type verdict uint16
 
 const (
@@ -142,7 +142,8 @@ func appendAnswer(to []byte, v verdict, deployment uint64) []byte {
 	return binary.BigEndian.AppendUint32(to, crc32.Checksum(to, castagnoli))
 }
 
-// readAnswer returns nil if the listener accepts a caller of the deployment.
+// readAnswer reads the response to a hello. It returns nil if the listener accepted the connection and has the same deployment
+// id.
 func readAnswer(from io.Reader, deployment uint64) error {
 	content, err := readPrefix(from)
 	if err != nil {

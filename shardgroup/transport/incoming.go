@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// serve works off an incoming connection until either side closes it.
+// serve handles an incoming connection until either side closes it.
 func (t *Transport) serve(raw net.Conn) {
 	log := t.log.With(zap.Stringer("from", raw.RemoteAddr()))
 	conn, caller, err := t.welcome(raw)
@@ -41,7 +41,7 @@ func (t *Transport) serve(raw net.Conn) {
 
 var errTLS = errors.New("TLS failed")
 
-// welcome does the listener's part of the handshake, within its time.
+// welcome performs the listener's side of the handshake, with a timeout.
 func (t *Transport) welcome(raw net.Conn) (net.Conn, hello, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, t.timeouts.handshake)
 	defer cancel()
@@ -79,20 +79,19 @@ func (t *Transport) welcome(raw net.Conn) (net.Conn, hello, error) {
 		return nil, hello{}, err
 	}
 	if err != nil {
-		// The caller leaves when it has the answer. To close before, with bytes of its
-		// hello unread, could take the answer away from it.
+		// Wait for the caller to disconnect. Closing first, with bytes of its hello unread, could make the caller lose the response.
 		_, _ = io.CopyN(io.Discard, conn, 2*addressBytesMax)
 		return nil, hello{}, err
 	}
 	return conn, caller, conn.SetDeadline(time.Time{})
 }
 
-// refuse counts and tells why a connection was not established.
+// refuse counts and logs a failed handshake.
 func (t *Transport) refuse(log *zap.Logger, err error) {
 	reason, line := refusedHello, "refused a Raft connection: the caller is not a Raft peer"
 	switch {
 	case errors.Is(err, io.EOF):
-		// It came and went: a check whether the port is open.
+		// A caller that disconnects without sending anything is probably a port check.
 		log.Debug("a caller left before it said anything")
 		return
 	case t.ctx.Err() != nil:
@@ -112,7 +111,7 @@ func (t *Transport) refuse(log *zap.Logger, err error) {
 	log.Warn(line, zap.Error(err))
 }
 
-// receiveMessages hands batches on until the connection ends; the error says how.
+// receiveMessages passes batches to dragonboat until the connection ends, and returns the error that ended it.
 func (t *Transport) receiveMessages(conn net.Conn) error {
 	reader := newFrameReader(conn, messagesMethod, t.timeouts.idle, t.timeouts.piece)
 	for {
@@ -131,8 +130,8 @@ func (t *Transport) receiveMessages(conn net.Conn) error {
 
 var errSnapshot = errors.New("the snapshot is not wanted")
 
-// receiveSnapshot hands chunks on. The last of a snapshot is acknowledged when
-// dragonboat has taken it; a snapshot that it does not take ends the connection.
+// receiveSnapshot passes chunks to dragonboat, and acknowledges the last chunk once dragonboat has accepted it. A refused chunk
+// ends the connection.
 func (t *Transport) receiveSnapshot(conn net.Conn) error {
 	reader := newFrameReader(conn, chunkMethod, t.timeouts.idle, t.timeouts.piece)
 	writer := frameWriter{conn: conn, piece: t.timeouts.piece}
@@ -158,8 +157,7 @@ func (t *Transport) receiveSnapshot(conn net.Conn) error {
 	}
 }
 
-// unmarshal turns whatever may be wrong with the bytes into an ErrFrame.
-// Dragonboat's decoders were written for bytes that it encoded itself.
+// unmarshal decodes a payload, and turns errors and panics into ErrFrame. Dragonboat's decoders may panic on malformed input.
 func unmarshal(message interface{ Unmarshal([]byte) error }, payload []byte) (err error) {
 	defer func() {
 		if fault := recover(); fault != nil {

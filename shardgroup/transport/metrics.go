@@ -41,7 +41,7 @@ func newMetrics() *metrics {
 			Name: "skerry_raft_transport_reconnects_total", Help: "Connections that had ended and were made again to send a message.",
 		}),
 	}
-	// All series are there from the start: a rate needs a first value.
+	// Create all series now, because rate() needs an initial value.
 	for _, k := range []kind{messageKind, snapshotKind} {
 		for _, vec := range []*prometheus.CounterVec{m.sentBytes, m.receivedBytes, m.sentFrames, m.receivedFrames} {
 			vec.WithLabelValues(k.String())
@@ -73,7 +73,7 @@ func (m *metrics) collectors() []prometheus.Collector {
 	}
 }
 
-// register registers all or nothing.
+// register registers all metrics, or none if one of them fails.
 func (m *metrics) register(registerer prometheus.Registerer) error {
 	for i, collector := range m.collectors() {
 		if err := registerer.Register(collector); err != nil {

@@ -14,10 +14,9 @@ import (
 // Options are the settings of a node's transport. The zero value is plain TCP on
 // the node's Raft address.
 type Options struct {
-	// ListenAddress is HOST:PORT to listen on, if that is not the address by which
-	// others reach the node: in a container, behind a proxy. The host may be empty
-	// or 0.0.0.0. Default: the listen address, else the Raft address of dragonboat's
-	// configuration.
+	// ListenAddress is the HOST:PORT to listen on, if it differs from the address at which other nodes reach this one, as in a
+	// container or behind a proxy. The host may be empty or 0.0.0.0. Default: the listen address in dragonboat's configuration, or
+	// else its Raft address.
 	ListenAddress string
 
 	// LocalIP is the address of this host that outgoing connections come from, so
@@ -25,50 +24,48 @@ type Options struct {
 	// chooses.
 	LocalIP netip.Addr
 
-	// ServerTLS and ClientTLS encrypt connections; both or neither. Who may call is
-	// theirs to say (ClientAuth, VerifyConnection). They are asked for each new
-	// connection, so their callbacks (GetConfigForClient, GetClientCertificate) may
-	// give other certificates at any time; connections that exist live on. Without
-	// ServerName in ClientTLS the host of the target's address is verified.
+	// ServerTLS and ClientTLS encrypt connections. Set both or neither. They also decide which peers may connect (ClientAuth,
+	// VerifyConnection). Their callbacks (GetConfigForClient, GetClientCertificate) run for each new connection, so certificates can
+	// change at any time; existing connections stay open. If ClientTLS has no ServerName, the host of the target address is
+	// verified.
 	ServerTLS, ClientTLS *tls.Config
 
-	// ClientTLSFor gives the configuration of a connection to a host, a name or an IP
-	// address, in the place of ClientTLS: for those that check it themselves.
+	// ClientTLSFor, if set, replaces ClientTLS. It returns the configuration for a connection to a host name or IP address, for
+	// callers that verify the host themselves.
 	ClientTLSFor func(host string) *tls.Config
 
 	// ConnectionsMax bounds incoming connections; more are closed at once. Each peer
 	// needs a few, and one for each snapshot that it sends. Default 1024.
 	ConnectionsMax int
 
-	// Fault damages what is sent, for tests. Default: nothing does.
+	// Fault injects failures into outgoing traffic, for tests. It may be nil.
 	Fault Fault
 }
 
 // Traffic is what a connection is about to do.
 type Traffic int
 
-// What a Fault may damage.
+// The kinds of traffic that a Fault can affect.
 const (
 	Dial     Traffic = iota // open a connection
 	Messages                // send a batch of messages
 	Snapshot                // send a chunk of a snapshot
 )
 
-// Fault stands between a node and those that it calls. It is called concurrently.
+// Fault intercepts a node's outgoing traffic, for tests. It is called concurrently.
 type Fault interface {
-	// Outgoing is called before anything is sent to the target, an address as
-	// dragonboat knows it. Nil lets it pass; ErrDrop loses it without a word (a dial
-	// fails); any other error breaks the connection. Until it returns it holds the
-	// connection up, in order; the context ends with the connection.
+	// Outgoing is called before anything is sent to the target address. Returning nil lets the traffic pass. ErrDrop drops it
+	// silently, or makes a dial fail. Any other error breaks the connection. The connection is blocked until Outgoing returns, so
+	// order is preserved. The context ends with the connection.
 	Outgoing(ctx context.Context, target string, traffic Traffic) error
 }
 
-// ErrDrop makes a Fault lose what was to be sent.
+// ErrDrop is returned by a Fault to drop traffic silently.
 var ErrDrop = errors.New("dropped by an injected fault")
 
 const defaultConnectionsMax = 1024
 
-// Validate reports every fault of the settings.
+// Validate returns an error that lists all invalid options.
 func (o Options) Validate() error {
 	var errs []error
 	if o.ListenAddress != "" {
@@ -93,7 +90,7 @@ func (o Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// clientTLS is what a connection to a target is secured with; nil for nothing.
+// clientTLS returns the TLS configuration for a connection to a target, or nil for plain TCP.
 func (o Options) clientTLS(target string) (*tls.Config, error) {
 	if o.ClientTLS == nil && o.ClientTLSFor == nil {
 		return nil, nil
@@ -120,16 +117,16 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// timeouts are fixed but in tests.
+// timeouts holds the transport's timeouts. Only tests change them.
 type timeouts struct {
-	dial      time.Duration // of the caller: for TCP, and again for TLS and hello
-	handshake time.Duration // TLS and hello, of the listener
-	piece     time.Duration // for each pieceBytes of a frame, either way
-	idle      time.Duration // between frames: dragonboat gives up a quiet connection after 1 minute
-	ack       time.Duration // for the last chunk: the snapshot is synced to disk before it is acknowledged
-	keepAlive time.Duration // between probes of a quiet connection
-	unacked   time.Duration // until data that the peer's host does not confirm breaks the connection
-	repeat    time.Duration // until a large message may be repeated, and longer the larger it is; negative: at once
+	dial      time.Duration // caller's timeout for the TCP connect, and again for TLS and hello
+	handshake time.Duration // listener's timeout for TLS and hello
+	piece     time.Duration // for reading or writing each pieceBytes of a frame
+	idle      time.Duration // between frames; dragonboat closes an idle connection after 1 minute
+	ack       time.Duration // for the acknowledgement of a snapshot, which is synced to disk first
+	keepAlive time.Duration // idle time before TCP keep-alive probes start
+	unacked   time.Duration // how long sent data may stay unacknowledged before TCP breaks the connection
+	repeat    time.Duration // how long a large message is not resent, plus more for its size; negative disables this
 }
 
 var defaultTimeouts = timeouts{

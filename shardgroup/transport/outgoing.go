@@ -65,7 +65,7 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 	if err := t.damage(faultCtx, target, Dial); err != nil {
 		return nil, nil, err
 	}
-	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // see tune
+	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // tune sets the keep-alive
 	if ip := t.options.LocalIP; ip.IsValid() {
 		dialer.LocalAddr = &net.TCPAddr{IP: ip.AsSlice(), Zone: ip.Zone()}
 	}
@@ -75,7 +75,7 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 	}
 	ctx, endHandshake := context.WithTimeout(ctx, t.timeouts.dial)
 	defer endHandshake()
-	// Ends what waits for the other side. It may run on after dial has returned.
+	// Interrupt the handshake when the context ends. The callback may still be running after dial has returned.
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
 	conn, err := t.present(ctx, raw, target, k)
 	if !stop() && err == nil {
@@ -88,7 +88,7 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 	return raw, conn, nil
 }
 
-// present secures a connection and says hello.
+// present performs the caller's side of the handshake: TLS, if configured, and then the hello.
 func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k kind) (net.Conn, error) {
 	if err := t.tune(raw); err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k 
 	return conn, nil
 }
 
-// damage asks the injected faults, if there are any.
+// damage calls the injected Fault, if there is one.
 func (t *Transport) damage(ctx context.Context, target string, traffic Traffic) error {
 	if t.options.Fault == nil {
 		return nil
@@ -128,17 +128,16 @@ func (t *Transport) damage(ctx context.Context, target string, traffic Traffic) 
 	return t.options.Fault.Outgoing(ctx, target, traffic)
 }
 
-// link is an outgoing connection. Its methods but Close are called by one
-// goroutine at a time.
+// link is an outgoing connection. Except for Close, its methods must not be called concurrently.
 type link struct {
 	transport *Transport
 	target    string
 	kind      kind
-	raw, conn net.Conn // without and with TLS
+	raw, conn net.Conn // raw is the TCP connection, and conn adds TLS if configured
 
-	sending  sync.Mutex // what follows is used by the caller, and when gathering ends
+	sending  sync.Mutex // guards the three fields below, which the sender and the flush timer share
 	writer   frameWriter
-	repeats  repeats // of messages
+	repeats  repeats // recently sent large messages
 	gathered gathered
 
 	ctx    context.Context // ends with the link; its cause says why
@@ -153,8 +152,8 @@ var (
 	_ raftio.ISnapshotConnection = (*link)(nil)
 )
 
-// listen notices what the other side does: acknowledges, or closes. Without it a
-// closed connection would be noticed at the second send, and the first be lost.
+// listen reads from the connection, to receive acknowledgements and to notice when the peer closes it. Otherwise the first send
+// after the close would be lost silently, and only the second would fail.
 func (l *link) listen() {
 	defer l.transport.dismiss(outgoing, l.raw)
 	defer close(l.done)
@@ -170,20 +169,20 @@ func (l *link) listen() {
 		}
 		select {
 		case l.acks <- struct{}{}:
-		default: // nobody waits for more than one
+		default: // one pending acknowledgement is enough
 		}
 	}
 }
 
-// fail ends the link for a reason; the first one counts.
+// fail closes the link with a reason. If it is called again, the first reason is kept.
 func (l *link) fail(reason error) error {
 	l.cancel(reason)
 	_ = l.raw.Close() // may be closed already
 	return fmt.Errorf("send to %s: %w", l.target, context.Cause(l.ctx))
 }
 
-// Close implements raftio.IConnection and raftio.ISnapshotConnection. What was
-// sent still arrives, if the network lets it.
+// Close implements raftio.IConnection and raftio.ISnapshotConnection. Data that was already written is still delivered if
+// possible.
 func (l *link) Close() {
 	l.stop()
 	l.gathered.flush.Stop()
@@ -192,8 +191,8 @@ func (l *link) Close() {
 	<-l.done
 }
 
-// SendMessageBatch implements raftio.IConnection. It drops large messages that
-// were sent a moment ago, and lets heartbeats wait for others.
+// SendMessageBatch implements raftio.IConnection. It drops repeats of large messages, and delays non-urgent messages for
+// batching.
 func (l *link) SendMessageBatch(batch raftpb.MessageBatch) error {
 	l.sending.Lock()
 	defer l.sending.Unlock()
@@ -203,13 +202,12 @@ func (l *link) SendMessageBatch(batch raftpb.MessageBatch) error {
 	return l.sendBatch(l.gathered.with(batch))
 }
 
-// flush sends what was gathered. If that fails the link has ended, as the next batch
-// finds out.
+// flush sends the delayed messages. If that fails, the link is closed, and the next send returns the error.
 func (l *link) flush() {
 	l.sending.Lock()
 	defer l.sending.Unlock()
 	if batch := l.gathered.with(raftpb.MessageBatch{}); len(batch.Requests) > 0 {
-		_ = l.sendBatch(batch) // the link's cause says why
+		_ = l.sendBatch(batch) // the error is kept as the cause of the link's context
 	}
 }
 
@@ -229,8 +227,8 @@ func (l *link) sendBatch(batch raftpb.MessageBatch) error {
 	return err
 }
 
-// SendChunk implements raftio.ISnapshotConnection. The last chunk of a snapshot
-// is sent when the other side has taken the whole snapshot.
+// SendChunk implements raftio.ISnapshotConnection. For the last chunk, it returns only after the peer has accepted the whole
+// snapshot.
 func (l *link) SendChunk(chunk raftpb.Chunk) error {
 	sent, err := l.send(Snapshot, chunkMethod, &chunk, chunk.Size())
 	if err != nil || !sent || !chunk.IsLastChunk() {
@@ -248,7 +246,7 @@ func (l *link) SendChunk(chunk raftpb.Chunk) error {
 	}
 }
 
-// send tells whether the frame was sent, not dropped by a fault.
+// send writes one frame. It returns false without an error if an injected Fault dropped the frame.
 func (l *link) send(traffic Traffic, method method, message marshaler, sizeMax int) (bool, error) {
 	if err := l.transport.damage(l.ctx, l.target, traffic); errors.Is(err, ErrDrop) {
 		return false, nil

@@ -8,10 +8,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// peerConnection carries messages over one link after the other. Followers say
-// nothing to each other until there is an election; a link that ended meanwhile,
-// since the other side was restarted, would cost that election a vote: who sends
-// learns of it by an error, drops the message, and sends no other for a while.
+// peerConnection sends messages over a link, and reconnects when the link has failed. Followers exchange no messages until an
+// election, so they may not notice that a peer has restarted. Without the reconnect, the dead link would cost the election a
+// vote: after a send error, dragonboat drops the message and sends nothing to that peer for up to 1.25 s.
 type peerConnection struct {
 	link   *link
 	parent context.Context
@@ -22,8 +21,8 @@ var _ raftio.IConnection = (*peerConnection)(nil)
 // Close implements raftio.IConnection.
 func (c *peerConnection) Close() { c.link.Close() }
 
-// SendMessageBatch implements raftio.IConnection. If the link has ended it connects
-// again, once, and sends the batch by the new one: what arrives twice does no harm.
+// SendMessageBatch implements raftio.IConnection. If the link has failed, it reconnects once and resends the batch. Raft
+// tolerates duplicate messages.
 func (c *peerConnection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	lost := c.link.SendMessageBatch(batch)
 	if lost == nil || c.parent.Err() != nil {

@@ -7,44 +7,44 @@ import (
 )
 
 const (
-	// Entries of a message that is not worth sending twice.
+	// repeatBytesMin is the size of entries above which a repeated message is dropped.
 	repeatBytesMin = 256 << 10
-	// A message of that many bytes more may take another second until it is answered.
+	// repeatBytesPerSecond is the assumed transfer rate. Repeats of a larger message are dropped for proportionally longer.
 	repeatBytesPerSecond = 16 << 20
-	// Replicas that are remembered, of one connection.
+	// repeatsMax limits the number of replicas that are tracked per connection.
 	repeatsMax = 256
 )
 
-// repeats knows the large messages that a connection carried lately. A leader
-// repeats what a replica lacks with each heartbeat that it answers, until it has
-// it: tens of megabytes over and over while the first are on their way. Raft
-// tolerates loss and asks again, so repeats are dropped for a while; if the first
-// message was lost with its connection, what is known of it is lost too.
+// repeats suppresses duplicates of the large messages that a connection sent recently. A leader resends a replica's missing
+// entries after each heartbeat response, which can mean tens of megabytes while the first copy is still in flight. Raft
+// tolerates loss and retries, so duplicates are dropped for a while. A new connection starts with an empty record, so a message
+// that was lost with the old connection can be resent at once.
 //
-// It belongs to the goroutine that sends.
+// Only the sending goroutine may use it.
 type repeats struct {
-	within time.Duration // after the end of sending; 0 lets all pass
+	within time.Duration // how long duplicates are dropped after a send; 0 disables dropping
 	last   map[replica]largeMessage
 }
 
-// replica is where a message goes.
+// replica identifies the recipient of a message.
 type replica struct{ shard, replica uint64 }
 
-// largeMessage is one that takes its replica on from an entry.
+// largeMessage identifies a sent message by its term and the index before its first entry. Duplicates are dropped up to the time
+// until.
 type largeMessage struct {
 	term, after uint64
 	until       time.Time
 }
 
-// take returns the messages of a batch that are to be sent, and how many are not.
-// What it returns counts as sent from now on: sent or lost must follow.
+// take returns the messages of a batch that should be sent, and the number of dropped duplicates. The returned messages count as
+// sent, and the caller must then call sent or lost.
 func (r *repeats) take(messages []raftpb.Message, now time.Time) ([]raftpb.Message, int) {
 	dropped := 0
 	kept := messages
 	for i, message := range messages {
 		switch {
 		case r.repeated(message, now):
-			if dropped == 0 { // the caller goes on with its slice
+			if dropped == 0 { // copy, because the caller still uses its slice
 				kept = append(make([]raftpb.Message, 0, len(messages)), messages[:i]...)
 			}
 			dropped++
@@ -57,14 +57,14 @@ func (r *repeats) take(messages []raftpb.Message, now time.Time) ([]raftpb.Messa
 	return kept, dropped
 }
 
-// sent starts the time of what was taken: it was written just now.
+// sent restarts the suppression period of messages that have just been written.
 func (r *repeats) sent(messages []raftpb.Message, now time.Time) {
 	for _, message := range messages {
 		r.note(message, now)
 	}
 }
 
-// lost tells that what was taken did not arrive.
+// lost forgets all tracked messages after a failed send, so that they can be resent.
 func (r *repeats) lost() { clear(r.last) }
 
 func (r *repeats) repeated(message raftpb.Message, now time.Time) bool {
@@ -94,7 +94,7 @@ func (r *repeats) note(message raftpb.Message, now time.Time) {
 	r.last[to] = largeMessage{term: message.Term, after: message.LogIndex, until: now.Add(patience)}
 }
 
-// forget makes room: what is over goes first, and if that is not enough, all.
+// forget makes room by removing the expired records, or all records if that is not enough.
 func (r *repeats) forget(now time.Time) {
 	for to, message := range r.last {
 		if !now.Before(message.until) {

@@ -28,11 +28,11 @@ type Transport struct {
 	registerer prometheus.Registerer
 	metrics    *metrics
 	listen     string
-	self       hello // without kind
+	self       hello // this node's hello; kind is set per connection
 	messages   raftio.MessageHandler
 	chunks     raftio.ChunkHandler
 
-	ctx    context.Context // until Close
+	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
@@ -67,7 +67,7 @@ func (t *Transport) Name() string {
 // an error.
 func (t *Transport) Start() error {
 	if ip := t.options.LocalIP; ip.IsValid() {
-		// Said now, not at each dial.
+		// Check the local IP now, so that a wrong one fails the start and not every dial.
 		probe, err := net.Listen("tcp", net.JoinHostPort(ip.String(), "0"))
 		if err != nil {
 			return fmt.Errorf("connections to other nodes cannot come from %s: use an address of this host, or none: %w", ip, err)
@@ -76,7 +76,7 @@ func (t *Transport) Start() error {
 			return err
 		}
 	}
-	// Our keep-alive is set with the rest, in tune.
+	// Disable the default keep-alive, because tune sets our own.
 	listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(t.ctx, "tcp", t.listen)
 	if err != nil {
 		return fmt.Errorf("listen for Raft: %w", err)
@@ -105,8 +105,8 @@ func (t *Transport) Addr() net.Addr {
 	return t.listener.Addr()
 }
 
-// Close implements raftio.ITransport: it closes all connections and returns when
-// no handler runs any more.
+// Close implements raftio.ITransport. It closes all connections, and waits for running handlers, because dragonboat then frees
+// what they use.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	if t.closed {
@@ -122,7 +122,7 @@ func (t *Transport) Close() error {
 	}
 	for _, conns := range t.open {
 		for conn := range conns {
-			_ = conn.Close() // some are closed already
+			_ = conn.Close() // may be closed already
 		}
 	}
 	t.mu.Unlock()
@@ -133,9 +133,8 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// admit counts a connection in, within the bound for incoming ones. Whoever
-// admits runs a goroutine that ends when the connection is closed, and calls
-// dismiss last.
+// admit registers a connection, and enforces the limit on incoming ones. After a success, the caller must run a goroutine that
+// calls dismiss when the connection is closed.
 func (t *Transport) admit(direction string, conn net.Conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -162,7 +161,7 @@ func (t *Transport) dismiss(direction string, conn net.Conn) {
 	t.wg.Done()
 }
 
-// tune makes the system notice dead peers.
+// tune sets the TCP options that detect dead peers.
 func (t *Transport) tune(conn net.Conn) error {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -172,8 +171,8 @@ func (t *Transport) tune(conn net.Conn) error {
 	return errors.Join(err, limitUnacked(tcp, t.timeouts.unacked))
 }
 
-// accept takes connections until the transport is closed. Errors of accept (too
-// many open files) pass.
+// accept accepts connections until the transport is closed. After an error, such as too many open files, it retries with
+// backoff.
 func (t *Transport) accept(listener net.Listener) {
 	const pauseMax = time.Second
 	pause := 5 * time.Millisecond

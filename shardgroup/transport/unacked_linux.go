@@ -9,9 +9,8 @@ import (
 // tcpUserTimeout is TCP_USER_TIMEOUT of linux/tcp.h.
 const tcpUserTimeout = 18
 
-// limitUnacked breaks a connection when what was sent is not acknowledged in
-// time. Keep-alive does not help there, since it only probes quiet connections;
-// and after a partition the system's own repetitions are up to two minutes apart.
+// limitUnacked makes TCP break a connection whose sent data is not acknowledged in time. Keep-alive does not cover this, because
+// it probes only idle connections. After a partition, TCP's own retransmissions are up to two minutes apart.
 func limitUnacked(conn *net.TCPConn, limit time.Duration) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {

@@ -7,6 +7,6 @@ import (
 	"time"
 )
 
-// limitUnacked does nothing where the system has no such limit: the deadlines of
-// writes notice a dead peer when the socket's buffer is full.
+// limitUnacked does nothing on systems without TCP_USER_TIMEOUT. There, write deadlines detect a dead peer once the socket's
+// buffer is full.
 func limitUnacked(*net.TCPConn, time.Duration) error { return nil }

@@ -1,14 +1,13 @@
-// Package clock tells what time it is in a cluster in which clocks may be wrong.
+// Package clock keeps time in a cluster whose wall clocks may be wrong.
 //
-//	all wall clocks ─► a majority's ─► verdict: may the node's own decide what is deleted?
-//	                        │
-//	                        ├─ slowly ─► steady time ─► log time of the directory
-//	                        └─ very slowly ─► running time ◄─► log time of the data groups
+//	all wall clocks ─► majority's clock ─► verdict: may the node's own clock decide on deletions?
+//	                          │
+//	                          ├─ slowly ─► steady time ─► log time of the directory
+//	                          └─ very slowly ─► running time ◄─► log time of the data groups
 //
-// Steady time and running time pass as the monotonic clock does.
+// Steady time and running time advance with the monotonic clock.
 //
-// It sends nothing: heartbeats carry what nodes compare. All methods may be called
-// concurrently.
+// The package sends no messages: heartbeats carry the readings that nodes compare. All methods may be called concurrently.
 package clock
 
 import (
@@ -23,46 +22,46 @@ import (
 const (
 	// Tolerance is how far two clocks may be apart and still agree.
 	Tolerance = 10 * time.Second
-	// A comparison counts for that long: the directory may be without a leader.
+	// freshness is how long a clock comparison stays valid. It bridges times in which the directory has no leader.
 	freshness = time.Minute
-	// Answers that take longer say too little about clocks.
+	// slowest is the longest heartbeat round trip that is precise enough to compare clocks.
 	slowest = 2 * time.Second
-	// Slew is how slowly steady time follows the majority's clock: by one part in ten of the time
-	// that passes. So a jump that lasts seconds leaves no trace.
+	// Slew limits how fast steady time approaches the majority's clock: by 1/Slew of the elapsed time. So a clock jump that lasts
+	// only seconds has almost no effect.
 	Slew = 10
 )
 
 // Clock is the time of one node.
 type Clock struct {
-	// Durations between its answers are right, whatever the wall clock does.
+	// now returns the current time. Durations between its results are accurate even if the wall clock jumps.
 	now func() time.Time
-	// What the wall clock is off by.
+	// off returns an offset that is added to the wall clock, for tests.
 	off func() time.Duration
-	// The cluster has no other node.
+	// alone reports whether the cluster has no other node.
 	alone   func() bool
 	started time.Time
 
 	mu sync.Mutex
-	// The directory's leader's reference, and how long ago it began.
+	// reference is the id of the directory leader's Reference, and elapsed is the time since that Reference started.
 	reference uint64
 	elapsed   reading
-	// What came of the last comparison. If a majority agreed: its clock.
+	// outcome is the result of the last comparison. If a majority agreed, compared holds the majority's time.
 	outcome  outcome
 	compared reading
-	// The zero value for none yet.
+	// steady is the steady time, or zero if there is none yet.
 	steady  reading
 	running running
-	// Steps of the wall clock, the oldest first. There is always one.
+	// steps lists the jumps of the wall clock, oldest first. It is never empty.
 	steps []step
 }
 
-// reading is what a clock said at a moment, by Clock.now.
+// reading is the value of some clock at a moment, which is measured with Clock.now.
 type reading struct {
 	at    time.Time
 	nanos int64
 }
 
-// on is what the clock says at another moment, if it goes on as time does.
+// on extrapolates the reading to another moment.
 func (r reading) on(now time.Time) int64 { return r.nanos + int64(now.Sub(r.at)) }
 
 type outcome int
@@ -70,12 +69,12 @@ type outcome int
 const (
 	none     outcome = iota
 	majority         // a majority agrees on a time
-	split            // none does
+	split            // no majority agrees on a time
 	nobody           // the directory's leader compares no clocks, as in the first release
 )
 
-// New returns a clock that nobody was compared with yet. Durations between answers of
-// now must be right; off is what the wall clock is off by beside that, nil for nothing.
+// New returns a clock that has not been compared with other nodes yet. Durations between the results of now must be accurate.
+// off, which may be nil, returns an offset that is added to the wall clock.
 func New(now func() time.Time, off func() time.Duration, alone func() bool) *Clock {
 	if off == nil {
 		off = func() time.Duration { return 0 }
@@ -85,20 +84,20 @@ func New(now func() time.Time, off func() time.Duration, alone func() bool) *Clo
 	return c
 }
 
-// Moment is for Compare.
+// Moment returns the current time, to be passed to Compare as the send time of a heartbeat.
 func (c *Clock) Moment() time.Time { return c.now() }
 
 func (c *Clock) wall(now time.Time) int64 { return now.UnixNano() + int64(c.off()) }
 
-// Compare takes what the directory's leader answered to a heartbeat that was sent at a
-// moment. Half of the round trip is how long the answer took, give or take as much.
+// Compare processes the clock reference in a heartbeat response. sent is when the heartbeat was sent. The response is assumed to
+// have taken half of the round trip, with an error of at most that much.
 func (c *Clock) Compare(sent time.Time, answer *nodev1.ClockReference) {
 	now := c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.follow(now) // what was known until now
+	c.follow(now) // advance steady time using the previous comparison
 	c.run(now)
-	defer c.learn(now, answer.GetRunning()) // by then the node may know better what time it is
+	defer c.learn(now, answer.GetRunning()) // deferred, so that it uses the result of this comparison
 	if answer == nil {
 		c.reference, c.outcome, c.compared = 0, nobody, reading{at: now}
 		return
@@ -119,14 +118,14 @@ func (c *Clock) Compare(sent time.Time, answer *nodev1.ClockReference) {
 	}
 }
 
-// begin takes steady time from others, unless there is some.
+// begin initializes steady time, unless it is already set.
 func (c *Clock) begin(now time.Time, nanos int64) {
 	if c.steady.nanos == 0 {
 		c.steady = reading{now, nanos}
 	}
 }
 
-// Report is what the next heartbeat says.
+// Report returns the clock's state for the next heartbeat.
 func (c *Clock) Report() *nodev1.ClockReport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -144,7 +143,7 @@ func (c *Clock) Report() *nodev1.ClockReport {
 	return report
 }
 
-// judge holds the wall clock against the last comparison.
+// judge checks the wall clock against the last comparison. It returns the verdict, and how far the clock is ahead.
 func (c *Clock) judge(now time.Time) (nodev1.ClockReport_Verdict, int64) {
 	switch {
 	case c.alone():
@@ -163,11 +162,11 @@ func (c *Clock) judge(now time.Time) (nodev1.ClockReport_Verdict, int64) {
 	return nodev1.ClockReport_VERDICT_AGREES, ahead
 }
 
-// ErrDoubted means that the node's clock must not decide what is deleted.
+// ErrDoubted means that the node's clock is not trusted, so it must not be used to decide on deletions.
 var ErrDoubted = errors.New("the clock is in doubt")
 
-// Trusted returns the wall clock's time, or ErrDoubted, with what to do, if a majority
-// of the living nodes does not agree with it.
+// Trusted returns the wall clock time if a majority of the live nodes agrees with it. Otherwise it returns ErrDoubted with
+// advice.
 func (c *Clock) Trusted() (time.Time, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -185,7 +184,7 @@ func (c *Clock) Trusted() (time.Time, error) {
 	}
 }
 
-// Distance words how far a clock is ahead.
+// Distance formats a clock offset for messages, such as "5s ahead of" or "5s behind".
 func Distance(ahead int64) string {
 	word := "ahead of"
 	if ahead < 0 {
@@ -194,7 +193,7 @@ func Distance(ahead int64) string {
 	return time.Duration(ahead).Abs().Round(time.Second).String() + " " + word
 }
 
-// Time is the best guess at the real time: a majority's if it disagrees with the node.
+// Time returns the best estimate of the real time: the node's wall clock, or the majority's if the two disagree.
 func (c *Clock) Time() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,8 +207,8 @@ func (c *Clock) guess(now time.Time) int64 {
 	return c.wall(now)
 }
 
-// steadily returns steady time, 0 as long as there is none: it begins with what the directory's
-// leader says. Only who has nobody to ask begins with what it follows.
+// steadily returns steady time, or 0 if there is none yet. A node gets its first steady time from the directory's leader. It
+// starts from its own clock only if there is no node to compare with.
 func (c *Clock) steadily(now time.Time) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -236,9 +235,8 @@ func (c *Clock) follow(now time.Time) int64 {
 	return next
 }
 
-// goal is what steady time follows: the clock of a majority, not the node's own. Else log
-// time would jump by what two clocks that agree are apart, each time that a group gets
-// another leader.
+// goal returns the time that steady time approaches: the majority's clock, and not the node's own. Otherwise log time would jump
+// by the skew between two nodes at each change of leader.
 func (c *Clock) goal(now time.Time) (int64, bool) {
 	switch verdict, ahead := c.judge(now); verdict {
 	case nodev1.ClockReport_VERDICT_AGREES, nodev1.ClockReport_VERDICT_WRONG:

@@ -2,23 +2,23 @@ package clock
 
 import "time"
 
-// Group continues the log time of a group: what entries are stamped with, and what is planned by. It is running time for
-// a data group, and steady time for the directory, whose records show people when something happened. If the last entry
-// is ahead of that, log time continues from the entry.
+// Group provides a group's log time, which is stamped on entries and used for planning. Data groups use running time. The
+// directory uses steady time, because people read the times in its records. If the last entry is ahead of that source, log time
+// continues from the entry.
 type Group struct {
 	clock     *Clock
 	directory bool
 
 	// The clock's lock guards the rest.
 
-	// The replica knows a leader.
+	// led is true while the replica knows a leader.
 	led bool
-	// The group is one of a new cluster's first, so it may start running time.
+	// founding is true for the initial groups of a new cluster. Only they may start running time from the wall clock.
 	founding bool
-	// Whether the replica has ever lost a leader, and the clock's lag when it last did.
+	// wasLed is true if the replica has ever lost a leader. lag is Clock.Lag at the last such loss.
 	wasLed bool
 	lag    time.Duration
-	// The last result, and how much time had counted by then.
+	// nanos is the last log time that was computed, and passed is the elapsed-time counter at that moment.
 	nanos  int64
 	passed time.Duration
 }
@@ -48,8 +48,8 @@ func (g *Group) Led(led bool) {
 	}
 }
 
-// Lag returns how far the group's log time was behind the wall clock when the replica last knew a leader. The clock's
-// present lag would also count the time since. It is not known if the replica has had no leader since it started.
+// Lag returns how far the group's log time was behind the wall clock when the replica last knew a leader. Unlike Clock.Lag, it
+// excludes the time since then. known is false if the replica has had no leader since it started.
 func (g *Group) Lag() (lag time.Duration, known bool) {
 	c := g.clock
 	c.mu.Lock()
@@ -60,7 +60,7 @@ func (g *Group) Lag() (lag time.Duration, known bool) {
 	return g.lag, g.wasLed
 }
 
-// Applied takes log time as the local replica has it.
+// Applied records the log time that the local replica has applied.
 func (g *Group) Applied(logTime int64) {
 	g.clock.mu.Lock()
 	defer g.clock.mu.Unlock()
@@ -74,8 +74,8 @@ func (g *Group) Found() {
 	g.founding = true
 }
 
-// Now returns log time as an entry would make it now. That is 0 for a group that was added later and is still empty,
-// until the node learns the running time. If such a group started from the wall clock, all others would follow it there.
+// Now returns the log time for a new entry. For an empty group that was added to the cluster later, it returns 0 until the node
+// learns the running time. If such a group started from the wall clock, it would pull all other groups forward.
 func (g *Group) Now() time.Time {
 	c := g.clock
 	c.mu.Lock()

@@ -12,7 +12,7 @@ const stepsMax = 64
 type step struct {
 	// The wall clock when the step was noticed, in Unix nanoseconds.
 	landed int64
-	// The offset from then on.
+	// offset is the value of Clock.offset after the step.
 	offset time.Duration
 }
 
@@ -21,28 +21,28 @@ func (c *Clock) offset(now time.Time) time.Duration {
 	return time.Duration(c.wall(now)-c.started.UnixNano()) - now.Sub(c.started)
 }
 
-// noticeStep remembers a change of the offset, and returns the offset. A step back cancels the steps that went further
-// ahead, so the offsets in c.steps ascend. The lock is held.
+// noticeStep records a jump of the wall clock, if any, and returns the current offset. A backward jump cancels the earlier steps
+// with larger offsets, so the offsets in c.steps ascend. The caller must hold the lock.
 func (c *Clock) noticeStep(now time.Time) time.Duration {
 	offset := c.offset(now)
 	if (offset - c.steps[len(c.steps)-1].offset).Abs() <= Tolerance {
 		return offset
 	}
-	// What is left of an earlier jump keeps that jump's time, since it may have been approved long ago.
+	// If a forward jump is only partly undone, the remainder keeps that jump's time, because it may have been approved long ago.
 	landed := c.wall(now)
 	if cut := slices.IndexFunc(c.steps, func(s step) bool { return s.offset > offset }); cut >= 0 {
 		landed, c.steps = min(landed, c.steps[cut].landed), c.steps[:cut]
 	}
 	if len(c.steps) == stepsMax {
-		// Without this step a later jump can only appear larger.
+		// Drop an old step. That is safe, because it can only make a later jump appear larger.
 		c.steps = slices.Delete(c.steps, 1, 2)
 	}
 	c.steps = append(c.steps, step{landed: landed, offset: offset})
 	return offset
 }
 
-// JumpSince returns how far the wall clock has jumped ahead since it showed a time, in Unix nanoseconds, or since the
-// node started if that was later. A jump that was taken back does not count.
+// JumpSince returns how far the wall clock has jumped forward since it showed the given time (Unix nanoseconds), or since the
+// node started if that was later. Jumps that were undone do not count.
 func (c *Clock) JumpSince(wall int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

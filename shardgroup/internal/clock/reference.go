@@ -8,21 +8,21 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Reference is what the directory's leader has nodes compare their clocks by: it counts
-// from a moment on, and its own wall clock is but one of those that are compared.
+// Reference is a moment that the directory's leader picks for comparing clocks. Each node reports what its wall clock showed at
+// that moment. The leader's own wall clock has no special weight.
 type Reference struct {
 	clock *Clock
 	id    uint64
 	began time.Time
 }
 
-// Reference begins one.
+// Reference returns a new Reference for the current moment.
 func (c *Clock) Reference() *Reference {
 	return &Reference{clock: c, id: rand.Uint64() | 1, began: c.now()}
 }
 
-// Answer is for a node that reports. Clocks are the last reports of all living nodes;
-// complete says that each of them had time to report.
+// Answer returns the clock part of a heartbeat response. clocks holds the last reports of all live nodes, and complete is true
+// if each of them has had time to report.
 func (r *Reference) Answer(clocks []*nodev1.ClockReport, complete bool) *nodev1.ClockReference {
 	now := r.clock.now()
 	answer := &nodev1.ClockReference{Id: r.id, Elapsed: int64(now.Sub(r.began))}
@@ -62,8 +62,8 @@ func (r *Reference) latest(clocks []*nodev1.ClockReport) int64 {
 	return c.running.nanos
 }
 
-// begin gives steady time to a leader that started and has none: that of the others, or else a
-// majority's clock. Of several it is the least, since log time that is ahead goes on from there.
+// begin initializes steady time on a leader that has none yet. It takes the lowest steady time of the other nodes, or else the
+// majority's clock. The lowest is safe, because a group whose log time is ahead continues from its own last entry.
 func (r *Reference) begin(now time.Time, answer *nodev1.ClockReference, steady []int64) {
 	at := answer.GetMajority()
 	if len(steady) > 0 {
@@ -77,8 +77,8 @@ func (r *Reference) begin(now time.Time, answer *nodev1.ClockReference, steady [
 	r.clock.begin(now, at+answer.GetElapsed())
 }
 
-// agreed returns the median of what clocks say if more than half of all nodes are near
-// it, else 0. Where a majority agrees the median is one of it.
+// agreed returns the median of the clocks if more than half of all nodes are within Tolerance of it, and otherwise 0. If a
+// majority agrees, the median always belongs to that majority.
 func agreed(clocks []int64, nodes int) int64 {
 	slices.Sort(clocks)
 	median := clocks[(len(clocks)-1)/2]

@@ -2,23 +2,23 @@ package clock
 
 import "time"
 
-// CatchUp is how slowly running time makes up for a stop: by one part in a hundred of the time that passes.
+// CatchUp limits how fast running time catches up with the wall clock after downtime: by 1/CatchUp of the elapsed time.
 const CatchUp = 100
 
-// running is the cluster's running time as one node knows it. Data groups use it as their log time. It continues from
-// their last entries, and stands still while none of the node's data groups has a leader. So neither a stop nor the
-// wall clock at a start moves it.
+// running is one node's view of the cluster's running time, which data groups use as their log time. It continues from their
+// last entries, and pauses while none of the node's data groups has a leader. So neither downtime nor a wrong wall clock at
+// startup moves it.
 type running struct {
 	// Unix nanoseconds; 0 until the node learns of a log time.
 	nanos int64
-	// Data replicas of the node that know a leader.
+	// led is the number of the node's data replicas that know a leader.
 	led int
-	// The sum of all time in which led was not 0, up to the moment at.
+	// passed is the total time during which led was not 0, counted until the moment in the field at.
 	passed time.Duration
 	at     time.Time
 }
 
-// run brings running time up to date. The lock is held.
+// run brings running time up to date. The caller must hold the lock.
 func (c *Clock) run(now time.Time) {
 	r := &c.running
 	passed := now.Sub(r.at)
@@ -39,8 +39,8 @@ func (c *Clock) run(now time.Time) {
 	}
 }
 
-// learn raises running time to what a data group or another node has reached. It ignores times in the future, so that
-// one group with a wrong log time does not move all others. The lock is held.
+// learn raises running time to a value that a data group or another node has reached. It ignores times in the future, so that
+// one group with a wrong log time does not move all others. The caller must hold the lock.
 func (c *Clock) learn(now time.Time, reached int64) {
 	c.run(now)
 	if reached > c.running.nanos && reached <= max(c.guess(now), c.follow(now))+int64(Tolerance) {
@@ -48,8 +48,8 @@ func (c *Clock) learn(now time.Time, reached int64) {
 	}
 }
 
-// Lag returns how far the log time of data groups is behind the wall clock. A moment of log time plus the lag is a
-// moment that is as long ago by the wall clock.
+// Lag returns how far the log time of data groups is behind the wall clock. Adding it to a log time gives the wall clock time of
+// the same age.
 func (c *Clock) Lag() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,8 +64,8 @@ func (c *Clock) lag(now time.Time) time.Duration {
 	return time.Duration(max(0, c.guess(now)-c.running.nanos))
 }
 
-// LogTimeBefore returns a log time that no data group had passed at a past moment of the wall clock. If the cluster has
-// been down since, the result is too early by that long.
+// LogTimeBefore converts a past wall clock time to a log time that no data group had passed at that moment. If the cluster has
+// been down since then, the result is too early by the length of the downtime.
 func (c *Clock) LogTimeBefore(wall int64) int64 {
 	caughtUp := max(0, c.Time().UnixNano()-wall) / CatchUp
 	return wall - int64(c.Lag()) - caughtUp

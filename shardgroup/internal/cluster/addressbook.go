@@ -10,30 +10,29 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// addressesMax bounds the book: more nodes than a cluster can ever have had at a time.
+// addressesMax limits the size of the address book. It exceeds the number of nodes that a cluster can have at one time.
 const addressesMax = 4096
 
-// addressBook knows where nodes are: from the map, and from nodes that said so
-// themselves. The directory cannot be the only source: its replicas must find
-// each other before it can be asked, also if all of them moved. Safe for
+// addressBook holds the addresses of nodes, learned from the map and directly from other nodes. The directory cannot be the only
+// source: its replicas must find each other before it can be read, even if all of their addresses changed. It is safe for
 // concurrent use.
 type addressBook struct {
 	self string
-	// Tells Raft where a node is.
+	// setAddress passes a node's Raft address to the Raft host.
 	setAddress func(nodeID, address string)
 
 	mu    sync.Mutex
 	nodes map[string]*clusterv1.Node
 }
 
-// NewAddressBook knows the node itself, whose addresses are its settings.
+// NewAddressBook returns an address book that holds only the node's own configured addresses.
 func NewAddressBook(self *clusterv1.Node, setAddress func(nodeID, address string)) *addressBook {
 	setAddress(self.GetNodeId(), self.GetRaftAddress())
 	return &addressBook{self: self.GetNodeId(), setAddress: setAddress, nodes: map[string]*clusterv1.Node{self.GetNodeId(): self}}
 }
 
-// Learn takes what nodes say of themselves and others: addresses that are younger than
-// those at hand. The directory alone knows that those of a start were forgotten.
+// Learn records the addresses that other nodes report, unless a later start of the same node is known. It does not restore
+// addresses that the directory has cleared for the same start.
 func (b *addressBook) Learn(nodes ...*clusterv1.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -46,7 +45,7 @@ func (b *addressBook) Learn(nodes ...*clusterv1.Node) {
 	}
 }
 
-// Follow takes what the directory says: of a start it knows best.
+// Follow records the addresses in the directory's map. For the same start of a node, they override those from Learn.
 func (b *addressBook) Follow(nodes []*clusterv1.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,7 +54,7 @@ func (b *addressBook) Follow(nodes []*clusterv1.Node) {
 	}
 }
 
-// take is called with the lock held.
+// take records a node's addresses, unless newer ones are known. The caller must hold the lock.
 func (b *addressBook) take(node *clusterv1.Node) {
 	id := node.GetNodeId()
 	known := b.nodes[id]
@@ -71,7 +70,7 @@ func (b *addressBook) take(node *clusterv1.Node) {
 	}
 }
 
-// All returns what is known of all nodes, in order of their ids.
+// All returns the records of all known nodes, sorted by id.
 func (b *addressBook) All() []*clusterv1.Node {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -80,7 +79,7 @@ func (b *addressBook) All() []*clusterv1.Node {
 	})
 }
 
-// API returns where a node's API is, empty if unknown.
+// API returns a node's API address, or "" if it is unknown.
 func (b *addressBook) API(nodeID string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,11 +12,11 @@ import (
 
 const foundingFile = "founding.pb"
 
-// loadFounding returns the map that the node was founded with, or nil.
+// loadFounding returns the first map with which the node bootstrapped its cluster, or nil.
 func loadFounding(dir string) (*clusterv1.RangeMap, error) { return loadMapFile(dir, foundingFile) }
 
-// Found makes a waiting node part of a new cluster. The map is stored before the
-// identity: a node that has a cluster knows how it began.
+// Found makes a waiting node part of a new cluster. The map is stored before the identity names the cluster, so that a crash
+// cannot leave a bootstrapping node without its first map.
 func Found(dir string, id Identity, m *clusterv1.RangeMap) (Identity, error) {
 	if err := CheckFounding(m, id.NodeID); err != nil {
 		return id, fmt.Errorf("%w: %w", fault.ErrBadRequest, err)
@@ -31,7 +31,7 @@ func Found(dir string, id Identity, m *clusterv1.RangeMap) (Identity, error) {
 	return id.Join(dir, m.GetCluster().GetClusterId(), len(m.GetNodes()))
 }
 
-// CheckFounding demands what a node needs to take part in founding a cluster.
+// CheckFounding checks that a node can bootstrap a cluster with the given first map.
 func CheckFounding(m *clusterv1.RangeMap, nodeID string) error {
 	if err := clusterv1.CheckDirectory(m); err != nil {
 		return err
@@ -49,7 +49,7 @@ func CheckFounding(m *clusterv1.RangeMap, nodeID string) error {
 	if !found {
 		return fmt.Errorf("the founding map has no node %q: set NodeID to one of its nodes", nodeID)
 	}
-	// The directory tells a node what it has: it must find that out by itself.
+	// A node learns its assignments from the directory, so every initial node needs its own replica of it.
 	directory := m.GetGroups()[0]
 	if directory.GetGroupId() != clusterv1.DirectoryGroup || len(directory.GetReplicas()) != len(m.GetNodes()) {
 		return errors.New("the founding map must give each node a replica of the directory, the first group")

@@ -18,16 +18,16 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// An address says little: a pod's may have been another one's a minute ago, even of
-// another cluster. So calls between routers and nodes say whom they mean, nodes refuse
-// those that mean another one, and answers say who gives them (nodev1.Names).
+// An address does not identify a node: a pod's address may have belonged to another node a minute ago, even of another cluster.
+// So calls between routers and nodes name their target node, nodes refuse calls that name another node, and responses name their
+// sender (nodev1.Names). If a response has no names, the caller sends Hello to identify the node, because programs may serve a
+// node without ServerOptions.
 //
-// The first release names nobody. Its calls pass until data format 2 is in use, which
-// is refused while there are any: introductions count, too, for a router that nobody uses
-// makes no other calls.
+// The first release sends no names. Its calls are accepted until data format 2 is in use, and that format cannot be activated
+// while such calls arrive. Nameless introductions block the activation too, because an idle router makes no other calls.
 
-// introductions are the calls by which processes get to know each other. They may name
-// nobody, or the cluster alone; what their answers hold says whose they are.
+// introductions are the calls with which processes discover each other. They may name only the cluster, or nothing. Their
+// responses identify the responding node.
 var introductions = map[string]bool{
 	nodev1.NodeService_Hello_FullMethodName: true, nodev1.NodeService_Join_FullMethodName: true, nodev1.NodeService_Found_FullMethodName: true,
 	nodev1.NodeService_RangeMap_FullMethodName: true, nodev1.NodeService_WatchMap_FullMethodName: true,
@@ -35,17 +35,17 @@ var introductions = map[string]bool{
 
 var nodeMethods = "/" + nodev1.NodeService_ServiceDesc.ServiceName + "/"
 
-// strangersLog is how often the log tells of calls that mean another node.
+// strangersLog is the minimum time between log lines about calls that are addressed to another node.
 const strangersLog = 30 * time.Second
 
-// Callers judges calls of other processes by whom they mean.
+// Callers checks that incoming calls are addressed to this node.
 type Callers struct {
 	cluster *Cluster
 	// Calls that were refused, by reason.
 	misdirected *prometheus.CounterVec
 	log         *zap.Logger
 	Nameless    namelessCallers
-	// When a call for another node was told of last.
+	// toldStrangers is when a call for another node was last logged.
 	toldStrangers atomic.Pointer[time.Time]
 }
 
@@ -53,8 +53,8 @@ func NewCallers(c *Cluster, misdirected *prometheus.CounterVec, log *zap.Logger)
 	return &Callers{cluster: c, misdirected: misdirected, log: log}
 }
 
-// ServerOptions returns what a gRPC server needs to serve the node's API to other
-// processes: it refuses calls that mean another node.
+// ServerOptions returns the options for a gRPC server that serves the node API to other processes. They make the server refuse
+// calls that are addressed to another node.
 func (c *Callers) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -72,14 +72,13 @@ func (c *Callers) ServerOptions() []grpc.ServerOption {
 	}
 }
 
-// check refuses a call that means another node, with a code after which routers and
-// nodes ask elsewhere.
+// check refuses a call that is addressed to another node. Its status code makes routers and nodes try elsewhere.
 func (c *Callers) check(ctx context.Context, method string) error {
 	if !strings.HasPrefix(method, nodeMethods) {
 		return nil
 	}
 	is := nodev1.Names{ClusterID: c.cluster.ClusterID(), NodeID: c.cluster.ID()}
-	if is.Answer(ctx) != nil { // gRPC calls it an internal error
+	if is.Answer(ctx) != nil { // fails if the caller has disconnected, which gRPC would report as an internal error
 		return status.Error(codes.Canceled, "the caller has gone")
 	}
 	called := nodev1.CalledNames(ctx)
@@ -94,7 +93,7 @@ func (c *Callers) check(ctx context.Context, method string) error {
 	host := callerHost(ctx)
 	if c.cluster.Supports(clusterv1.FeatureNamedCalls) {
 		if introductions[method] || method == nodev1.NodeService_GroupStatus_FullMethodName {
-			return nil // it changes nothing, and its answer says whose it is
+			return nil // allowed without names: the response identifies the node
 		}
 		c.misdirected.WithLabelValues("nameless").Inc()
 		c.Nameless.note(host, time.Now())
@@ -104,8 +103,8 @@ func (c *Callers) check(ctx context.Context, method string) error {
 	return nil
 }
 
-// tellStrangers lets the log say, once in a while, that others look for another node here. It
-// may be this one, before it lost its disk.
+// tellStrangers logs, at a limited rate, that callers expect another node at this address. They may expect the identity that
+// this node had before it lost its disk.
 func (c *Callers) tellStrangers(host string, err error) {
 	now := time.Now()
 	if last := c.toldStrangers.Load(); (last == nil || now.Sub(*last) > strangersLog) && c.toldStrangers.CompareAndSwap(last, &now) {

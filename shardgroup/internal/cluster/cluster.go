@@ -1,5 +1,5 @@
-// Package cluster keeps what a node knows of its cluster: who it is itself, the map, and where the others are.
-// The small files of the data directory that hold it are written here, too.
+// Package cluster holds a node's view of its cluster: its own identity, the map, and the addresses of the other nodes. It also
+// reads and writes the small files in the data directory that store this state.
 package cluster
 
 import (
@@ -14,35 +14,36 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Cluster is what a node knows of its cluster: who it is itself, the map, and where the others are.
+// Cluster is a node's view of its cluster: its own identity, the map, and the addresses of the other nodes.
 type Cluster struct {
 	options Options
-	// The node as it registers.
+	// Record describes this node, as it is registered in the directory.
 	Record *clusterv1.Node
 	Maps   *mapFeed
 	Book   *addressBook
 	log    *zap.Logger
 
-	raising sync.Mutex // one change of the directory's format at a time
+	raising sync.Mutex // serializes changes of the data directory's format
 
 	mu       sync.RWMutex
 	identity Identity
-	founding *clusterv1.RangeMap // nil unless the node founded its cluster
+	founding *clusterv1.RangeMap // the cluster's first map; nil unless this node bootstrapped the cluster
 }
 
-// Options say who the node is, and how it reaches others.
+// Options describe the node, and how it reaches other nodes.
 type Options struct {
 	DataDir string
-	// The node as it registers.
+	// Record describes this node, as it is registered in the directory.
 	Record *clusterv1.Node
-	// SetAddress is told where Raft finds a node.
+	// SetAddress is called when the Raft address of a node changes.
 	SetAddress func(nodeID, address string)
-	// Clients of whoever is at an address, and, if not nil, of whom is meant.
+	// Peers returns a client for whichever node is at an address. NamedPeers, if not nil, returns a client that names its target
+	// node.
 	Peers      func(address string) (nodev1.NodeServiceClient, error)
 	NamedPeers func(address string, meant nodev1.Names, demanded bool) (nodev1.NodeServiceClient, error)
 }
 
-// New knows what the data directory's identity says, and no map yet.
+// New returns a Cluster with the data directory's identity and no map yet.
 func New(options Options, id Identity, log *zap.Logger) *Cluster {
 	c := &Cluster{options: options, identity: id, Record: options.Record, Book: NewAddressBook(options.Record, options.SetAddress), log: log}
 	c.Maps = newMapFeed(func(m *clusterv1.RangeMap) error { return c.saveMap(mapFile, m) })
@@ -77,16 +78,16 @@ func (c *Cluster) Watch() (*clusterv1.Cluster, <-chan struct{}) {
 	return c.Maps.current.Proto().GetCluster(), c.Maps.changed
 }
 
-// FirstMap returns the first map of the cluster, nil unless this node founded it.
+// FirstMap returns the first map of the cluster, or nil unless this node bootstrapped the cluster.
 func (c *Cluster) FirstMap() *clusterv1.RangeMap {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.founding
 }
 
-// Begin finds out how the node's cluster began, if this node founded it, and completes what a crash
-// interrupted. It is given the map that the node's replica of the directory has, and how to lay out
-// a new cluster; nil if it does not found one.
+// Begin loads or creates the cluster's first map if this node bootstraps the cluster, and completes a bootstrap that a crash
+// interrupted. own is the map in the node's replica of the directory. first builds the map of a new cluster, and is nil if the
+// node does not bootstrap one.
 func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeMap, error)) error {
 	stored, err := loadFounding(c.options.DataDir)
 	if err != nil {
@@ -95,7 +96,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 	c.founding = stored
 	switch {
 	case stored != nil && c.identity.ClusterID == "":
-		// It was accepted, and the caller may have been told so.
+		// The bootstrap request was accepted before a crash, and its caller may know that, so complete it.
 		c.identity, err = c.identity.Join(c.options.DataDir, stored.GetCluster().GetClusterId(), len(stored.GetNodes()))
 		return err
 	case stored != nil:
@@ -115,7 +116,7 @@ func (c *Cluster) Begin(own *clusterv1.RangeMap, first func() (*clusterv1.RangeM
 	return c.saveMap(foundingFile, m)
 }
 
-// Remember loads what the node knew of its cluster: from its own files, and from its replica of the directory.
+// Remember loads the node's last known map, from its files or from own, the map in its replica of the directory.
 func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	m, err := c.youngest(own)
 	if err != nil {
@@ -138,7 +139,7 @@ func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	return nil
 }
 
-// youngest returns the youngest map that the data directory holds, or nil: the node's copy, or its own.
+// youngest returns the newer of two maps: the one in the map file, and own. It returns nil if there is neither.
 func (c *Cluster) youngest(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error) {
 	m, err := loadMapFile(c.options.DataDir, mapFile)
 	if err != nil {
@@ -153,7 +154,7 @@ func (c *Cluster) youngest(own *clusterv1.RangeMap) (*clusterv1.RangeMap, error)
 	return m, c.check(m)
 }
 
-// check demands that a stored map is of the cluster that the identity names.
+// check verifies that a stored map belongs to the cluster that the identity file names.
 func (c *Cluster) check(stored *clusterv1.RangeMap) error {
 	if id := c.ClusterID(); stored.GetCluster().GetClusterId() != id {
 		return fault.Unidentified(c.options.DataDir, "%s names cluster %s, but its contents belong to cluster %s",
@@ -170,7 +171,7 @@ func (c *Cluster) Join(join func(Identity) (Identity, error), m *clusterv1.Range
 	if id.ClusterID != "" {
 		return fmt.Errorf("%w: the node belongs to cluster %s", fault.ErrUnwanted, id.ClusterID)
 	}
-	// A crash may have left the map of a cluster that was never joined.
+	// A crash during an earlier join may have left the map of another cluster.
 	err := durable.Remove(c.options.DataDir, mapFile)
 	if err == nil && m != nil {
 		id = id.raised(m.GetCluster().FormatOrFirst())
@@ -196,7 +197,7 @@ func (c *Cluster) Join(join func(Identity) (Identity, error), m *clusterv1.Range
 	return nil
 }
 
-// raiseFormat is called before anything of a data format is written.
+// raiseFormat raises the data directory's format. It must be called before anything in the given data format is written.
 func (c *Cluster) raiseFormat(data uint32) error {
 	c.raising.Lock()
 	defer c.raising.Unlock()
@@ -217,7 +218,7 @@ func (c *Cluster) raiseFormat(data uint32) error {
 	return nil
 }
 
-// EnterFormat is what a replica calls before it writes anything of a data format.
+// EnterFormat raises the data directory's format. A replica calls it before it writes anything in the given data format.
 func (c *Cluster) EnterFormat(data uint32) error {
 	if data > clusterv1.MaxFormat {
 		return fmt.Errorf("the cluster uses data format %d, this release works with formats up to %d: run a release that works with it", data, clusterv1.MaxFormat)
@@ -225,7 +226,7 @@ func (c *Cluster) EnterFormat(data uint32) error {
 	return c.raiseFormat(data)
 }
 
-// Entered tells whether the data directory is refused by all releases that do not know a data format.
+// Entered reports whether the data directory is marked with the given data format, so that older releases refuse it.
 func (c *Cluster) Entered(data uint32) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -240,7 +241,7 @@ func (c *Cluster) saveMap(name string, m *clusterv1.RangeMap) error {
 	return saveMapFile(c.options.DataDir, name, m)
 }
 
-// DataFormat is the cluster's, as far as the node knows.
+// DataFormat returns the cluster's data format according to the node's map.
 func (c *Cluster) DataFormat() uint32 {
 	if m := c.Maps.known(); m != nil {
 		return m.Proto().GetCluster().FormatOrFirst()
@@ -260,12 +261,12 @@ func (c *Cluster) Peer(nodeID string) (nodev1.NodeServiceClient, error) {
 	return c.namedPeer(address, nodeID)
 }
 
-// Stranger returns the client of whoever is at an address.
+// Stranger returns a client for an address, without checking which node or cluster responds.
 func (c *Cluster) Stranger(address string) (nodev1.NodeServiceClient, error) {
 	return c.options.Peers(address)
 }
 
-// PeerAt returns the client of whatever node of the cluster is at an address.
+// PeerAt returns a client for an address, which accepts any node of this cluster.
 func (c *Cluster) PeerAt(address string) (nodev1.NodeServiceClient, error) {
 	return c.namedPeer(address, "")
 }

@@ -19,34 +19,33 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Identity says whose data a data directory holds. It is written before anything
-// else, and never changes but once: a node that waits for a cluster has none yet.
-// Addresses may change, identity may not.
+// Identity names the node and cluster that own a data directory. It is written before any other file. The ids never change,
+// except that a waiting node gets its cluster id later.
 type Identity struct {
-	// Version of the directory's layout.
+	// Format is the version of the data directory's layout.
 	Format int `json:"format"`
-	// Empty while the node waits to found or to join a cluster.
+	// ClusterID is empty while the node waits to bootstrap or join a cluster.
 	ClusterID string `json:"cluster_id,omitempty"`
 	NodeID    string `json:"node_id"`
-	// Number of nodes that founded the cluster; 0 if it was this one alone.
+	// Founders is the number of nodes that bootstrapped the cluster, or 0 if this node did so alone.
 	Founders int `json:"founders,omitempty"`
 }
 
-// origin is how a node came to its cluster.
+// origin is how a node became a member of its cluster.
 type origin int
 
 const (
-	Alone   origin = iota // it founded the cluster
-	founded               // it was founded with others
-	waited                // it waited for a cluster
+	Alone   origin = iota // the node bootstrapped the cluster alone
+	founded               // the node bootstrapped the cluster with other nodes
+	waited                // the node started without a cluster, and waited for one
 	origins
 )
 
-// identityFormatFirst is the first format that a release wrote: 11 to 13 go with the
-// first data format of clusters, the next three with the second, and so on.
+// identityFormatFirst is the first directory format that a release wrote. Each data format has three directory formats, one per
+// origin: 11 to 13 for data format 1, 14 to 16 for data format 2, and so on.
 const identityFormatFirst = 11
 
-// identityFormat is that of a directory which holds a cluster's data format.
+// identityFormat returns the directory format for an origin and a data format.
 func identityFormat(came origin, data uint32) int {
 	return identityFormatFirst + int(came) + int(origins)*int(data-clusterv1.FirstFormat)
 }
@@ -57,8 +56,7 @@ const (
 	identityFile = "identity.json"
 )
 
-// LoadIdentity reads the identity of a data directory. A directory that is
-// missing or empty gets the fresh one: it becomes (part of) a new cluster.
+// LoadIdentity reads the identity of a data directory. If the directory is missing or empty, it stores and returns fresh.
 func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", fault.ErrDataDir, err)
@@ -70,7 +68,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	if err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", fault.ErrDataDir, err)
 	}
-	// The format comes first: a newer one may have other fields.
+	// Check the format before the strict decoding, because a newer format may have other fields.
 	var id Identity
 	if err := json.Unmarshal(content, &id); err != nil {
 		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)
@@ -94,7 +92,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	return id, nil
 }
 
-// ReadIdentity is LoadIdentity for a directory that must not change.
+// ReadIdentity is like LoadIdentity, but never creates or changes anything.
 func ReadIdentity(dir string) (Identity, error) {
 	if _, err := os.Stat(filepath.Join(dir, identityFile)); err != nil {
 		return Identity{}, fmt.Errorf("%s is not the data directory of a node: %w", dir, err)
@@ -107,7 +105,7 @@ func newIdentity(dir string, id Identity) (Identity, error) {
 	if err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", fault.ErrDataDir, err)
 	}
-	// A crash while the identity was written may have left its beginnings.
+	// Ignore the temporary file that a crash may have left while the identity was being written.
 	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool {
 		return e.Name() == durable.TemporaryPrefix+identityFile || foreignTo(e.Name())
 	})
@@ -131,8 +129,8 @@ func (id Identity) write(dir string) error {
 	return nil
 }
 
-// raised is the identity of a directory that is about to hold a cluster's data format.
-// Builds that do not know the format refuse it from then on.
+// raised returns the identity with its format raised for a data format. Builds that do not know that format refuse the
+// directory.
 func (id Identity) raised(data uint32) Identity {
 	id.Format = max(id.Format, identityFormat(id.Origin(), min(data, clusterv1.MaxFormat)))
 	return id
@@ -144,12 +142,12 @@ func (id Identity) Join(dir, clusterID string, founders int) (Identity, error) {
 	return id, id.write(dir)
 }
 
-// FoundedAlone is the identity of a new node that founds a cluster of its own.
+// FoundedAlone returns the identity of a new node that bootstraps a single-node cluster.
 func FoundedAlone() Identity {
 	return Identity{Format: identityFormat(Alone, clusterv1.MaxFormat), ClusterID: uuid.NewString(), NodeID: uuid.NewString()}
 }
 
-// FoundedWith is the identity of a new node that founds a cluster with others.
+// FoundedWith returns the identity of a new node that bootstraps a cluster with other nodes.
 func FoundedWith(m *clusterv1.RangeMap, nodeID string) Identity {
 	return Identity{
 		Format: identityFormat(founded, m.GetCluster().FormatOrFirst()), ClusterID: m.GetCluster().GetClusterId(), NodeID: nodeID,
@@ -164,9 +162,8 @@ func Waiting() Identity {
 
 const bootsFile = "boots"
 
-// ReadBoots returns how often a node was started on a data directory. The number
-// tells others which addresses of a node are the youngest, and that a copy of the
-// directory is older than the original.
+// ReadBoots returns how many times a node has started on a data directory. Other nodes use the number to pick the node's newest
+// addresses, and to recognize an old copy of the directory.
 func ReadBoots(dir string) (uint64, error) {
 	path := filepath.Join(dir, bootsFile)
 	content, err := os.ReadFile(path)
@@ -183,7 +180,7 @@ func ReadBoots(dir string) (uint64, error) {
 	return boots, nil
 }
 
-// WriteBoots is durable when it returns.
+// WriteBoots stores the number of starts durably.
 func WriteBoots(dir string, boots uint64) error {
 	return durable.Write(dir, bootsFile, []byte(strconv.FormatUint(boots, 10)+"\n"))
 }

@@ -11,14 +11,14 @@ import (
 // data format 2, which refuses them, is not activated too early.
 
 const (
-	// Routers of the first release greet the node whose map they watch every five seconds, also
-	// when nobody uses them.
+	// NamelessPatience is how long a caller that sent no names is remembered. Routers of the first release send Hello every five
+	// seconds to the node whose map they watch, even when they are idle.
 	NamelessPatience = 30 * time.Second
 	namelessMax      = 64
 )
 
-// namelessCallers remembers where calls without names came from lately. The zero value
-// is ready; safe for concurrent use.
+// namelessCallers remembers the hosts that recently sent calls without names. The zero value is ready, and is safe for
+// concurrent use.
 type namelessCallers struct {
 	mu   sync.Mutex
 	last map[string]time.Time
@@ -35,7 +35,7 @@ func (c *namelessCallers) note(host string, now time.Time) {
 	}
 }
 
-// Lately returns the hosts, sorted, and forgets those that have fallen silent.
+// Lately returns the sorted hosts that sent such calls within NamelessPatience, and forgets the others.
 func (c *namelessCallers) Lately(now time.Time) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -6,21 +6,20 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// deltasKept bounds how far behind a watcher may be and still be sent changes
-// instead of the whole map.
+// deltasKept is the number of map changes that are kept. A watcher that lags by more gets the whole map.
 const deltasKept = 128
 
-// mapFeed keeps the node's copy of the map and hands on what changes. Versions
-// only grow. Safe for concurrent use.
+// mapFeed holds the node's copy of the map, and passes changes on to watchers. The version only grows. It is safe for concurrent
+// use.
 type mapFeed struct {
-	// save makes a map durable; it is called before anybody sees the map.
+	// save stores a map durably. It is called before the map becomes visible.
 	save func(*clusterv1.RangeMap) error
 
-	offering sync.Mutex // one offer at a time
+	offering sync.Mutex // serializes calls of Offer
 
 	mu      sync.Mutex
 	current *clusterv1.Map
-	deltas  []*clusterv1.MapDelta // each follows the one before
+	deltas  []*clusterv1.MapDelta // consecutive changes, oldest first
 	changed chan struct{}         // closed with the next change
 }
 
@@ -49,7 +48,7 @@ func (f *mapFeed) Version() uint64 {
 	return 0
 }
 
-// Offer takes a map if it is younger than the one at hand.
+// Offer adopts a map if it is newer than the current one.
 func (f *mapFeed) Offer(source *clusterv1.RangeMap) error {
 	f.offering.Lock()
 	defer f.offering.Unlock()
@@ -78,8 +77,8 @@ func (f *mapFeed) Offer(source *clusterv1.RangeMap) error {
 	return nil
 }
 
-// Since returns what a watcher at a version lacks, oldest first, the version that
-// it has then, and a channel that is closed when there is more.
+// Since returns the updates after a version, oldest first. It also returns the version that they lead to, and a channel that is
+// closed at the next change.
 func (f *mapFeed) Since(version uint64) ([]*clusterv1.MapUpdate, uint64, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -96,7 +95,7 @@ func (f *mapFeed) Since(version uint64) ([]*clusterv1.MapUpdate, uint64, <-chan 
 		}
 		return updates, f.current.Version(), f.changed
 	}
-	// A watcher that is ahead of us gets our map, too: it knows what to do with it.
+	// Send the whole map. A watcher that is ahead of this node gets it too, and decides for itself what to do with it.
 	snapshot := &clusterv1.MapUpdate{Update: &clusterv1.MapUpdate_Snapshot{Snapshot: f.current.Proto()}}
 	return []*clusterv1.MapUpdate{snapshot}, f.current.Version(), f.changed
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// mapFile keeps the last map that the node knew: with it, it starts and finds
-// the others while the directory is away.
+// mapFile stores the node's last known map, so that the node can start and find its peers while the directory is unavailable.
 const mapFile = "map.pb"
 
 // loadMapFile returns nil if there is no such file.

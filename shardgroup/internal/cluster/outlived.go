@@ -7,9 +7,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// Outlived says why a cluster has no place any more for a process that runs as one
-// of its nodes, or returns nil. What it goes by is committed and never taken back,
-// so an old map is as good as a young one.
+// Outlived returns an error if a process may no longer run as the node that it claims to be: the node was removed, or the
+// process runs on a copy of the node's data directory. These facts are committed and never reverted, so a stale map is safe to
+// use.
 func Outlived(m *clusterv1.Map, came *clusterv1.Node) error {
 	if m == nil {
 		return nil
@@ -29,8 +29,8 @@ func Outlived(m *clusterv1.Map, came *clusterv1.Node) error {
 	return nil
 }
 
-// moved tells whether a node has another address now, if it says one, and if the
-// directory has one.
+// moved reports whether a node's addresses differ from those in the directory. It returns false if either side has no Raft
+// address.
 func moved(known, came *clusterv1.Node) bool {
 	return came.GetRaftAddress() != "" && known.GetRaftAddress() != "" && came.GetBoots() > 0 &&
 		(known.GetRaftAddress() != came.GetRaftAddress() || known.GetApiAddress() != came.GetApiAddress())

@@ -11,15 +11,14 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// asidePrefix begins the folders of data that was set aside.
+// asidePrefix is the name prefix of the folders that SetAside creates.
 const asidePrefix = "removed-"
 
-// SetAside makes room for a new node in the data directory of one that its cluster removed:
-// all that the old one left goes into a folder within, which it returns. Nothing is deleted.
-// After a crash it goes on where it was.
+// SetAside prepares the data directory of a removed node for a new node. It moves the old node's files into a subdirectory, and
+// returns that subdirectory. Nothing is deleted. After a crash, another call completes the work.
 func SetAside(dir string) (string, error) { return setAside(dir, "") }
 
-// Retire is SetAside, but the default folder of objects stays, and the new node founds no cluster by itself.
+// Retire is like SetAside, but keeps the default object folder, and makes the new node wait for a cluster.
 func Retire(dir string) (string, error) {
 	aside, err := setAside(dir, "objects")
 	if err != nil {
@@ -50,7 +49,7 @@ func setAside(dir, stays string) (string, error) {
 			return "", fmt.Errorf("%w: %w", fault.ErrDataDir, err)
 		}
 	}
-	// The identity goes last, and durably after the rest: as long as it is there, the directory is the old node's.
+	// Move the identity file last, once the other moves are durable. While it is in place, the directory belongs to the old node.
 	for _, folder := range []string{aside, dir} {
 		if err := durable.SyncDir(folder); err != nil {
 			return "", err
@@ -62,6 +61,6 @@ func setAside(dir, stays string) (string, error) {
 	return aside, durable.SyncDir(dir)
 }
 
-// foreignTo tells what may lie in a data directory and is not the node's: new file systems have a
-// folder of their own, and other nodes' data may have been set aside.
+// foreignTo reports whether a name in a data directory is not part of the node's data: a file system's lost+found, or a folder
+// that SetAside created.
 func foreignTo(name string) bool { return name == "lost+found" || strings.HasPrefix(name, asidePrefix) }

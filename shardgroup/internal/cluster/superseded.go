@@ -16,14 +16,15 @@ import (
 // that cluster is out of reach.
 const supersededFile = "superseded-by"
 
-// MarkSuperseded records that the node has met a successor of its cluster, and returns the error that ends the node.
+// MarkSuperseded records that another cluster has replaced the node's cluster, and returns the error with which the node must
+// exit.
 func (c *Cluster) MarkSuperseded(successor string) error {
-	c.raising.Lock() // several calls may meet the successor at once
+	c.raising.Lock() // several calls may discover the successor at the same time
 	defer c.raising.Unlock()
 	return errors.Join(c.superseded(successor), durable.Write(c.options.DataDir, supersededFile, []byte(successor+"\n")))
 }
 
-// CheckSuperseded returns an error if the node has ever met a successor of its cluster.
+// CheckSuperseded returns an error if the node has ever learned that another cluster replaced its own.
 func (c *Cluster) CheckSuperseded() error {
 	content, err := os.ReadFile(filepath.Join(c.options.DataDir, supersededFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -40,8 +40,8 @@ func (e *removedError) Error() string { return e.text }
 
 func (e *removedError) Is(target error) bool { return target == ErrRemoved || target == ErrUnwanted }
 
-// RemovedAt returns when the node was removed that an error with ErrRemoved is about; false
-// if it does not say.
+// RemovedAt returns the time of the node's removal from an error that wraps ErrRemoved. It returns false if the error carries no
+// time.
 func RemovedAt(err error) (time.Time, bool) {
 	var e *removedError
 	if !errors.As(err, &e) {
@@ -63,7 +63,7 @@ func removedStatus(err error) error {
 	return detailed.Err()
 }
 
-// ReadRefusal finds out whether a refusal, perhaps another node's, means ErrRemoved.
+// ReadRefusal converts a gRPC status that stands for ErrRemoved back into that error. It returns other errors unchanged.
 func ReadRefusal(err error) error {
 	if errors.Is(err, ErrRemoved) {
 		return err
@@ -71,7 +71,7 @@ func ReadRefusal(err error) error {
 	said := status.Convert(err)
 	for _, detail := range said.Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetReason() == removedReason {
-			at, _ := time.Parse(time.RFC3339Nano, info.GetMetadata()[removedAt]) // zero if it is not there
+			at, _ := time.Parse(time.RFC3339Nano, info.GetMetadata()[removedAt]) // zero if the status carries no time
 			return &removedError{said.Message(), at}
 		}
 	}

@@ -14,18 +14,17 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// limits bounds the reads of a node: how many there are, how many of them work in
-// the store at a time, how long, and the memory of the answers that these build.
+// limits bounds the reads of a node: their number, how many run in the store at a time, their duration, and the memory of their
+// responses.
 //
 //	enter ─► read index round ─► turns ─► read the store, take memory ─► leave
 //	  └ refused when full          └ see package turns   └ waits a second at most
 //
-// All reads of data come by here, whichever router asks. What is for one tenant stands in
-// bounds.
+// All reads of data pass through here, whichever router sent them. The limits for a single tenant are in type bounds.
 type limits struct {
-	most    int // that read or wait
+	most    int // maximum number of reads, running or waiting
 	turns   *turns.Turns
-	time    time.Duration // that one read may work
+	time    time.Duration // time limit of one read
 	own     func(tenant string) overrides.ReadLimits
 	memory  *wirecodec.Memory
 	metrics *metrics
@@ -33,8 +32,8 @@ type limits struct {
 
 	mu      sync.Mutex
 	entered int
-	tenants map[string]int // of them, by tenant
-	asked   map[asker]int  // and by group: a question reads in each group that has some of the answer
+	tenants map[string]int // admitted reads by tenant
+	asked   map[asker]int  // admitted queries by tenant and group, since one query reads in every group that holds part of its data
 }
 
 type asker struct {
@@ -42,8 +41,8 @@ type asker struct {
 	group  uint64
 }
 
-// asks tells questions, for which tenants have limits of their own, from what workers and
-// operators read: compaction goes on however little a tenant may ask.
+// asks reports whether the read is a client query, to which per-tenant limits apply. Reads by workers and operators are exempt,
+// so that a low limit cannot stall a tenant's compaction.
 func (k readKind) asks() bool { return k.kind == questionBlocks || k.kind == questionLabels }
 
 func newLimits(options Options, metrics *metrics, usage *readUsage) *limits {
@@ -54,15 +53,15 @@ func newLimits(options Options, metrics *metrics, usage *readUsage) *limits {
 	}
 }
 
-// bounds are what the reads of one tenant may take.
+// bounds are the limits for the reads of one tenant.
 type bounds struct {
-	overrides.ReadLimits               // its own; nil for none
-	places               int           // for reads that work or wait
-	time                 time.Duration // that one may work
+	overrides.ReadLimits               // the tenant's overrides; a nil field means no override
+	places               int           // maximum number of reads, running or waiting
+	time                 time.Duration // time limit of one read
 }
 
-// of returns the bounds of a read. No tenant gets more than three quarters of the places;
-// "" is for none or all.
+// of returns the limits for a read. No tenant gets more than three quarters of the node's capacity. The empty tenant stands for
+// reads that belong to no single tenant.
 func (l *limits) of(who readKind) bounds {
 	b := bounds{places: l.most, time: l.time}
 	if who.tenant == "" {
@@ -78,7 +77,7 @@ func (l *limits) of(who readKind) bounds {
 	return b
 }
 
-// enter must be followed by leave if it returns nil.
+// enter admits a read, or returns ErrOverloaded. If it returns nil, the caller must call leave.
 func (l *limits) enter(who readKind, group uint64) error {
 	own, tenant, as := l.of(who), who.tenant, asker{who.tenant, group}
 	l.mu.Lock()
@@ -118,12 +117,11 @@ func (l *limits) leave(who readKind, group uint64) {
 	}
 }
 
-// growth is called with the size of an answer as it grows.
+// growth is called with the size of a response as it grows.
 type growth func(bytes uint64) error
 
-// within runs a read when it is its turn, for no longer than a read may work,
-// and with memory for its answer. A read that takes longer is refused for good: it would on
-// every replica.
+// within runs a read under the scheduler, the time limit and the memory limit. A read that exceeds the time limit fails with an
+// error that is not retried, because it would be as slow on every replica.
 func (l *limits) within(ctx context.Context, who readKind, read func(context.Context, growth) (any, error)) (any, error) {
 	own := l.of(who)
 	turn, err := l.turns.Begin(ctx, who.tenant, own.time)
@@ -135,7 +133,7 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 		l.usage.took(who, turn.Spent())
 	}()
 	share := wirecodec.ShareOf(ctx)
-	if share == nil { // nobody tells when the answer is sent
+	if share == nil { // no signal comes when the response is sent, so release the memory on return
 		share = l.memory.Share()
 		defer share.Close()
 	}
@@ -152,18 +150,18 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 	return answer, err
 }
 
-// growing takes memory for an answer while it is built.
+// growing reserves memory for a response while it is being built.
 type growing struct {
 	turn  *turns.Read
 	share *wirecodec.Share
 	taken uint64
-	most  *uint64 // bytes of the tenant's answers; nil for as many as fit into a message
+	most  *uint64 // the tenant's limit on the response size; nil if only the message size limit applies
 }
 
 const (
-	// Steps in which an answer takes memory: a quarter of what it has, within these bounds.
+	// Memory is reserved in steps of a quarter of the amount reserved so far, within these bounds.
 	leastGrowth, mostGrowth = 2 << 10, 4 << 20
-	// What a byte of an answer takes, with what holds blocks of 300 bytes together, in quarters.
+	// quartersPerByte is the memory needed per byte of response, in quarter bytes. It includes the overhead for blocks of 300 bytes.
 	quartersPerByte = 7
 )
 
@@ -177,7 +175,7 @@ func (g *growing) to(bytes uint64) error {
 	step := max(bytes-g.taken, min(max(g.taken/4, leastGrowth), mostGrowth))
 	memory := int64(step * quartersPerByte / 4)
 	if !g.share.TryTake(memory) {
-		// Others may work meanwhile: perhaps they are who has it.
+		// Let other reads run while we wait: they may hold the memory that we need.
 		if err := g.turn.Pause(func(ctx context.Context) error { return g.share.Take(ctx, memory) }); err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ const (
 	maxListed     = 10_000
 )
 
-// ListLimit returns how many rows a list for an operator has at most. Asking for 0 rows stands for the default.
+// ListLimit returns the maximum number of rows in a list for an operator. A request for 0 rows selects the default.
 func ListLimit(asked uint32) int {
 	if asked == 0 {
 		return defaultListed

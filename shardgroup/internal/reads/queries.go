@@ -78,14 +78,14 @@ func readingOf(request *nodev1.QueryRequest, kind string) reading {
 	return what
 }
 
-// queried counts what a query cost; nil if it failed.
+// queried records the cost of a query. The cost is nil if the query failed.
 func (r *Reads) queried(request *nodev1.QueryRequest, cost *nodev1.QueryCost) {
 	if g, err := r.options.Groups.Replica(request.GetGroupId()); err == nil {
 		g.Queried(cost)
 	}
 }
 
-// MaxAnswerBytes bounds every answer, whatever the caller allows.
+// MaxAnswerBytes limits the size of every response, even if the caller allows more.
 const MaxAnswerBytes = 100 << 20
 
 func answerBytes(allowed uint64) uint64 {

@@ -12,19 +12,18 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// reading is what every read of data names.
+// reading describes a read of data: its group, ranges and tenant.
 type reading struct {
 	group  uint64
 	ranges []*clusterv1.RangeRef
-	// Who it counts for; several tenants count as the first.
+	// who is the tenant and kind that the read is charged to. A read for several tenants is charged to the first.
 	who readKind
-	// Of a query, which counts as load of its ranges; else nil.
+	// effort collects the work of a client query, which counts as load on its ranges. It is nil for other reads.
 	effort *load.Effort
 }
 
-// read runs a query on a group within the node's limits and returns its answer,
-// or a status error. The query gets the read's turn as its context. It should await its turn
-// now and then, and report how its answer grows.
+// read runs a query on a group within the node's limits, and returns its result or a status error. The query's context is a
+// turns.Read. The query should call AwaitTurn regularly, and report the growth of its response.
 func read[T any](ctx context.Context, r *Reads, what reading, query func(context.Context, growth) statemachine.Query) (T, error) {
 	began := time.Now()
 	answer, err := r.read(ctx, what, query)
@@ -51,7 +50,7 @@ func (r *Reads) read(ctx context.Context, what reading, query func(context.Conte
 		return nil, err
 	}
 	defer l.leave(what.who, what.group)
-	// The round comes before the first turn: reads that wait for theirs share it.
+	// Do the ReadIndex round before waiting for a turn, so that queued reads can share the round.
 	ready, err := g.Await(ctx)
 	if err != nil {
 		return nil, err

@@ -13,9 +13,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// Options are the limits of a node's reads, and what they use.
+// Options are the limits and dependencies of a node's reads.
 type Options struct {
-	// See the options of a node.
+	// These limits are documented in shardgroup.Options.
 	MaxReads, MaxQueuedReads int
 	MaxAnswersBytes          int64
 	QueryTimeout             time.Duration

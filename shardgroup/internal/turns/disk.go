@@ -5,27 +5,26 @@ import (
 	"time"
 )
 
-// diskBound finds out whether reads that have a turn wait for the disk: then the process is
-// idle although all places are taken.
+// diskBound detects that running reads are waiting for the disk: the process is idle although all slots are taken.
 type diskBound struct {
-	processorTime func() time.Duration // of the process
+	processorTime func() time.Duration // returns the CPU time of the process
 	begun         time.Time
-	used          time.Duration // until then
+	used          time.Duration // CPU time at the moment begun
 	extra         int
 }
 
 const diskWatch = 10 * time.Millisecond
 
-// more is how many places there are beside the usual ones. It is asked while reads wait.
+// more returns the number of extra slots, in addition to the usual ones. It is called while reads are waiting for a slot.
 func (d *diskBound) more(now time.Time, usual, most int) int {
 	passed := now.Sub(d.begun)
 	if passed < diskWatch {
 		return d.extra
 	}
 	used := d.processorTime()
-	busy := used - d.used // in all processors
+	busy := used - d.used // summed over all CPUs
 	switch one := passed * time.Duration(usual); {
-	case passed > 10*diskWatch: // nobody asked for a while
+	case passed > 10*diskWatch: // no read has waited for a while
 		d.extra = 0
 	case busy > one*3/4:
 		d.extra /= 2
@@ -39,7 +38,7 @@ func (d *diskBound) more(now time.Time, usual, most int) int {
 func processorTime() time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
-		panic(err) // there is nothing that could fail
+		panic(err) // Getrusage cannot fail with these arguments
 	}
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

@@ -1,28 +1,24 @@
-// Package turns shares out the processors among reads of the store, so that long ones
-// hold up neither short ones nor writes.
+// Package turns schedules reads of the store on the CPUs, so that long reads delay neither short reads nor writes. A read runs
+// in turns (time slices), and needs a free slot for each turn.
 //
 //	Begin ─► short turn ─► long turn ─► long turn … ─► End
-//	           └ most reads end here
+//	             └ most reads end here
 //
-// Each kind has places of its own: one for each processor, and two for short reads. While there are
-// writes, each leaves them a quarter of the processors, at least one. Reads that wait for a disk need
-// no processor: more of them have a turn while the process is idle.
+// Long turns have one slot per CPU, and short turns have two. While there are writes, each kind leaves a quarter of the CPUs,
+// and at least one, to them. Reads that wait for the disk need no CPU, so extra slots are added while the process is idle.
 //
-// A long read works in slices, and between them lets all else in the process go first: writes,
-// Raft, and calls that have just come in.
+// During its turn a long read regularly yields to the rest of the process: writes, Raft, and newly arrived calls.
 //
-// Nobody can tell from a read's text what it costs. So each begins as a short one, and
-// one that has used up a short turn goes on in long ones. Short turns come first: a long one
-// ends as soon as a short one needs its place. Among reads of one kind
+// The cost of a read is not known in advance. So each read starts with a short turn, and continues in long turns if it needs
+// more. Short turns have priority: a long turn ends as soon as a short one needs its slot. Within each kind,
 //
-//   - the tenant that had the least time so far comes first;
-//   - of one tenant, the read that had the least, in powers of two: what is nearly done
-//     does not wait for what has just begun to be long, and those that are alike end one
-//     after the other, not all at the end.
+// - the tenant that has used the least time goes first;
+// - within a tenant, the read that has used the least time goes first, rounded to powers of two. So cheap reads do not wait for
+// expensive ones, and similar reads finish one after another instead of all at the end.
 //
-// Each eighth turn goes to whoever came first, so that nobody waits for ever.
+// Every eighth turn goes to the oldest read, so that no read starves.
 //
-// A read asks for its next turn by calling AwaitTurn, which it does every few rows.
+// A read requests its next turn by calling AwaitTurn every few rows.
 package turns
 
 import (
@@ -38,21 +34,21 @@ import (
 const (
 	shortTurn = time.Millisecond
 	longTurn  = 10 * time.Millisecond
-	// What a turn lasts at least, whoever waits: a change takes time, too.
+	// leastTurn is the minimum length of a turn, even if other reads wait, because switching costs time too.
 	leastTurn = 500 * time.Microsecond
-	// Writes count as under way for so long after the last one.
+	// writing is how long writes count as active after the last one.
 	writing = 50 * time.Millisecond
-	// How long a long read works before it yields. If others then take long, its next slice is a
-	// part of that time, so that it ends however busy the process is.
+	// A long read works between leastSlice and longestSlice before it yields. The slice is 1/slicePart of the time that the last
+	// yield took, so that the read makes progress even in a busy process.
 	leastSlice, longestSlice = 250 * time.Microsecond, 2500 * time.Microsecond
 	slicePart                = 4
-	// What a tenant saves up at most while it takes less than others.
+	// savedMost limits the credit that a tenant builds up while it uses less time than other tenants.
 	savedMost = 100 * time.Millisecond
-	// Of so many turns one goes to the read that came first.
+	// One in oldestEach turns goes to the oldest waiting read.
 	oldestEach = 8
 )
 
-// ErrSpent ends a read that had all the time that a read may have.
+// ErrSpent means that a read has used up its time limit.
 var ErrSpent = errors.New("the read took too long")
 
 type kind int
@@ -63,7 +59,7 @@ const (
 	kinds
 )
 
-// Turns has the reads of a node. Use New.
+// Turns schedules the reads of a node. Create it with New.
 type Turns struct {
 	processors, most int
 	wrote            atomic.Int64
@@ -76,10 +72,10 @@ type Turns struct {
 	disk    diskBound
 	working [kinds]int
 	waiting [kinds][]*Read
-	hurry   atomic.Bool        // a short read waits for a place that a long one has
-	tenants map[string]*tenant // those that have reads
-	// What the tenant had whose turn began last: one that comes later begins with it,
-	// neither owed for the past nor in debt.
+	hurry   atomic.Bool        // set while a short read waits for a slot that a long read holds
+	tenants map[string]*tenant // the tenants that have reads in progress
+	// level is the highest time usage of any tenant at the start of a turn. A newly active tenant starts with this usage, so that it
+	// has neither credit nor debt.
 	level time.Duration
 }
 
@@ -89,15 +85,15 @@ type tenant struct {
 	had   time.Duration
 }
 
-// New lets at most so many reads work at a time.
+// New returns a scheduler that lets at most the given number of reads run at a time.
 func New(most int) *Turns {
 	return &Turns{processors: runtime.GOMAXPROCS(0), most: most, now: time.Now, yield: yield, disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
 }
 
-// Wrote says that there are writes.
+// Wrote records a write, so that reads leave some CPUs free for a while.
 func (t *Turns) Wrote() { t.wrote.Store(t.now().UnixNano()) }
 
-// Working is the number of reads whose turn it is.
+// Working returns the number of reads that currently have a turn.
 func (t *Turns) Working() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,7 +107,7 @@ func (t *Turns) Waiting() int {
 	return len(t.waiting[short]) + len(t.waiting[long])
 }
 
-// mayBegin tells whether a read of a kind waits, and has a place. It requires the lock.
+// mayBegin reports whether a read of the given kind is waiting and a slot is free for it. The caller must hold the lock.
 func (t *Turns) mayBegin(k kind) bool {
 	if len(t.waiting[k]) == 0 || t.working[short]+t.working[long] >= t.most {
 		return false
@@ -126,8 +122,7 @@ func (t *Turns) mayBegin(k kind) bool {
 	return t.working[k] < places || t.working[k] < places+t.disk.more(now, min(places, t.processors), t.most)
 }
 
-// Read is the context of one read. Whoever works for the read, and only that one
-// goroutine, must call AwaitTurn now and then: it returns when the read may go on.
+// Read is the context of one read. A single goroutine does the read's work, and must call AwaitTurn regularly.
 type Read struct {
 	context.Context
 	turns   *Turns
@@ -136,14 +131,14 @@ type Read struct {
 	number  uint64
 	kind    kind
 	working bool
-	spent   time.Duration // in turns that ended
-	begun   time.Time     // of this turn; later by the time that others had meanwhile
-	slice   time.Duration // of this turn, after which it yields next
+	spent   time.Duration // time used in completed turns
+	begun   time.Time     // start of the current turn, moved forward by the time spent yielding
+	slice   time.Duration // time into the current turn at which the read yields next
 	turn    chan struct{}
 }
 
-// Begin waits for the first turn of a tenant's read, which may work for no longer than
-// allowed. End must follow if there is no error.
+// Begin waits for the first turn of a tenant's read. allowed limits the total time of the read's turns. If Begin succeeds, the
+// caller must call End.
 func (t *Turns) Begin(ctx context.Context, name string, allowed time.Duration) (*Read, error) {
 	r := &Read{Context: ctx, turns: t, allowed: allowed, turn: make(chan struct{}, 1)}
 	t.mu.Lock()
@@ -165,7 +160,7 @@ func (t *Turns) Begin(ctx context.Context, name string, allowed time.Duration) (
 	return r, nil
 }
 
-// End gives the turn to others.
+// End finishes the read and frees its slot.
 func (r *Read) End() {
 	t := r.turns
 	t.mu.Lock()
@@ -177,7 +172,7 @@ func (r *Read) End() {
 	t.fill()
 }
 
-// Spent is the time that the read had.
+// Spent returns the total time of the read's turns so far.
 func (r *Read) Spent() time.Duration {
 	if !r.working {
 		return r.spent
@@ -185,7 +180,7 @@ func (r *Read) Spent() time.Duration {
 	return r.spent + r.turns.now().Sub(r.begun)
 }
 
-// The state machine asserts this interface, which it cannot import.
+// The state machine cannot import this package, and finds AwaitTurn by a type assertion to this interface.
 var _ interface{ AwaitTurn() error } = (*Read)(nil)
 
 // Err is the context's error, or ErrSpent. It never waits.
@@ -214,7 +209,7 @@ func (r *Read) AwaitTurn() error {
 		return err
 	}
 	if !r.working {
-		return nil // who pauses in vain has no turn to end
+		return nil // after a failed Pause the read holds no slot
 	}
 	length := r.turns.now().Sub(r.begun)
 	if r.spent+length > r.allowed {
@@ -230,7 +225,7 @@ func (r *Read) AwaitTurn() error {
 	return nil
 }
 
-// yield ends a slice, after so much of the turn.
+// yield lets other goroutines run, and sets the next slice. length is the time used so far in this turn.
 func (r *Read) yield(length time.Duration) {
 	t := r.turns
 	from := t.now()
@@ -239,7 +234,7 @@ func (r *Read) yield(length time.Duration) {
 	r.begun, r.slice = r.begun.Add(others), length+min(max(others/slicePart, leastSlice), longestSlice)
 }
 
-// Pause lets others work while the function waits for something.
+// Pause frees the read's slot while wait runs, and then waits for a new turn.
 func (r *Read) Pause(wait func(context.Context) error) error {
 	t := r.turns
 	t.mu.Lock()
@@ -278,7 +273,7 @@ func (r *Read) pass() {
 	t.fill()
 }
 
-// stop requires the lock.
+// stop ends the current turn and accounts for its time. The caller must hold the lock.
 func (r *Read) stop() {
 	if !r.working {
 		return
@@ -302,9 +297,9 @@ func (r *Read) wait() error {
 			return r.Context.Err()
 		}
 	}
-	r.begun = r.turns.now() // waiting for a processor is no work
+	r.begun = r.turns.now() // time spent waiting for a CPU does not count as work
 	if r.kind == long {
-		r.yield(0) // reads that hand turns to each other would keep it
+		r.yield(0) // otherwise long reads that pass turns to each other would monopolize the CPU
 	}
 	return nil
 }
@@ -319,7 +314,7 @@ func (t *Turns) leave(r *Read) {
 			return
 		}
 	}
-	// Its turn has just begun, and ends with the read.
+	// The read is not in the queue, because its turn has just started. End frees the slot.
 }
 
 func (t *Turns) take(k kind, i int) *Read {
@@ -331,7 +326,7 @@ func (t *Turns) take(k kind, i int) *Read {
 	return r
 }
 
-// fill gives free places away. It requires the lock.
+// fill assigns the free slots to waiting reads. The caller must hold the lock.
 func (t *Turns) fill() {
 	for {
 		shorts, longs := t.mayBegin(short), t.mayBegin(long)
@@ -347,7 +342,7 @@ func (t *Turns) fill() {
 	t.hurry.Store(len(t.waiting[short]) > 0 && t.working[short]+t.working[long] >= t.most)
 }
 
-// next finds who is most entitled among the kinds that may begin, by kind and place in the queue.
+// next picks the read that gets the next turn, and returns its kind and its index in that kind's queue.
 func (t *Turns) next(shorts, longs bool) (kind, int) {
 	k := short
 	if !shorts {
@@ -365,7 +360,7 @@ func (t *Turns) next(shorts, longs bool) (kind, int) {
 	return k, first
 }
 
-// first is -1 if nobody waits.
+// first returns the index of the waiting read of a kind that sorts first, or -1 if no read waits.
 func (t *Turns) first(k kind, before func(r, other *Read) bool) int {
 	first := -1
 	for i, r := range t.waiting[k] {
@@ -388,5 +383,5 @@ func (r *Read) before(other *Read) bool {
 	return r.number < other.number
 }
 
-// rank grows with each doubling of what the read had.
+// rank grows by one each time the read's used time doubles.
 func (r *Read) rank() int { return bits.Len64(uint64(r.spent / shortTurn)) }

@@ -7,31 +7,31 @@ import (
 	"syscall"
 )
 
-// yield returns once the goroutines that are ready have had a processor, also those that the network has
-// something for. runtime.Gosched is not enough: while any goroutine is ready, Go looks at the network only
-// every 10 ms. So this one waits for the network, too: for a byte that it has written to a pipe itself.
+// yield returns after the runnable goroutines have run, including those with pending network input. runtime.Gosched is not
+// enough: while any goroutine is runnable, Go polls the network only every 10 ms. So yield writes a byte to a pipe, and waits
+// for it through the network poller.
 func yield() {
 	p, _ := pipes.Get().(*pipe)
 	if p == nil {
 		p = newPipe()
 	}
 	if p == nil || !p.round() {
-		runtime.Gosched() // no file descriptor is left
+		runtime.Gosched() // fallback if the process is out of file descriptors
 		return
 	}
 	pipes.Put(p)
 }
 
-// pipes are empty. The garbage collector closes those that nobody uses.
+// pipes is a pool of empty pipes. The garbage collector closes the unused ones.
 var pipes sync.Pool
 
 type pipe struct {
 	in, out *os.File
-	ready   syscall.RawConn // of out
+	ready   syscall.RawConn // raw connection of out, used to wait in the poller
 	signal  [1]byte
 }
 
-// newPipe returns nil if there is none.
+// newPipe returns nil if the pipe cannot be created.
 func newPipe() *pipe {
 	out, in, err := os.Pipe()
 	if err != nil {
@@ -44,7 +44,8 @@ func newPipe() *pipe {
 	return &pipe{in: in, out: out, ready: ready}
 }
 
-// round sends a byte through the pipe, and reports whether it came. A plain Read would find it without waiting.
+// round sends a byte through the pipe, waits for it in the poller, and reports success. A plain Read would get the byte without
+// waiting.
 func (p *pipe) round() bool {
 	var fault error
 	sent := false
