@@ -11,16 +11,15 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 )
 
-// TenantBounds returns the data time bounds of a tenant in the spans, of tenant
-// blocks and of datasets in anonymous segments alike; the empty tenant stands
-// for the segments as such. It reports false if there is no data. Index shards whose
-// blocks are all gone do not count: what became of these blocks is elsewhere, or nowhere.
+// TenantBounds returns the time range of a tenant's data in the spans, and false if the tenant has no data. It covers the
+// tenant's own blocks and its datasets in segments. The empty tenant selects the segments as a whole. Index shards with no
+// blocks left are ignored, because their data was compacted elsewhere or deleted.
 func (r Reader) TenantBounds(ctx context.Context, spans []*clusterv1.RangeRef, tenant string) (Bounds, bool, error) {
 	return (&boundsReader{Reader: r, in: points.Of(spans)}).of(ctx, tenant)
 }
 
-// EachTenantBounds calls fn with what TenantBounds returns, for one tenant after
-// the other. Segments that hold many of them are read once.
+// EachTenantBounds calls fn with the result of TenantBounds for each tenant, in order. Segments that several tenants share are
+// read only once.
 func (r Reader) EachTenantBounds(ctx context.Context, spans []*clusterv1.RangeRef, tenants []string, fn func(Bounds, bool)) error {
 	b := &boundsReader{Reader: r, in: points.Of(spans), shared: map[ShardKey]*segmentBounds{}, asked: make(map[string]struct{}, len(tenants))}
 	for _, tenant := range tenants {
@@ -40,13 +39,12 @@ func (r Reader) EachTenantBounds(ctx context.Context, spans []*clusterv1.RangeRe
 type boundsReader struct {
 	Reader
 	in points.Set
-	// What is known of shards of segments, if there are several tenants: these are asked for.
+	// shared caches the segment shards that were read, and asked is the set of requested tenants. Only EachTenantBounds sets them.
 	shared map[ShardKey]*segmentBounds
 	asked  map[string]struct{}
 }
 
-// segmentBounds is a shard of segments, and the bounds of tenants in the blocks that
-// are not counted in their rows.
+// segmentBounds is a segment shard, plus each tenant's bounds in the unsettled blocks, which the tenant rows do not cover yet.
 type segmentBounds struct {
 	*shardView
 	pending map[string]Bounds
@@ -81,9 +79,8 @@ func (r *boundsReader) of(ctx context.Context, tenant string) (Bounds, bool, err
 	return bounds, true, err
 }
 
-// extremes returns the exact bounds over the rows. The timeline knows them to a
-// quantum or a window; only shards that may hold the least or the greatest are
-// read.
+// extremes returns the exact bounds of the data behind the timeline rows. The rows give only approximate bounds, so extremes
+// reads the shards that could hold the minimum or the maximum.
 func (r *boundsReader) extremes(rows []timelineRow, tenant string) (Bounds, error) {
 	bounds := nothing
 	slices.SortFunc(rows, func(a, b timelineRow) int { return cmp.Compare(a.start, b.start) })
@@ -111,7 +108,7 @@ func (r *boundsReader) extremes(rows []timelineRow, tenant string) (Bounds, erro
 	return bounds, nil
 }
 
-// end is a time that no data of the row lies behind.
+// end returns an upper bound on the data time of the row's shard.
 func (row timelineRow) end() int64 {
 	length := window(int(row.level))
 	if uint64(math.MaxInt64)-uint64(row.start) < length {
@@ -147,8 +144,7 @@ func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 	return bounds, shard.wrap(err)
 }
 
-// segments reads what rows of a shard of segments do not say yet about an owner, and
-// about others that are asked for.
+// segments reads a segment shard's unsettled blocks, and collects the bounds of owner and of the other requested tenants.
 func (r *boundsReader) segments(s *shardView, owner string) (*segmentBounds, error) {
 	found := &segmentBounds{s, map[string]Bounds{}}
 	if s.record.Settled == s.record.Next {
@@ -166,7 +162,7 @@ func (r *boundsReader) segments(s *shardView, owner string) (*segmentBounds, err
 	return found, err
 }
 
-// of returns the bounds of a tenant's datasets; the empty one stands for all there are.
+// of returns the bounds of a tenant's datasets. For the empty tenant, it returns the bounds of the whole shard.
 func (s *segmentBounds) of(tenant string) (Bounds, error) {
 	if tenant == "" {
 		return s.record.Bounds, nil
@@ -183,7 +179,7 @@ func (s *segmentBounds) of(tenant string) (Bounds, error) {
 		return settled, nil
 	}
 	if !known {
-		return Bounds{}, errRecord // the timeline knows a tenant that is not there
+		return Bounds{}, errRecord // the timeline lists a tenant that the shard does not have
 	}
 	return bounds, nil
 }

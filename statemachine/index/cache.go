@@ -6,32 +6,28 @@ import (
 	"sync/atomic"
 )
 
-// Cache keeps the dictionaries of index shards in memory, for all groups of a
-// node, so that neither adds nor queries read them again. The bytes of all are
-// bounded; the least recently used go first. Safe for concurrent use.
+// Cache keeps the dictionaries of index shards in memory for all groups of a node, so that adds and queries need not read them
+// again. It is an LRU cache with a limit in bytes, and is safe for concurrent use.
 //
-// What only writers need has a part of these bytes: shards are written to for some
-// hours, and read for weeks.
+// State that only writers need may use a quarter of the limit, because a shard is written for hours but read for weeks.
 //
-// A dictionary is found by its shard and by the shard's beginning
-// (Record.Born), and is extended to the record of whoever uses it. So what was
-// cached before a restart of the shard's numbering, a snapshot, or the shard's
-// removal is never taken for anything else.
+// A dictionary is identified by its shard and its generation (Record.Born), and each user extends it to match the record that
+// it sees. So a cached dictionary is never used by mistake after a renumbering, a snapshot or the shard's removal.
 type Cache struct {
 	limit int
-	// See StreamLoads.
+	// streamLoads is the counter that StreamLoads returns.
 	streamLoads atomic.Uint64
 
 	mu sync.Mutex
-	// Of dictionaries, and of what writers left.
+	// bytes is the size of the dictionaries, and writerBytes is the size of the writers' state.
 	bytes, writerBytes int
 	groups             uint64
 	cached             map[cacheKey]*list.Element
-	// Of *cachedShard, the most recently used first: all, and those that a writer left.
+	// recent and writers are LRU lists of *cachedShard, newest first. writers holds only the shards that have writer state.
 	recent, writers *list.List
 }
 
-// writersPart is the part of the bytes that writers may have.
+// writersPart limits the writers' state to 1/writersPart of the cache.
 const writersPart = 4
 
 type cacheKey struct {
@@ -43,20 +39,19 @@ type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
-	// What the group's writer knows about the shard, nil for nothing, what it
-	// and the writer's part of the dictionary take, and its place in writers;
-	// readers do not look at it.
+	// writing is the writer's state for this shard, or nil. writerBytes is its size, including the writer's part of the
+	// dictionary. left is the shard's element in Cache.writers. Readers do not use these fields.
 	writing     *writing
 	writerBytes int
 	left        *list.Element
 }
 
-// NewCache returns a cache of about so many bytes.
+// NewCache returns a cache that holds about limit bytes.
 func NewCache(limit int) *Cache {
 	return &Cache{limit: limit, cached: map[cacheKey]*list.Element{}, recent: list.New(), writers: list.New()}
 }
 
-// Group returns a part of the cache for one more group.
+// Group returns a new, empty part of the cache for one Raft group.
 func (c *Cache) Group() *GroupCache {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,8 +66,8 @@ func (c *Cache) Bytes() int {
 	return c.bytes + c.writerBytes
 }
 
-// StreamLoads returns how often a writer read a shard of segments from the store, since the cache did not
-// hold it. That takes as long as tens of adds, so the cache is too small if it goes on.
+// StreamLoads returns how often a writer had to load a segment shard from the store after a cache miss. One load takes as long
+// as tens of adds, so steady growth means that the cache is too small.
 func (c *Cache) StreamLoads() uint64 { return c.streamLoads.Load() }
 
 // GroupCache is one group's part of a Cache.
@@ -81,8 +76,7 @@ type GroupCache struct {
 	group uint64
 }
 
-// dictionary returns the shard's dictionary of a beginning, a new one if there
-// is none.
+// dictionary returns the shard's dictionary for the generation born, or an empty dictionary if none is cached.
 func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 	c := g.cache
 	c.mu.Lock()
@@ -93,7 +87,7 @@ func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 			c.recent.MoveToFront(element)
 			return known.dictionary
 		} else if known.dictionary.born > born {
-			// A reader of an older state: the newer one stays.
+			// The caller reads an older snapshot, so keep the newer dictionary in the cache.
 			return newDictionary(born)
 		}
 	}
@@ -103,7 +97,7 @@ func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 	return d
 }
 
-// grown tells the cache that a dictionary that it gave out was extended.
+// grown updates the cache's size accounting after the dictionary d was extended.
 func (g *GroupCache) grown(shard string, d *dictionary) {
 	c := g.cache
 	cost, _ := d.cost()
@@ -118,9 +112,8 @@ func (g *GroupCache) grown(shard string, d *dictionary) {
 	}
 }
 
-// take returns what the writer left of a shard that is stored, with the
-// dictionary that belongs to it. Nobody else changes the store, so it is as the
-// writer left it.
+// take removes the writer's cached state for an existing shard, and returns it with the matching dictionary. The state is
+// still current, because only the writer changes the store.
 func (g *GroupCache) take(shard string) (*dictionary, *writing) {
 	c := g.cache
 	c.mu.Lock()
@@ -137,7 +130,7 @@ func (g *GroupCache) take(shard string) (*dictionary, *writing) {
 	return known.dictionary, left
 }
 
-// leave is take's counterpart, at the end of a transaction.
+// leave puts the writer's state for a shard back in the cache at the end of a transaction.
 func (g *GroupCache) leave(shard string, d *dictionary, w *writing) {
 	cost, writers := d.cost()
 	c := g.cache
@@ -170,7 +163,7 @@ func (c *Cache) shrink() {
 	}
 }
 
-// forgetWriter takes what the writer left of a shard away, and returns it.
+// forgetWriter removes the writer's state from a cached shard, and returns that state.
 func (c *Cache) forgetWriter(shard *cachedShard) *writing {
 	w := shard.writing
 	if w != nil {
@@ -188,8 +181,8 @@ func (c *Cache) remove(element *list.Element) {
 	c.bytes -= shard.bytes
 }
 
-// Clear forgets the group's shards: after a transaction that did not commit,
-// and when the group's state was replaced.
+// Clear removes all of the group's shards from the cache. Call it after a transaction fails to commit, and after the group's
+// state is replaced.
 func (g *GroupCache) Clear() {
 	c := g.cache
 	c.mu.Lock()

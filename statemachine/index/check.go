@@ -14,16 +14,13 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Check walks the whole index and compares what is derived with what it is
-// derived from. It calls report for each fault, and returns an error only if
-// the context ends.
+// Check scans the whole index and verifies all derived data against its source. It calls report for each inconsistency, and
+// returns an error only if the context ends.
 //
-// Faults are told apart by the invariant that they break: every block has one
-// id row and every id row its block (ids); records count what is there
-// (counts) and bound it (bounds); entries refer to known strings and series
-// (references); postings lead to every block below them (postings); the
-// timeline has one row for each owner of a shard, at its place, and no others
-// (timeline); partitions list their shards (partitions).
+// Each report names the broken invariant. "ids": blocks and ID rows match one to one. "counts" and "bounds": a shard's record
+// has the right counts and covers its blocks' times. "references": entries refer only to known strings and series. "postings":
+// the postings lead to every block that they cover. "timeline": the timeline has exactly one correct row for each owner of a
+// shard. "partitions": every shard is in the partition list.
 func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
 		c := checker{keyspace: keyspace, report: report, places: map[string]struct{}{}}
@@ -40,7 +37,7 @@ func Check(ctx context.Context, tx *kv.Tx, report func(fault error)) error {
 type checker struct {
 	keyspace clusterv1.Keyspace
 	report   func(error)
-	// Keys that the timeline must have.
+	// places holds the keys that the timeline must contain.
 	places map[string]struct{}
 }
 
@@ -117,8 +114,8 @@ func (c *checker) blocks(s *shardView) {
 	}
 }
 
-// postings checks that every complete node above a block leads to it, whichever
-// of its series and whatever part of its time is asked for.
+// postings checks that every complete postings node above a block leads to that block, for each of its series and for any part
+// of its time range.
 func (c *checker) postings(s *shardView, h head, number uint32) {
 	series, err := h.list()
 	if err != nil {
@@ -129,7 +126,7 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 	for _, number := range series {
 		wanted.add(number)
 	}
-	whole := Bounds{Min: h.Max, Max: h.Min} // what overlaps that holds all of the block's
+	whole := Bounds{Min: h.Max, Max: h.Min} // reversed on purpose: only bounds that contain the block's whole range overlap this
 	for level := range postingsLevels {
 		at := number / span(level)
 		if len(series) == 0 || uint64(at+1)*uint64(span(level)) > uint64(s.record.Next) {
@@ -156,7 +153,7 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 	}
 }
 
-// owners notes where the timeline must have the shard.
+// owners records the timeline rows that the shard must have.
 func (c *checker) owners(s *shardView) {
 	live := s.record.Blocks > 0
 	c.places[string(timelineKey(s.key.Tenant, placeOf(s.record.Bounds, live), s.key))] = struct{}{}

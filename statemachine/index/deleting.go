@@ -10,14 +10,13 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Owned calls fn for the index shards in a span that hold, or once held, data of
-// a tenant: its own, and those of segments, until fn returns false. It writes
-// what is pending first. fn may change the shards.
+// Owned calls fn for each index shard in a span that holds or once held data of a tenant, until fn returns false. That
+// includes segment shards. Owned flushes pending writes first, and fn may modify the shards.
 func (w *Writer) Owned(span *clusterv1.RangeRef, tenant string, fn func(ShardKey) (bool, error)) error {
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	// Changes move the rows that are gone through.
+	// Collect the keys first, because fn may move the timeline rows being iterated.
 	var found []ShardKey
 	err := allOwned(w.tx, span.GetKeyspace(), tenant, func(row timelineRow) error {
 		if span.Contains(row.shard.Point) {
@@ -36,10 +35,9 @@ func (w *Writer) Owned(span *clusterv1.RangeRef, tenant string, fn func(ShardKey
 	return nil
 }
 
-// Disown makes a shard of segments forget the datasets of a tenant that are
-// hidden, at the index of the Raft entry that says so: if there are no others,
-// the tenant is not listed any more, and its queries do not visit the shard. It
-// reports whether anything changed.
+// Disown recomputes a tenant's bounds in a segment shard without its hidden datasets, and reports whether they changed. If no
+// visible dataset remains, the shard no longer lists the tenant, and the tenant's queries skip it. entry is the index of the
+// Raft entry being applied.
 func (w *Writer) Disown(key ShardKey, tenant string, entry uint64) (bool, error) {
 	shard, err := w.open(key, entry)
 	if err != nil {
@@ -82,12 +80,11 @@ func (s *openShard) disown(tx *kv.Tx, tenant string, entry uint64) (bool, error)
 	return true, moveInTimeline(tx, tenant, s.key, &from, &to)
 }
 
-// seen returns the bounds of a tenant's datasets in segments that readers see,
-// nothing if there are none.
+// seen returns the bounds of a tenant's visible datasets in the shard, or the empty bounds if there are none.
 func (s *openShard) seen(tenant string) (Bounds, error) {
 	bounds, until := nothing, s.hidden[tenant]
 	if until >= (s.key.Partition+PartitionSeconds)*1000 {
-		return bounds, nil // no segment of the partition is younger
+		return bounds, nil // every segment of this partition was created before the deletion
 	}
 	number := s.dictionary.terms(s.record).number(tenant)
 	cursor := s.bucket.Cursor()
@@ -119,10 +116,10 @@ func (s *openShard) seen(tenant string) (Bounds, error) {
 	return bounds, nil
 }
 
-// Listed is a block of a shard.
+// Listed identifies a block that List returns.
 type Listed struct {
 	ID ulid.ULID
-	// Compaction level.
+	// Level is the block's compaction level.
 	Level uint32
 }
 
@@ -158,23 +155,22 @@ func levelOf(stored []byte) (uint32, ulid.ULID, error) {
 	return other.GetCompactionLevel(), h.id, err
 }
 
-// A shard is renumbered when so many of its blocks are gone, at least three
-// quarters, and no more than so many are left: its strings, series and
-// postings are made anew for those. What that costs is paid by those that are
-// gone; how long it takes is bounded.
+// Renumbering rebuilds a shard's strings, series and postings from its remaining blocks. It happens when at least renumberGone
+// blocks, and at least three quarters of all blocks, have been removed, and at most renumberLeft remain. So its cost is
+// amortized over the removals, and its duration is bounded.
 const (
 	renumberGone = 1024
 	renumberLeft = 256
 )
 
-// tidy gives back what removed blocks left behind. It is decided at each
-// removal, by the shard alone: every replica does it at the same entry.
+// tidy renumbers the shard if enough blocks have been removed. It runs after each removal and depends only on the shard's
+// state, so every replica renumbers at the same Raft entry.
 func (s *openShard) tidy(entry uint64) error {
 	left := s.record.Blocks
 	gone := uint64(s.record.Next) - left
 	switch {
 	case left == 0 && s.key.Outbox():
-		return nil // what waited is elsewhere now, and the shard goes, too: see Tidy
+		return nil // no need to renumber: the caller drops an empty outbox shard with Writer.Tidy
 	case left == 0:
 		return s.renumber(entry, nil)
 	case gone < renumberGone || gone < 3*left || left > renumberLeft:
@@ -209,7 +205,7 @@ func (s *openShard) exportAll() ([][]byte, error) {
 	return blocks, nil
 }
 
-// renumber empties the shard, but for the bounds, and adds the blocks again.
+// renumber clears the shard, except for its bounds, and adds the given blocks again.
 func (s *openShard) renumber(entry uint64, blocks [][]byte) error {
 	if err := s.settle(); err != nil {
 		return err

@@ -13,8 +13,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// keyspaceOf finds the keyspace that a root bucket belongs to, and tells
-// whether it holds index shards or a timeline.
+// keyspaceOf returns the keyspace of a root bucket, and whether the bucket holds the timeline rather than index shards.
 func keyspaceOf(root []byte) (keyspace clusterv1.Keyspace, timeline, known bool) {
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
 		switch string(root) {
@@ -27,8 +26,8 @@ func keyspaceOf(root []byte) (keyspace clusterv1.Keyspace, timeline, known bool)
 	return 0, false, false
 }
 
-// DescribeShard words the name of an index shard's bucket for people; root is
-// the name of the bucket that it is in. It reports false for other buckets.
+// DescribeShard formats the name of an index shard's bucket as readable text. root is the name of the parent bucket. It
+// returns false if the bucket is not an index shard.
 func DescribeShard(root, name []byte) (string, bool) {
 	keyspace, timeline, known := keyspaceOf(root)
 	if !known || timeline {
@@ -43,9 +42,8 @@ func describeKey(key ShardKey) string {
 	return fmt.Sprintf("point %016x, partition %s, shard %d, tenant %q", key.Point, partition, key.Shard, key.Tenant)
 }
 
-// DescribeRow words a row of the index for people: its key, then its value. The
-// path leads to the row's bucket. It reports false if the row is not the
-// index's, or damaged.
+// DescribeRow formats the key and the value of an index row as readable text. path is the path of the row's bucket. It returns
+// false if the row is corrupt or does not belong to the index.
 func DescribeRow(path [][]byte, key, value []byte) (string, string, bool) {
 	if len(path) == 0 || len(key) == 0 {
 		return "", "", false
@@ -133,7 +131,7 @@ func describeSeries(chunk []byte) (string, error) {
 	return strings.Join(parts, ", "), nil
 }
 
-// describeEntry words an entry with the numbers that it is stored with.
+// describeEntry formats a block entry, and shows strings and series by their numbers.
 func describeEntry(stored []byte) (string, error) {
 	h, err := readHead(stored)
 	if err != nil {

@@ -8,28 +8,25 @@ import (
 	"sync/atomic"
 )
 
-// dictionary holds the strings and the series of an index shard. Both are
-// numbered by first use. String 0 is "" and is not stored.
+// dictionary holds the strings and the series of an index shard, each numbered in order of first use. String 0 is "" and is
+// not stored.
 //
-// Within one beginning of a shard (Record.Born) a dictionary only grows, so
-// any number of states share one: each sees as much of it as its record says
-// (see terms). That is why it may be shared by the writer, by readers of older
-// states, and by a cache, without ever being stale: a longer one holds the
-// shorter one.
+// Within one generation of a shard (Record.Born), the dictionary is append-only. Each snapshot uses the prefix that its record
+// describes (see terms). So the writer, readers of older snapshots and the cache can all share one dictionary.
 type dictionary struct {
 	born uint64
 
 	mu      sync.RWMutex
 	strings []string
 	series  seriesList
-	// Made when they pay off; nil before.
+	// byString and byTenant are lookup maps. They are nil until they are needed.
 	byString map[string]int32
 	byTenant map[int32][]int32
-	// The writer's only.
+	// bySeries finds the number of a series. Only the writer uses it.
 	bySeries *seriesNumbers
 	bytes    int
 
-	// Where queries begin, as far as it is known: of the same beginning.
+	// frontier caches the starting point of searches in this generation of the shard. It is nil until the first search.
 	frontier atomic.Pointer[frontier]
 }
 
@@ -39,8 +36,7 @@ func newDictionary(born uint64) *dictionary {
 
 var errDictionary = errors.New("index: malformed dictionary")
 
-// extend reads from the shard what the record has and the dictionary has not,
-// and returns the number of bytes read.
+// extend loads the strings and series that the record counts but the dictionary lacks. It returns the number of bytes read.
 func (d *dictionary) extend(rows *rowCursor, record Record) (int, error) {
 	d.mu.RLock()
 	complete := d.covers(record)
@@ -66,11 +62,11 @@ func (d *dictionary) covers(record Record) bool {
 // loader reads the chunks of a dictionary.
 type loader struct {
 	rows *rowCursor
-	// Bytes of the rows read.
+	// read is the total size of the rows read so far.
 	read int
 }
 
-// chunks reads the rows of a tag from number count on, until there are want.
+// chunks reads consecutive rows with the given tag and passes each to fn, until count() reaches want.
 func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]byte) error) error {
 	for count() < want {
 		key := numberedKey(tag, count())
@@ -89,10 +85,9 @@ func (l *loader) chunks(tag byte, count func() uint32, want uint32, fn func([]by
 	return nil
 }
 
-// A chunk of strings holds those that one block added: each its length, then
-// bytes.
+// appendStrings decodes a chunk with the strings that one block added. Each string is a length followed by its bytes.
 func (d *dictionary) appendStrings(chunk []byte) error {
-	// One allocation for all of them.
+	// Convert the chunk once, so that all strings share one allocation.
 	r, text, at := reader{rest: chunk}, string(chunk), 0
 	var added []string
 	for len(r.rest) > 0 && !r.failed {
@@ -111,8 +106,8 @@ func (d *dictionary) appendStrings(chunk []byte) error {
 	return nil
 }
 
-// A chunk of series holds those that one block added; see seriesList.decode. The
-// record says how many there are in all.
+// appendSeries decodes a chunk with the series that one block added; see seriesList.decode. all is the shard's total number of
+// series, which is used to preallocate.
 func (d *dictionary) appendSeries(chunk []byte, all uint32) error {
 	known := d.series.len()
 	if !d.series.decode(chunk, len(d.strings)) {
@@ -142,7 +137,7 @@ func (d *dictionary) addSeries(s series) int32 {
 	return number
 }
 
-// indexAdded puts a series into the maps that were made.
+// indexAdded adds a series to the lookup maps that exist.
 func (d *dictionary) indexAdded(number int32) {
 	if d.byTenant != nil {
 		tenant := d.series.tenant(number)
@@ -189,10 +184,10 @@ func (d *dictionary) indexSeries() {
 	}
 }
 
-// usualSeries is about how many a tenant's block has.
+// usualSeries is the typical number of series in a tenant's block.
 const usualSeries = 40
 
-// cost is about what a dictionary takes in memory for all, and for its writer alone.
+// cost estimates the dictionary's memory in bytes: the shared part, and the part that only the writer needs.
 func (d *dictionary) cost() (shared, writers int) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -203,22 +198,21 @@ func (d *dictionary) cost() (shared, writers int) {
 	return shared, d.bySeries.bytes()
 }
 
-// shed gives up what only a writer needs.
+// shed frees the lookup table that only the writer needs.
 func (d *dictionary) shed() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.bySeries = nil
 }
 
-// terms is as much of a dictionary as one state of the shard knows. It does
-// not change while others let the dictionary grow.
+// terms is the prefix of a dictionary that one snapshot of the shard sees. It does not change when the dictionary grows.
 type terms struct {
 	dictionary *dictionary
 	strings    []string
 	series     seriesList
 }
 
-// terms returns the part that a record describes; the dictionary must cover it.
+// terms returns the prefix that the record describes. The dictionary must already be extended to that record.
 func (d *dictionary) terms(record Record) terms {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -227,13 +221,13 @@ func (d *dictionary) terms(record Record) terms {
 
 const absent = -1
 
-// Lengths from which a map beats walking a list: of strings, and of numbers.
+// These are the numbers of strings and of series from which a map is faster than a linear scan.
 const (
 	worthIndexing       = 48
 	worthIndexingSeries = 2048
 )
 
-// number returns the number of a string, absent if the shard does not know it.
+// number returns the number of a string, or absent if the shard does not contain it.
 func (t terms) number(s string) int32 {
 	if len(t.strings) < worthIndexing {
 		return int32(slices.Index(t.strings, s))
@@ -255,7 +249,7 @@ func (t terms) number(s string) int32 {
 	return number
 }
 
-// of calls fn for the series of tenants.
+// of calls fn for each series that belongs to one of the tenants.
 func (t terms) of(tenants *tenantNumbers, fn func(number int32)) {
 	if t.series.len() < worthIndexingSeries {
 		begin := uint32(0)

@@ -30,23 +30,23 @@ type direct struct {
 	blockExporter
 	query *Query
 	cost  *nodev1.QueryCost
-	// needles are texts that a matching block must contain.
+	// needles are the label values that a block's bytes must contain in order to match.
 	needles [][]byte
-	// labels has the matchers by label name. required counts the labels that a set must have.
+	// labels groups the matchers by label name. required is the number of labels that a matching set must have.
 	labels   map[string]*labelRule
 	required int
-	// rules caches labels for each string of the current block. sets counts the label sets that were tested.
+	// rules caches the lookup in the labels map for each string of the current block. sets counts the label sets tested.
 	rules []*labelRule
 	sets  uint64
-	// set and projected are buffers for a label set, and for those of its labels that a response keeps.
+	// set is a buffer for one label set, and projected is a buffer for the labels that the response keeps from it.
 	set, projected []int32
 }
 
-// labelRule is all matchers of one label.
+// labelRule holds all matchers for one label name.
 type labelRule struct {
 	matchers []*labels.Matcher
 	required bool
-	// verdicts caches the result for each value, unless there is just one plain comparison.
+	// verdicts caches the match result for each value. It is nil if the rule is a single = or != matcher.
 	verdicts map[string]bool
 	// seenIn is the number of the last set that had the label. Only a label's first occurrence in a set counts.
 	seenIn uint64
@@ -55,7 +55,7 @@ type labelRule struct {
 // noRule marks the strings that are not the name of a matcher.
 var noRule = &labelRule{}
 
-// maxVerdicts and maxNeedles bound the memory of a rule, and the searches through a block.
+// maxVerdicts limits the cached results per rule. maxNeedles limits the substring searches per block.
 const maxVerdicts, maxNeedles = 4096, 4
 
 func newDirect(q *Query, cost *nodev1.QueryCost) *direct {
@@ -89,7 +89,7 @@ func (r *labelRule) accepts(value string) bool {
 	}
 	verdict = !slices.ContainsFunc(r.matchers, func(m *labels.Matcher) bool { return !m.Matches(value) })
 	if r.verdicts != nil && len(r.verdicts) < maxVerdicts {
-		r.verdicts[strings.Clone(value)] = verdict // a copy, because the value is a part of its block
+		r.verdicts[strings.Clone(value)] = verdict // clone the key, or it would keep its whole block in memory
 	}
 	return verdict
 }
@@ -173,7 +173,7 @@ func (d *direct) eachSelected(of *dataset, fn func(set []int32) bool) error {
 	return nil
 }
 
-// find returns the place of a label's first occurrence in a set, or -1.
+// find returns the index of a label's first occurrence in a set, or -1.
 func (d *direct) find(set []int32, name string) int {
 	for i := 0; i < len(set); i += 2 {
 		if d.block.strings[set[i]] == name {
@@ -209,7 +209,7 @@ func (d *direct) selected() ([]byte, error) {
 				}
 			}
 			d.addSet(d.projected)
-			// A name that is requested many times multiplies the labels, so the size is checked while they are added.
+			// A query can repeat a label name many times, which inflates the result. So check the size after each set.
 			fits = uint64(len(d.out)+len(d.export.packed)) <= room
 			return fits
 		})
@@ -278,7 +278,7 @@ func (q *Query) directProjections(ctx context.Context, cost *nodev1.QueryCost, f
 		}
 		copies := make([]string, len(values))
 		for i, value := range values {
-			copies[i] = strings.Clone(value) // the value would keep its whole block alive
+			copies[i] = strings.Clone(value) // clone the value, or it would keep its whole block in memory
 		}
 		return found.add(string(key), copies)
 	}

@@ -1,5 +1,6 @@
-// Package index is the table of block metadata: which blocks there are, found
-// by id, and by tenant, time and labels.
+// Package index stores block metadata, and finds blocks by ID or by tenant, time and labels.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 //
 // Layout, inside a group's namespace:
 //
@@ -19,10 +20,9 @@
 //	"tenant-timeline", "stream-timeline"     which index shards hold an owner's data
 //	  owner | level | start | shard          when (see timeline.go)
 //
-// A series is a label set of a tenant. Strings and series are stored once in a
-// shard and numbered by first use; blocks refer to them by number. A selector
-// is matched against the series, the postings lead from there to the blocks,
-// and only these are decoded.
+// A series is a label set of a tenant. Each shard stores its strings and series once, numbered in order of first use, and
+// blocks refer to them by number. A query matches its selector against the series, follows the postings to the blocks, and
+// decodes only those blocks. Segments are level-0 blocks that hold datasets of many tenants.
 //
-// The table never looks at ownership, clocks or other tables; its caller does.
+// The package does not check range ownership, read clocks or access other tables. That is left to its caller.
 package index

@@ -10,25 +10,25 @@ import (
 
 var errEncoded = errors.New("index: malformed unindexed block")
 
-// encodedBlock is a metastore.v1.BlockMeta that was taken apart just far enough to be matched and exported. Its memory
-// is reused for the next block. References are those of the block's own string table.
+// encodedBlock is a metastore.v1.BlockMeta that is parsed just enough to be matched and exported. Its buffers are reused for
+// the next block. String references point into the block's own string table.
 type encodedBlock struct {
 	head head
 	body body
-	// The labels of a dataset are in its field series, as packed references.
+	// datasets holds the parsed datasets. Here their series field contains the packed label references.
 	datasets []dataset
 	strings  []string
-	// other holds the fields that are copied unchanged. It never grows while a block is parsed.
+	// other holds the protobuf fields that are copied unchanged. It is preallocated, so slices of it stay valid during parse.
 	other []byte
 
-	// A string table may hold a text twice, but an exported block has it once. For each reference, canonical holds the
-	// first reference to the same text that was used, plus 1.
+	// A string table may contain duplicates, but an exported block must not. canonical maps each reference to the first used
+	// reference with the same text, plus 1. Zero means not looked up yet.
 	canonical []int32
 	used      []int32
 	byText    map[string]int32
 }
 
-// parse reads a valid block as MarshalVT encodes it. The result refers to the data.
+// parse reads a valid block as MarshalVT encodes it. The parsed fields point into data.
 func (b *encodedBlock) parse(data []byte) error {
 	b.head, b.body = head{}, body{}
 	b.datasets, b.strings, b.used, b.byText = b.datasets[:0], b.strings[:0], b.used[:0], nil
@@ -113,7 +113,7 @@ func (b *encodedBlock) nextSet(r *reader, set []int32) []int32 {
 	return set
 }
 
-// fewStrings is the number of strings up to which comparing them all is faster than a map.
+// fewStrings is the number of strings up to which a linear search is faster than a map.
 const fewStrings = 48
 
 // canon returns the same reference for all references to the same text.
@@ -155,7 +155,7 @@ const wireBytes = 2
 type fieldReader struct {
 	reader
 	tag uint64
-	// value is that of a varint, content that of a field with a length, and field the whole field with its tag.
+	// value is set for a varint field, and content for a length-delimited field. field is the whole field, including its tag.
 	value          uint64
 	content, field []byte
 }
@@ -173,7 +173,7 @@ func (r *fieldReader) next() bool {
 		r.content = r.bytes()
 	default:
 		size := protowire.ConsumeFieldValue(protowire.Number(r.tag>>3), protowire.Type(r.tag&7), r.rest)
-		r.take(uint64(size)) // a negative size fails
+		r.take(uint64(size)) // a parse error gives a negative size, which makes take fail
 	}
 	r.field = start[:len(start)-len(r.rest)]
 	return !r.failed
@@ -190,7 +190,7 @@ type blockExporter struct {
 func (x *blockExporter) begin() {
 	b := &x.block
 	x.export.terms.strings = b.strings
-	x.export.own = slices.Grow(x.export.own[:0], len(b.strings))[:len(b.strings)] // reset leaves all of it zero
+	x.export.own = slices.Grow(x.export.own[:0], len(b.strings))[:len(b.strings)] // no need to clear: exporter.reset has zeroed it
 	b.body.tenant, b.body.creator = b.canon(b.body.tenant), b.canon(b.body.creator)
 	x.out = x.export.appendHead(x.out[:0], &b.head, &b.body)
 }

@@ -12,8 +12,8 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// An entry is a block as it is stored: first what tells whether a query needs
-// it, readable without decoding the rest, then the block.
+// An entry is the stored form of a block. It starts with the fields that decide whether a query needs the block, so that these
+// can be read without decoding the rest.
 //
 //	format (1) | min time (8) | max time (8) | ULID (16)
 //	length, the distinct series, ascending, as differences
@@ -22,9 +22,8 @@ import (
 //	  tenant | name | min and max time, relative to the block's
 //	  length, the series of its label sets | other fields of Dataset
 //
-// Numbers are varints, lengths in bytes, so that what a query does not need is
-// stepped over. "Other fields" are protobuf, without what is stored before, and
-// with fields that this release does not know.
+// Numbers are varints. Lengths are in bytes, so that a query can skip the parts it does not need. "Other fields" are the
+// remaining protobuf fields, including those that this release does not know.
 const (
 	entryFormat = 2
 	entryFixed  = 1 + boundsSize + 16
@@ -35,11 +34,11 @@ var (
 	errUnknownSeries = fmt.Errorf("%w: a series outside the dictionary", errEntry)
 )
 
-// head is the part of an entry that is read to test it.
+// head is the first part of an entry, which is enough to decide whether a query needs the block.
 type head struct {
 	Bounds
 	id ulid.ULID
-	// Ascending differences; see each.
+	// series holds the block's series numbers, ascending and delta-encoded; see list.
 	series []byte
 	body   []byte
 }
@@ -63,7 +62,7 @@ func readHead(stored []byte) (head, error) {
 
 // list returns the entry's series, ascending.
 func (h *head) list() ([]int32, error) {
-	numbers := make([]int32, 0, len(h.series)) // a number takes a byte at least
+	numbers := make([]int32, 0, len(h.series)) // each number takes at least one byte
 	last, r := uint64(0), reader{rest: h.series}
 	for len(r.rest) > 0 {
 		last += r.uvarint()
@@ -80,12 +79,11 @@ type body struct {
 	tenant, creator int32
 	other           []byte
 	datasets        reader
-	// If not nil, next steps over datasets of other tenants.
+	// If only is not nil, next skips the datasets of all other tenants.
 	only *tenantNumbers
 }
 
-// tenantNumbers are the numbers of tenants that a query names, in a shard with so
-// many strings.
+// tenantNumbers holds the string numbers of a query's tenants in one shard, and that shard's string count.
 type tenantNumbers struct {
 	numbers []int32 // ascending
 	strings int
@@ -96,7 +94,7 @@ func (n *tenantNumbers) has(tenant int32) bool {
 	return found
 }
 
-// askedTenants are the tenants that a query names. Thousands of them may have a shard each.
+// askedTenants is the set of tenants that a query names. A query may name thousands.
 type askedTenants struct {
 	names []string
 	known map[string]struct{}
@@ -113,8 +111,8 @@ func newAskedTenants(names []string) *askedTenants {
 	return asked
 }
 
-// numbers returns those that the shard knows. It looks at as many strings as the shard
-// has, or the query names, whichever are fewer.
+// numbers returns the string numbers of the requested tenants that occur in the shard. It iterates over the shard's strings or
+// over the requested tenants, whichever are fewer.
 func (t terms) numbers(asked *askedTenants) *tenantNumbers {
 	found := &tenantNumbers{strings: len(t.strings)}
 	if len(t.strings) < len(asked.names) {
@@ -148,7 +146,7 @@ func readBody(h head) (body, error) {
 type dataset struct {
 	tenant, name int32
 	Bounds
-	// One for each label set; see sets.
+	// series holds one series number for each label set; see each.
 	series []byte
 	other  []byte
 }
@@ -178,11 +176,10 @@ func readDataset(h head, tenant int32, r reader) (dataset, bool, error) {
 	return d, true, nil
 }
 
-// unreadable is a number that no series has, of a damaged entry.
+// unreadable is an invalid series number. It stands in for a number that could not be decoded from a corrupt entry.
 const unreadable = math.MaxInt32
 
-// each calls fn for the series of the dataset's label sets, in their order,
-// until it returns false.
+// each calls fn with the series number of each label set in the dataset, in order, until fn returns false.
 func (d *dataset) each(fn func(number int32) bool) {
 	for r := (reader{rest: d.series}); len(r.rest) > 0; {
 		number := r.number()
@@ -195,9 +192,8 @@ func (d *dataset) each(fn func(number int32) bool) {
 	}
 }
 
-// newEntry encodes a block whose tenant, creator, dataset tenants and names
-// were translated into the shard's numbers already, with the series of each
-// dataset's label sets. The block is used up.
+// newEntry encodes a block, and also returns its distinct series. The block's string references must already be translated to
+// the shard's numbers, and sets holds each dataset's series. newEntry clears fields of block, so the caller must not reuse it.
 func newEntry(id ulid.ULID, block *metastorev1.BlockMeta, sets [][]int32) ([]byte, []int32, error) {
 	distinct := slices.Concat(sets...)
 	slices.Sort(distinct)

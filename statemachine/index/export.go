@@ -17,34 +17,32 @@ const (
 	datasetMinTime, datasetMaxTime, datasetLabels    = 3, 4, 8
 )
 
-// keptDataset is a dataset of an answer with the label sets to return, as
-// counts and references into the shard's table.
+// keptDataset is a dataset selected for a response, with the label sets to return. The sets are flattened into counts and
+// references to the shard's strings.
 type keptDataset struct {
 	dataset
 	labels []int32
 }
 
-// exporter writes entries as encoded metastore.v1.BlockMeta, each with a string
-// table of its own that holds just what it refers to, in order of first use:
-// tenant, creator, then for each dataset tenant, name and labels. It is for
-// one shard and one goroutine.
+// exporter encodes entries as metastore.v1.BlockMeta. Each block gets its own string table with only the strings that it uses,
+// in order of first use: tenant, creator, and then each dataset's tenant, name and labels. An exporter serves one shard, and
+// is not safe for concurrent use.
 type exporter struct {
 	terms terms
-	// By number in the shard's table: number in the block's, 0 if not used yet
-	// (and for "", which is 0 in both).
+	// own maps the shard's string numbers to the exported block's. Zero means not used yet; "" is 0 in both tables.
 	own  []int32
 	used []int32
-	// Dataset and labels under way.
+	// scratch and packed buffer the fields and the labels of the current dataset.
 	scratch, packed []byte
 	err             error
-	// The last entry that was encoded as a whole: the next one is like it.
+	// encoded is the output buffer of whole. It is reused, because entries have similar sizes.
 	encoded []byte
 }
 
 func newExporter(t terms) *exporter { return &exporter{terms: t, own: make([]int32, len(t.strings))} }
 
-// ref translates a reference. References in stored blocks were checked when
-// they were written; one outside the table means a damaged store.
+// ref translates a shard's string number to the exported block's. References were validated when the block was written, so one
+// that is out of range means that the store is corrupt.
 func (x *exporter) ref(shared int32) uint64 {
 	if int(shared) >= len(x.own) || shared < 0 {
 		x.err = fmt.Errorf("%w: string %d of %d", errEntry, shared, len(x.own))
@@ -75,7 +73,7 @@ func (x *exporter) block(out []byte, h head, b body, kept []keptDataset) ([]byte
 	return x.appendStrings(out), x.err
 }
 
-// appendHead appends what comes before a block's datasets.
+// appendHead appends the block's fields that precede its datasets.
 func (x *exporter) appendHead(out []byte, h *head, b *body) []byte {
 	out = append(out, b.other...)
 	out = protowire.AppendTag(out, blockID, protowire.BytesType)
@@ -86,7 +84,7 @@ func (x *exporter) appendHead(out []byte, h *head, b *body) []byte {
 	return appendField(out, blockCreatedBy, x.ref(b.creator))
 }
 
-// beginDataset begins one without labels.
+// beginDataset starts encoding a dataset. addSet adds its labels.
 func (x *exporter) beginDataset(d *dataset) {
 	out := appendField(x.scratch[:0], datasetTenant, x.ref(d.tenant))
 	out = appendField(out, datasetName, x.ref(d.name))
@@ -94,11 +92,11 @@ func (x *exporter) beginDataset(d *dataset) {
 	x.scratch, x.packed = appendField(out, datasetMaxTime, uint64(d.Max)), x.packed[:0]
 }
 
-// addSet adds a label set to the dataset under way.
+// addSet adds a label set to the current dataset.
 func (x *exporter) addSet(set []int32) {
 	own, out := x.own, binary.AppendUvarint(x.packed, uint64(len(set)/2))
 	for _, shared := range set {
-		if uint(shared) < uint(len(own)) && uint32(own[shared]-1) < 0x7f { // as most: known, and of one byte
+		if uint(shared) < uint(len(own)) && uint32(own[shared]-1) < 0x7f { // fast path: the string is already mapped, and its number fits in one byte
 			out = append(out, byte(own[shared]))
 		} else {
 			out = binary.AppendUvarint(out, x.ref(shared))
@@ -107,7 +105,7 @@ func (x *exporter) addSet(set []int32) {
 	x.packed = out
 }
 
-// endDataset appends the dataset under way.
+// endDataset appends the current dataset to out.
 func (x *exporter) endDataset(out []byte, d *dataset) []byte {
 	if len(x.packed) > 0 {
 		x.scratch = appendLength(x.scratch, datasetLabels, len(x.packed))
@@ -116,7 +114,7 @@ func (x *exporter) endDataset(out []byte, d *dataset) []byte {
 	return append(append(append(out, x.scratch...), x.packed...), d.other...)
 }
 
-// appendStrings appends the table of what the block refers to.
+// appendStrings appends the block's string table.
 func (x *exporter) appendStrings(out []byte) []byte {
 	out = appendLength(out, blockStringTable, 0)
 	for _, shared := range x.used {
@@ -126,7 +124,7 @@ func (x *exporter) appendStrings(out []byte) []byte {
 	return out
 }
 
-// appendLength begins a field of bytes. The field is below 16.
+// appendLength appends the tag and length of a length-delimited field. The field number must be below 16.
 func appendLength(out []byte, field protowire.Number, length int) []byte {
 	return binary.AppendUvarint(append(out, byte(field)<<3|byte(protowire.BytesType)), uint64(length))
 }
@@ -141,11 +139,11 @@ func (x *exporter) reset() {
 func appendID(out []byte, id ulid.ULID) []byte {
 	var room [ulid.EncodedSize]byte
 	out = append(out, room[:]...)
-	_ = id.MarshalTextTo(out[len(out)-ulid.EncodedSize:]) // fails only without room
+	_ = id.MarshalTextTo(out[len(out)-ulid.EncodedSize:]) // fails only if the buffer has the wrong size
 	return out
 }
 
-// appendField appends a number unless it is 0, as proto3 does. The field is below 16.
+// appendField appends a varint field, or omits it if the value is 0, as proto3 does. The field number must be below 16.
 func appendField(out []byte, field protowire.Number, value uint64) []byte {
 	if value == 0 {
 		return out
@@ -153,8 +151,7 @@ func appendField(out []byte, field protowire.Number, value uint64) []byte {
 	return binary.AppendUvarint(append(out, byte(field)<<3|byte(protowire.VarintType)), value)
 }
 
-// whole encodes an entry with all its datasets, but for those that are hidden,
-// and all their labels.
+// whole encodes an entry with all its labels and all its datasets, except the hidden datasets.
 func (x *exporter) whole(h head, hidden hidden) ([]byte, error) {
 	b, err := readBody(h)
 	if err != nil {

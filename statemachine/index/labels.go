@@ -20,17 +20,16 @@ func valueOf(set []int32, name int32) (int32, bool) {
 	return 0, false
 }
 
-// compiledMatcher is a matcher for one shard: its name is a number, and each
-// value is matched once.
+// compiledMatcher is a label matcher translated to one shard's string numbers. It evaluates a regexp only once per value.
 type compiledMatcher struct {
 	matcher       *labels.Matcher
 	needsPresence bool
 	name          int32
-	// For = and !=: the value's number.
+	// value is the string number of the operand of = or !=.
 	value int32
-	// For !=: values of further matchers of the same label.
+	// others holds the operands of further != matchers on the same label.
 	others map[int32]struct{}
-	// For =~ and !~: what is known about values.
+	// values caches the result of =~ or !~ for each label value.
 	values map[int32]bool
 }
 
@@ -38,7 +37,7 @@ type compiledMatcher struct {
 // of the shard can satisfy them.
 func compile(t terms, matchers []*labels.Matcher) ([]compiledMatcher, bool) {
 	compiled := make([]compiledMatcher, 0, len(matchers))
-	excluding := map[int32]int{} // the matcher of a label that takes up all of its !=
+	excluding := map[int32]int{} // for each label name, the index of the matcher into which all its != matchers are merged
 	for _, matcher := range matchers {
 		c := compiledMatcher{matcher: matcher, needsPresence: selector.NeedsPresence(matcher), name: t.number(matcher.Name)}
 		if c.name == absent {
@@ -77,7 +76,7 @@ func (m *compiledMatcher) exclude(value int32) {
 	m.others[value] = struct{}{}
 }
 
-// satisfies tells whether a label set passes all matchers.
+// satisfies reports whether a label set passes all matchers.
 func satisfies(t terms, set []int32, matchers []compiledMatcher) bool {
 	for i := range matchers {
 		m := &matchers[i]
@@ -130,15 +129,14 @@ func selectSeries(t terms, tenants *tenantNumbers, matchers []*labels.Matcher) *
 	return selected
 }
 
-// keeper collects the datasets of a block that a query selects, with the labels
-// it asks for.
+// keeper collects the datasets of a block that a query selects, with the labels that the query requests.
 type keeper struct {
 	terms    terms
 	selected *seriesSet
-	names    []int32 // of labels to keep; absent ones are -1
+	names    []int32 // string numbers of the label names to keep; -1 if the shard lacks the name
 	room     uint64
 	kept     []keptDataset
-	// Backs the labels of the block under way.
+	// labels is the backing buffer for the kept labels of the current block.
 	labels []int32
 }
 
@@ -150,15 +148,14 @@ func newKeeper(t terms, selected *seriesSet, names []string) *keeper {
 	return k
 }
 
-// reset begins the next block. Its labels may not exceed the room, bytes.
+// reset starts the next block, whose labels may take at most room bytes.
 func (k *keeper) reset(room uint64) {
 	k.kept, k.labels, k.room = k.kept[:0], k.labels[:0], room
 }
 
-// dataset keeps a dataset if one of its label sets is selected. Without names
-// to keep it gets no labels; with names each selected set, in stored order,
-// gives a set of the pairs whose names are kept, in the order of the names,
-// which may be empty.
+// dataset keeps d if one of its label sets is selected. If the query requests no label names, the dataset gets no labels.
+// Otherwise each selected set, in stored order, yields a possibly empty set of the requested labels, in the order of the
+// request.
 func (k *keeper) dataset(d dataset) error {
 	matched := false
 	first := len(k.labels)
@@ -175,8 +172,8 @@ func (k *keeper) dataset(d dataset) error {
 			return false
 		}
 		k.project(k.terms.series.set(number))
-		// Names that are asked for more than once multiply the labels: what is
-		// kept is bounded while it is built. A reference takes a byte at least.
+		// A query can repeat a label name many times, which inflates the result. So check the size after each set. Each reference
+		// takes at least one byte in the response.
 		fits = uint64(len(k.labels)) <= k.room
 		return fits
 	})
@@ -214,7 +211,7 @@ func (t terms) project(set, names []int32) []string {
 	return values
 }
 
-// projectionKey is equal for equal values, and only for these.
+// projectionKey returns a map key that uniquely identifies a list of values.
 func projectionKey(values []string) string {
 	size := 0
 	for _, value := range values {
@@ -225,27 +222,26 @@ func projectionKey(values []string) string {
 
 func appendProjectionKey(key []byte, values []string) []byte {
 	for _, value := range values {
-		// With their lengths: any byte may occur in a value.
+		// Prefix each value with its length, because a value may contain any separator byte.
 		key = binary.AppendUvarint(key, uint64(len(value)))
 		key = append(key, value...)
 	}
 	return key
 }
 
-// distinctProjections collects the answer of a label query.
+// distinctProjections collects the response to a label query.
 type distinctProjections struct {
 	names []string
-	// Hears of the size of the encoded answer.
+	// grown is called with the encoded size of the response each time it grows.
 	grown  func(bytes uint64) error
 	bytes  uint64
 	values map[string][]string
 }
 
-// pairOverhead is what framing adds to the two strings of a pair on the wire,
-// at least.
+// pairOverhead is the minimum protobuf overhead of a label pair, in addition to its two strings.
 const pairOverhead = 6
 
-// add takes the values of one projection with their key.
+// add records a projection unless it is already known. key must be projectionKey(values).
 func (d *distinctProjections) add(key string, values []string) error {
 	if _, known := d.values[key]; known {
 		return nil
@@ -257,8 +253,8 @@ func (d *distinctProjections) add(key string, values []string) error {
 	return d.grown(d.bytes)
 }
 
-// sorted returns the projections by name and value. All have the same names in
-// the same order, so comparing values is comparing pairs.
+// sorted returns the projections in sorted order. All of them have the same names in the same order, so comparing the values
+// is enough.
 func (d *distinctProjections) sorted() []*typesv1.Labels {
 	all := make([][]string, 0, len(d.values))
 	for _, values := range d.values {

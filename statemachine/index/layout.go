@@ -13,16 +13,16 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// PartitionSeconds is the length of a partition: blocks are filed by the
-// creation time in their id, in windows of 6 hours (UTC).
+// PartitionSeconds is the length of a partition. Blocks are partitioned by the creation time in their ID, into 6-hour windows
+// (UTC).
 const PartitionSeconds = 6 * 60 * 60
 
-// ShardKey names an index shard: the blocks of one tenant (or of the anonymous
-// segments, with an empty tenant) and data shard in one partition.
+// ShardKey identifies an index shard, which holds the blocks of one tenant and data shard in one partition. Segment shards
+// have an empty tenant.
 type ShardKey struct {
 	Keyspace clusterv1.Keyspace
 	Point    uint64
-	// Unix seconds of the partition's start.
+	// Partition is the start of the partition, in Unix seconds.
 	Partition uint64
 	Shard     uint32
 	Tenant    string
@@ -34,25 +34,24 @@ func KeyOf(id ulid.ULID, tenant string, shard uint32) ShardKey {
 	return ShardKey{keyspace, point, PartitionOf(id), shard, tenant}
 }
 
-// OutboxKey returns the index shard of a tenant's block that is still where it
-// was made: with the segments of its data shard.
+// OutboxKey returns the index shard for a tenant's block that has not been transferred yet. Such a block stays in the stream
+// keyspace, with the segments of its data shard.
 func OutboxKey(id ulid.ULID, tenant string, shard uint32) ShardKey {
 	return ShardKey{clusterv1.Keyspace_KEYSPACE_STREAM, clusterv1.StreamPoint(shard), PartitionOf(id), shard, tenant}
 }
 
-// PartitionOf returns the start of the partition of a block, Unix seconds.
+// PartitionOf returns the start of a block's partition, in Unix seconds.
 func PartitionOf(id ulid.ULID) uint64 {
 	seconds := id.Time() / 1000
 	return seconds - seconds%PartitionSeconds
 }
 
-// Segments tells whether the shard holds segments, which are of many tenants.
+// Segments reports whether the shard holds segments, which are shared by many tenants.
 func (k ShardKey) Segments() bool {
 	return k.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM && k.Tenant == ""
 }
 
-// Outbox tells whether the shard's blocks belong to a range of tenants, and wait
-// in the outbox of a stream.
+// Outbox reports whether the shard holds a tenant's blocks that wait in a stream's outbox for their transfer.
 func (k ShardKey) Outbox() bool {
 	return k.Keyspace == clusterv1.Keyspace_KEYSPACE_STREAM && k.Tenant != ""
 }
@@ -63,7 +62,7 @@ func (k ShardKey) encode() []byte {
 	return append(k.appendFixed(make([]byte, 0, shardKeyFixed+len(k.Tenant))), k.Tenant...)
 }
 
-// appendFixed appends the numbers of a key.
+// appendFixed appends the fixed-size fields of the key.
 func (k ShardKey) appendFixed(to []byte) []byte {
 	to = binary.BigEndian.AppendUint64(to, k.Point)
 	to = binary.BigEndian.AppendUint64(to, k.Partition)
@@ -85,8 +84,7 @@ func decodeShardKey(keyspace clusterv1.Keyspace, key []byte) (ShardKey, error) {
 	}, nil
 }
 
-// compareAnswers is the order of answers: by tenant and shard. What one tenant and
-// shard have in a keyspace is in the order of the disk.
+// compareAnswers orders shards as responses require: by tenant and data shard. Ties are ordered as they are on disk.
 func compareAnswers(a, b ShardKey) int {
 	return cmp.Or(
 		cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Shard, b.Shard),
@@ -107,7 +105,7 @@ const (
 	tagTenant   = 'o'
 	tagPostings = 'p'
 	tagMasks    = 'q'
-	// What a query reads first comes one after the other.
+	// The record, strings and series have adjacent tags, because a query reads them first and in this order.
 	tagRecord  = 'r'
 	tagStrings = 's'
 	tagSeries  = 't'
@@ -118,7 +116,7 @@ func numberedKey(tag byte, number uint32) []byte {
 	return binary.BigEndian.AppendUint32(append(make([]byte, 0, 1+4), tag), number)
 }
 
-// postingsKey is the key of a node's row: tagPostings, or tagMasks.
+// postingsKey returns the key of one of a postings node's two rows. tag is tagPostings or tagMasks.
 func postingsKey(tag byte, level int, number uint32) []byte {
 	return binary.BigEndian.AppendUint32([]byte{tag, byte(level)}, number)
 }
@@ -127,11 +125,10 @@ func idKey(id ulid.ULID) []byte { return append(append(make([]byte, 0, 1+len(id)
 
 func tenantKey(tenant string) []byte { return append([]byte{tagTenant}, tenant...) }
 
-// Bounds are the earliest and latest data time seen, Unix milliseconds, both
-// inclusive. They only widen while a shard lives.
+// Bounds is an inclusive range of data time, in Unix milliseconds. A shard's bounds never shrink.
 type Bounds struct{ Min, Max int64 }
 
-// nothing widens to whatever it is widened by, and overlaps no query.
+// nothing is the empty Bounds. Widening it by other bounds gives those bounds, and it overlaps no query.
 var nothing = Bounds{math.MaxInt64, math.MinInt64}
 
 func (b *Bounds) widen(other Bounds) {
@@ -139,31 +136,28 @@ func (b *Bounds) widen(other Bounds) {
 	b.Max = max(b.Max, other.Max)
 }
 
-// overlaps is the inclusive test that is used at each level. It is monotone in
-// the bounds, so a shard that fails it holds no block that passes it, also for
-// blocks and queries whose start lies after their end.
+// overlaps reports whether two inclusive ranges overlap. Widening b never turns a match into a miss, so a shard that fails the
+// test holds no block that passes it. That also holds for reversed ranges, where Min is greater than Max.
 func (b Bounds) overlaps(query Bounds) bool { return b.Min <= query.Max && b.Max >= query.Min }
 
-// Record is what the index knows about a shard without reading its blocks.
+// Record summarizes an index shard, so that its blocks need not be read.
 type Record struct {
 	Bounds
 	Blocks uint64
-	// Bytes of the blocks' objects.
+	// ObjectBytes is the total size of the blocks' objects.
 	ObjectBytes uint64
-	// Number of strings in the shard's table, the implicit "" not counted.
+	// Strings is the number of strings in the shard's dictionary, excluding the implicit "".
 	Strings uint32
-	// Number of series.
+	// Series is the number of series in the shard's dictionary.
 	Series uint32
-	// Number that the next block gets.
+	// Next is the number that the next added block will get.
 	Next uint32
-	// Of segments, numbers below are counted in the rows of their tenants.
+	// Settled applies to segment shards: the per-tenant bounds rows cover the blocks with numbers below it.
 	Settled uint32
-	// Index of the Raft entry with which the numbers of strings, series and
-	// blocks began. Within one beginning they only grow, and what has a number
-	// keeps it.
+	// Born identifies the shard's generation: it is the index of the Raft entry at which the numbering of strings, series and
+	// blocks last started from zero. Within a generation, numbers are never changed or reused.
 	Born uint64
-	// Index of the Raft entry that last changed the shard: equal revisions of a
-	// shard mean equal contents, on every replica.
+	// Revision is the index of the Raft entry that last changed the shard. Equal revisions mean equal contents on every replica.
 	Revision uint64
 }
 
@@ -219,8 +213,8 @@ func decodeBounds(b []byte) (Bounds, error) {
 	return Bounds{int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[8:]))}, nil
 }
 
-// reader takes stored values apart. After the first failure everything it
-// returns is zero and failed stays true, so callers may check once at the end.
+// reader decodes stored values. After the first failure, failed stays true and every method returns zero, so callers can check
+// once at the end.
 type reader struct {
 	rest   []byte
 	failed bool
@@ -229,7 +223,7 @@ type reader struct {
 func (r *reader) fail() { r.rest, r.failed = nil, true }
 
 func (r *reader) uvarint() uint64 {
-	if len(r.rest) > 0 && r.rest[0] < 0x80 { // most are
+	if len(r.rest) > 0 && r.rest[0] < 0x80 { // fast path: most numbers fit in one byte
 		v := r.rest[0]
 		r.rest = r.rest[1:]
 		return uint64(v)
@@ -272,7 +266,7 @@ func (r *reader) take(n uint64) []byte {
 	return taken
 }
 
-// bytes reads a length and that many bytes; they alias what is read from.
+// bytes reads a length-prefixed byte string. The result aliases the input.
 func (r *reader) bytes() []byte { return r.take(r.uvarint()) }
 
 func appendNumber(to []byte, number int32) []byte {
@@ -283,8 +277,7 @@ func appendBytes(to, field []byte) []byte {
 	return append(binary.AppendUvarint(to, uint64(len(field))), field...)
 }
 
-// rowCursor reads rows of a shard by key. Keys that follow one another cost a
-// step each, others a seek.
+// rowCursor reads rows of a shard by key. Reading the next row in key order costs one step, and any other row costs a seek.
 type rowCursor struct {
 	cursor     *kv.Cursor
 	placed     bool

@@ -6,18 +6,18 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Loose is the blocks of a transfer, decoded. Query.Outside takes encoded blocks, and is faster.
+// Loose gives a query the decoded blocks of one transfer. Query.Outside takes encoded blocks instead, and is faster.
 type Loose struct {
 	Bounds
 	Stream uint32
 	Tenant string
-	// The transfer that they wait in.
+	// Transfer is the number of the transfer that holds the blocks.
 	Transfer uint64
-	// Decodes them, for the caller to use up.
+	// Blocks decodes the blocks. The caller may modify the result.
 	Blocks func() ([]*metastorev1.BlockMeta, error)
 }
 
-// LooseBlocks lists what waits for the tenants of a query.
+// LooseBlocks iterates over the pending transfers for a query's tenants.
 type LooseBlocks = iter.Seq2[Loose, error]
 
 // outside calls search with the blocks of Loose and Outside.

@@ -7,8 +7,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// A range moves to another group row by row, as it is: with its numbers, and with the bounds of
-// what is gone. Only what names entries of a group's log becomes that of the other group.
+// A range moves to another group by copying its rows unchanged, including the numbering and the bounds of removed blocks. Only
+// Born and Revision are rewritten, because they refer to entries of a group's Raft log.
 
 // ShardsName is the root bucket that holds the buckets of index shards. Their names begin with
 // the shard's point.
@@ -17,28 +17,27 @@ func ShardsName(keyspace clusterv1.Keyspace) []byte { return rootName(keyspace) 
 // TimelineName is the root bucket of the timeline.
 func TimelineName(keyspace clusterv1.Keyspace) []byte { return timelineName(keyspace) }
 
-// TimelinePoint returns the point of the index shard that a row of the timeline leads to.
+// TimelinePoint returns the point of the index shard that a timeline row refers to.
 func TimelinePoint(keyspace clusterv1.Keyspace, key []byte) (uint64, error) {
 	row, err := decodeTimelineKey(keyspace, key)
 	return row.shard.Point, err
 }
 
-// IsRecord tells whether a row of an index shard is its record. An index shard without one is
-// not there.
+// IsRecord reports whether key is that of an index shard's record row. A shard without a record counts as missing.
 func IsRecord(key []byte) bool { return len(key) == 1 && key[0] == tagRecord }
 
-// Portable is a record as any group may have it.
+// Portable returns an encoded record with Born and Revision cleared, so that it is the same in every group.
 func Portable(record []byte) ([]byte, error) {
 	r, err := DecodeRecord(record)
 	r.Born, r.Revision = 0, 0
 	return r.encode(), err
 }
 
-// Sums are what a group adds up of its index shards.
+// Sums holds a group's totals over its index shards.
 type Sums struct{ Blocks, ObjectBytes uint64 }
 
-// Install puts a row of an index shard in place, by the index of the Raft entry that says so, and
-// adds what that changes. The shard's bucket is made with its first row.
+// Install writes one row of an index shard and updates sums. It creates the shard's bucket if needed. entry is the index of
+// the Raft entry being applied.
 func Install(tx *kv.Tx, keyspace clusterv1.Keyspace, shard, key, value []byte, entry uint64, sums *Sums) error {
 	name, err := decodeShardKey(keyspace, shard)
 	if err != nil {
@@ -71,15 +70,15 @@ func Install(tx *kv.Tx, keyspace clusterv1.Keyspace, shard, key, value []byte, e
 	}
 	sums.Blocks += record.Blocks
 	sums.ObjectBytes += record.ObjectBytes
-	if err := enlist(tx, name); err != nil { // what is listed has a record
+	if err := enlist(tx, name); err != nil { // list the shard only now, because every listed shard must have a record
 		return err
 	}
-	// Readers and writers take what they remember for that of another beginning.
+	// Start a new generation, so that readers and writers do not use anything that they cached for this shard.
 	record.Born, record.Revision = entry, entry
 	return rows.Put(key, record.encode())
 }
 
-// Uninstall takes a row of an index shard away. With its record, or with no row named, all of it goes.
+// Uninstall deletes one row of an index shard. If key is empty or is the record's key, it deletes the whole shard.
 func Uninstall(tx *kv.Tx, keyspace clusterv1.Keyspace, shard, key []byte, sums *Sums) error {
 	root := tx.Bucket(rootName(keyspace))
 	if root == nil {
@@ -110,7 +109,7 @@ func Uninstall(tx *kv.Tx, keyspace clusterv1.Keyspace, shard, key []byte, sums *
 	return root.DeleteBucket(shard)
 }
 
-// Sweep removes an index shard that has no rows.
+// Sweep removes an index shard's bucket if it has no rows.
 func Sweep(tx *kv.Tx, keyspace clusterv1.Keyspace, shard []byte) error {
 	root := tx.Bucket(rootName(keyspace))
 	if root == nil {
@@ -129,7 +128,7 @@ func Sweep(tx *kv.Tx, keyspace clusterv1.Keyspace, shard []byte) error {
 	return root.DeleteBucket(shard)
 }
 
-// Forget drops what is remembered of the index shards of a range: they went away, or came.
+// Forget evicts the index shards of a range from the cache. Call it when the range moves into or out of the group.
 func (g *GroupCache) Forget(r *clusterv1.Range) {
 	c := g.cache
 	c.mu.Lock()

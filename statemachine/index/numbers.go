@@ -6,22 +6,22 @@ import (
 	"slices"
 )
 
-// seriesNumbers finds the numbers of a list's series: a hash table with open addressing that
-// holds nothing but the numbers. The streams of a node have up to millions of series, all of which
-// each add may name. A map by their encoding takes ten times the memory.
+// seriesNumbers maps a series to its number in a seriesList. It is an open-addressing hash table that stores only the numbers,
+// at 5 to 11 bytes per series. A node's streams can have millions of series, and an add may refer to any of them. A Go map
+// keyed by the encoded series takes ten times the memory. See TestLabelSetsOfStreamsStayInMemory.
 type seriesNumbers struct {
-	// A slot holds a series' number plus one, or 0 for none. The length is a power of two, and the table is at most three
-	// quarters full. The upper bits, which no number needs, hold a part of the series' hash. So a probe seldom reads
-	// another series, which would miss the CPU's cache.
+	// Each slot holds a series number plus one, or 0 if it is empty. The length is a power of two, and the table is at most three
+	// quarters full. The unused upper bits hold part of the series' hash, so a probe rarely has to read another series, which
+	// would miss the CPU cache.
 	slots []uint32
 }
 
-// seriesSeed differs from process to process, as those of Go's maps do, so that clients cannot choose label sets
-// that share a slot. No number depends on it: the slots are never listed.
+// seriesSeed is random per process, so that clients cannot craft colliding label sets. Replicas stay deterministic, because
+// nothing iterates over the slots.
 var seriesSeed = maphash.MakeSeed()
 
 func (s series) hash() uint64 {
-	// Three labels at a time: most sets have no more.
+	// Hash three labels at a time, because most sets have no more than that.
 	type piece struct {
 		before uint64
 		refs   [6]int32
@@ -36,7 +36,7 @@ func (s series) hash() uint64 {
 	}
 }
 
-// newSeriesNumbers returns those of a list, with room for so many more.
+// newSeriesNumbers builds the table for a list, with spare room for the given number of further series.
 func newSeriesNumbers(list *seriesList, more int) *seriesNumbers {
 	n := &seriesNumbers{slots: make([]uint32, 1<<bits.Len(uint(list.len()+more)*4/3+1))}
 	for number := range int32(list.len()) {
@@ -45,7 +45,7 @@ func newSeriesNumbers(list *seriesList, more int) *seriesNumbers {
 	return n
 }
 
-// slot returns where a series' number is or would be, and the upper bits of that slot.
+// slot returns the slot that holds or would hold the series, and the hash bits to store in the slot's upper part.
 func (n *seriesNumbers) slot(list *seriesList, s series) (slot *uint32, tag uint32) {
 	hash, mask := s.hash(), uint32(len(n.slots)-1)
 	tag = uint32(hash>>32) &^ mask
@@ -63,13 +63,13 @@ func (n *seriesNumbers) put(list *seriesList, number int32) {
 	*slot = tag | uint32(number+1)
 }
 
-// of returns the number of a series, absent if the list does not have it.
+// of returns the number of a series, or absent if it is not in the list.
 func (n *seriesNumbers) of(list *seriesList, s series) int32 {
 	slot, tag := n.slot(list, s)
 	return int32(*slot&^tag) - 1
 }
 
-// added takes note of a series that was added to the list.
+// added inserts a series that was just appended to the list, and grows the table if needed.
 func (n *seriesNumbers) added(list *seriesList, number int32) {
 	if 4*list.len() > 3*len(n.slots) {
 		*n = *newSeriesNumbers(list, 0)
@@ -77,7 +77,7 @@ func (n *seriesNumbers) added(list *seriesList, number int32) {
 	n.put(list, number)
 }
 
-// bytes is what the numbers take in memory; nil takes none.
+// bytes returns the table's memory size, which is 0 for a nil table.
 func (n *seriesNumbers) bytes() int {
 	if n == nil {
 		return 0

@@ -11,12 +11,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// The list of partitions has a row without value for each index shard, in the
-// order of partition, tenant, data shard, for those who go through them by age:
+// The partition list has one row, with an empty value, for each index shard. It is sorted by partition, tenant and data shard,
+// so that callers can visit the shards by age:
 //
 //	partition (8) | tenant, ordered | shard (4)
 //
-// Blocks in an outbox are not listed: their age is judged where they go.
+// Outbox shards are not listed, because retention applies to their blocks only after the transfer.
 var partitionsName = []byte("partitions")
 
 func partitionKey(key ShardKey) []byte {
@@ -38,7 +38,7 @@ func enlist(tx *kv.Tx, key ShardKey) error {
 
 func delist(tx *kv.Tx, key ShardKey) error {
 	rows := tx.Bucket(partitionsName)
-	if key.Outbox() || rows == nil { // a new group may have no more than a part of a shard, from a move
+	if key.Outbox() || rows == nil { // the list may be missing if a move has copied only part of a shard to a new group
 		return nil
 	}
 	return rows.Delete(partitionKey(key))
@@ -57,14 +57,14 @@ func decodePartitionKey(row []byte) (ShardKey, error) {
 	return key, nil
 }
 
-// ShardInfo is what is known of an index shard without reading its blocks.
+// ShardInfo is an index shard's key and record.
 type ShardInfo struct {
 	ShardKey
 	Record
 }
 
-// Partitions calls fn for the index shards behind one in the order of partition,
-// tenant and data shard, until it returns false; the zero key is before all.
+// Partitions calls fn for each index shard that follows the key after, ordered by partition, tenant and data shard, until fn
+// returns false. The zero key starts at the first shard.
 func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) error {
 	rows := r.tx.Bucket(partitionsName)
 	if rows == nil {
@@ -97,8 +97,8 @@ func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) err
 	return nil
 }
 
-// TenantsIn calls fn for the tenants that have datasets in the segments of an
-// index shard, by name, with their bounds, until it returns false.
+// TenantsIn calls fn with the name and bounds of each tenant that has datasets in a segment shard. It goes in name order, and
+// stops when fn returns false.
 func (r Reader) TenantsIn(key ShardKey, fn func(tenant string, bounds Bounds) bool) error {
 	shard, err := r.open(key)
 	if shard == nil || err != nil {
@@ -121,8 +121,8 @@ func (r Reader) TenantsIn(key ShardKey, fn func(tenant string, bounds Bounds) bo
 	return nil
 }
 
-// OldestLive returns the start of the oldest partition in which a tenant (empty
-// for segments) and data shard has blocks; false if there is none.
+// OldestLive returns the start of the oldest partition that has blocks of the tenant and data shard, or false if there is
+// none. The empty tenant selects segments.
 func (r Reader) OldestLive(tenant string, shardNumber uint32) (partition uint64, found bool, err error) {
 	keyspace, point := clusterv1.BlockPoint(tenant, shardNumber)
 	root := r.tx.Bucket(rootName(keyspace))
@@ -180,7 +180,7 @@ func (r Reader) Newest(tenant string, shardNumber uint32) (ulid.ULID, error) {
 	return ulid.ULID{}, nil
 }
 
-// Newest is Reader.Newest of what was written so far.
+// Newest is like Reader.Newest, and includes the writes made so far.
 func (w *Writer) Newest(tenant string, shardNumber uint32) (ulid.ULID, error) {
 	return NewReader(w.tx, w.cache).Newest(tenant, shardNumber)
 }

@@ -11,14 +11,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Postings lead from series to blocks. A node of level 0 stands for 64 blocks
-// with consecutive numbers, a node of level n for 64 nodes of level n-1. For
-// each series that occurs below it has a mask of the children that hold it: 64
-// bits, so the tree is a bitmap per series that is cut where it is empty.
+// Postings map series to blocks. They form a tree: a node of level 0 covers 64 blocks with consecutive numbers, and a node of
+// level n covers 64 nodes of level n-1. For each series under it, a node has a 64-bit mask of the children that contain the
+// series. So the tree is a sparse bitmap for each series.
 //
-// A node has two rows. The first says what is below, and is all that is read of
-// most nodes: bounds of each child, and the set of series. The second holds the
-// masks, in the order of that set; where one is follows from the set.
+// A node has two rows. The first holds each child's bounds and the set of series (about 600 bytes), and most queries need no
+// more. The second holds the masks, in the order of the series in that set.
 //
 //	min time (8) | max time (8) | children with series (8)
 //	for each of them: min time, from the node's; max time, from its min time
@@ -26,12 +24,11 @@ import (
 //
 //	for each series its mask (8)
 //
-// A node is written once, when its last child is complete. Blocks that are not
-// below a node yet, fewer than 64, are tested one by one (frontier). A node may name
-// blocks that were removed since; it is gone when the shard is renumbered.
+// A node is written once, when its last child is complete. The newest blocks, fewer than 64, have no node yet and are tested
+// one by one (see frontier). A node may refer to removed blocks until the shard is renumbered.
 const (
 	fanout = 64
-	// A node of level 5 would stand for more blocks than there are numbers.
+	// Five levels are enough, because a node of a sixth level would cover more than 2^32 blocks.
 	postingsLevels = 5
 )
 
@@ -65,7 +62,7 @@ func (s *seriesSet) remove(number int32) {
 	}
 }
 
-// word returns 64 numbers of the set, from 64 times its own number on.
+// word returns the bits for the 64 series numbers that start at 64*number.
 func (s *seriesSet) word(number uint64) uint64 {
 	if number >= uint64(len(s.bits)) {
 		return 0
@@ -73,7 +70,7 @@ func (s *seriesSet) word(number uint64) uint64 {
 	return s.bits[number]
 }
 
-// hasAny tells whether one of the numbers is in the set.
+// hasAny reports whether any of the numbers is in the set.
 func (s *seriesSet) hasAny(numbers []int32) bool {
 	for _, number := range numbers {
 		if s.has(uint64(number)) {
@@ -83,7 +80,7 @@ func (s *seriesSet) hasAny(numbers []int32) bool {
 	return false
 }
 
-// each calls fn for the numbers, ascending.
+// each calls fn for each number in the set, in ascending order.
 func (s *seriesSet) each(fn func(number int32)) {
 	for word, set := range s.bits {
 		for ; set != 0; set &= set - 1 {
@@ -92,19 +89,18 @@ func (s *seriesSet) each(fn func(number int32)) {
 	}
 }
 
-// child is what a node says about one of its children.
+// child summarizes a block or a lower node for its parent node.
 type child struct {
 	Bounds
 	series []int32 // ascending
 }
 
-// encodeNode makes the rows of a node, and what its parent will say about it.
-// There are at most 64 children.
+// encodeNode encodes the two rows of a node with up to 64 children, and returns the node's summary for its parent.
 func encodeNode(children []child) (row, masks []byte, all child) {
 	all = child{Bounds: nothing}
 	present := uint64(0)
 	for i, c := range children {
-		if len(c.series) > 0 { // else nothing that a query could find
+		if len(c.series) > 0 { // skip children without series, which no query can match
 			all.widen(c.Bounds)
 			present |= 1 << i
 		}
@@ -138,7 +134,7 @@ func encodeNode(children []child) (row, masks []byte, all child) {
 	return row, masks, all
 }
 
-// word is 64 numbers of a set, and the place of the first that is there.
+// word is a bitmap of 64 series numbers. first is the index, among the node's masks, of the word's first series.
 type word struct {
 	set   uint64
 	first int
@@ -148,8 +144,8 @@ func (w *word) place(number int32) int {
 	return w.first + bits.OnesCount64(w.set&(1<<(number%64)-1))
 }
 
-// eachWord calls fn for each series of each child, with its word. Children name
-// many series of a word, one after the other.
+// eachWord calls fn for each series of each child, with the word that covers the series. Consecutive series usually share a
+// word, which saves map lookups.
 func eachWord(children []child, words map[int32]*word, fn func(w *word, number int32, child int)) {
 	for i, c := range children {
 		var w *word
@@ -167,27 +163,25 @@ func eachWord(children []child, words map[int32]*word, fn func(w *word, number i
 	}
 }
 
-// posting is one series of a node: its place in the masks, and its mask once that
-// was read.
+// posting is one series in a node. place is the index of its mask, and mask is filled in by readMasks.
 type posting struct {
 	number int32
 	place  int
 	mask   uint64
 }
 
-// node is what a node's first row says. It is for one query after the other:
-// what it holds is valid until the next read.
+// node is the decoded first row of a postings node. It is reused, so its contents are valid only until the next read.
 type node struct {
 	Bounds
-	// The children that overlap the time that was asked for.
+	// children is the mask of the children that overlap the query's time range.
 	children uint64
-	// Those of the series wanted that are there, ascending.
+	// found lists the wanted series that occur in the node, in ascending order.
 	found []posting
-	// Number of series that are there.
+	// count is the total number of series in the node.
 	count int
 }
 
-// read takes a row apart, for a time and a set of series.
+// read decodes a node's first row, and keeps the children that overlap time and the series that are in wanted.
 func (n *node) read(row []byte, time Bounds, wanted *seriesSet) error {
 	n.found, n.children, n.count = n.found[:0], 0, 0
 	r := reader{rest: row}
@@ -229,7 +223,7 @@ func (n *node) read(row []byte, time Bounds, wanted *seriesSet) error {
 	return r.malformed()
 }
 
-// maxWord is the last word of a set of numbers.
+// maxWord is the largest valid word index in a set of series numbers.
 const maxWord = 1<<31/64 - 1
 
 func (r *reader) malformed() error {
@@ -239,8 +233,7 @@ func (r *reader) malformed() error {
 	return nil
 }
 
-// readMasks reads the masks of the series that were found, without children that
-// do not overlap the time.
+// readMasks reads the masks of the series in n.found, and clears the bits of children outside the query's time range.
 func (n *node) readMasks(shard *kv.Bucket, level int, number uint32) error {
 	var err error = errPostings
 	shard.Peek(postingsKey(tagMasks, level, number), func(masks []byte) {
@@ -308,8 +301,7 @@ func readAll(row []byte) (child, error) {
 	return c, r.malformed()
 }
 
-// childOf returns what the parent of a stored node says about it; nothing for
-// a node without a row.
+// childOf reads a stored node and returns its summary for the parent. A node without a row gives an empty summary.
 func childOf(shard *kv.Bucket, level int, number uint32) (child, error) {
 	row := shard.Get(postingsKey(tagPostings, level, number))
 	if row == nil {
@@ -318,8 +310,8 @@ func childOf(shard *kv.Bucket, level int, number uint32) (child, error) {
 	return readAll(row)
 }
 
-// post adds a block to the postings: to those of the tail and, when these are
-// complete, as nodes. For the last of them the tail must be loaded.
+// post adds a block to the tail, and writes new postings nodes when the tail reaches 64 blocks. The caller must load the tail
+// before it posts the block that completes a node.
 func (s *openShard) post(number uint32, c child) error {
 	if s.writing.tail == nil {
 		return nil
@@ -356,8 +348,7 @@ func (s *openShard) post(number uint32, c child) error {
 	return nil
 }
 
-// loadTail reads the blocks that are not below a node yet, unless they are
-// known.
+// loadTail reads the blocks that no postings node covers yet, unless they are already in memory.
 func (s *openShard) loadTail() error {
 	if s.writing.tail != nil {
 		return nil

@@ -16,38 +16,36 @@ import (
 
 // Query selects datasets by tenant, time and labels.
 type Query struct {
-	// Parts of ranges to read; the caller has checked ownership.
+	// Spans are the parts of ranges to read. The caller must have checked that the group owns them.
 	Spans []*clusterv1.RangeRef
-	// Anonymous segments in the spans are always read; of these, and of tenant
-	// blocks, only datasets of the tenants named here are seen.
+	// Tenants selects the datasets of these tenants, both in their own blocks and in shared segments.
 	Tenants []string
-	// Data time, inclusive. The start may lie after the end: then what spans
-	// both is selected.
+	// Time is the inclusive range of data time. If Min is greater than Max, the query selects data that covers both instants.
 	Time Bounds
-	// All must hold within one label set.
+	// Matchers must all match the same label set.
 	Matchers []*labels.Matcher
-	// Label names to keep (blocks) or to project on (labels).
+	// Labels are the label names to keep in Blocks, or to project on in LabelSets.
 	Labels []string
-	// Bound of the answer's encoded size; 0 for none.
+	// MaxBytes limits the encoded size of the response. Zero means no limit.
 	MaxBytes uint64
-	// Hears of the answer's size as it grows; its error ends the query. May be nil.
+	// Grown, if not nil, is called with the response's size as it grows. An error from it aborts the query.
 	Grown func(bytes uint64) error
-	// By tenant: datasets in segments that were created up to this moment, Unix
-	// milliseconds, are not seen.
+	// Hidden maps tenants to a time in Unix milliseconds. The query skips a tenant's datasets in segments that were created at or
+	// before that time.
 	Hidden map[string]uint64
-	// Returns the transfer that a block of an outbox waits in; nil leaves
-	// them out.
+	// Transfer returns the number of the transfer that holds a block of an outbox shard. If Transfer is nil, the response has no
+	// transfer numbers for those blocks.
 	Transfer func(stream uint32, tenant, id string) (uint64, error)
-	// Blocks that wait outside of the index; nil for none.
+	// Loose supplies decoded blocks that are not in the index. It may be nil.
 	Loose LooseBlocks
-	// Outside calls search with the tenants' blocks that are not in the index. It may leave out blocks of other times,
-	// and may be nil.
+	// Outside, if not nil, calls search for each of the tenants' blocks that are not in the index. It may skip blocks outside the
+	// query's time range.
 	Outside func(search func(Encoded) error) error
-	// Hears of the work in each keyspace, in blocks that could be tested meanwhile. May be nil.
+	// Worked, if not nil, receives the work done in each keyspace. One unit is the cost of testing one block.
 	Worked func(keyspace clusterv1.Keyspace, work uint64)
 }
 
-// What it takes to open an index shard and to decode a block, in blocks that are tested.
+// shardWork and decodeWork are the costs of opening an index shard and of decoding a block, in the units of Query.Worked.
 const shardWork, decodeWork = 32, 8
 
 func (q *Query) worked(key ShardKey, work uint64) {
@@ -56,7 +54,7 @@ func (q *Query) worked(key ShardKey, work uint64) {
 	}
 }
 
-// room is what is left of the answer's bound.
+// room returns how many more bytes the response may take.
 func (q *Query) room(used uint64) uint64 {
 	if q.MaxBytes == 0 {
 		return math.MaxUint64
@@ -64,7 +62,7 @@ func (q *Query) room(used uint64) uint64 {
 	return q.MaxBytes - min(used, q.MaxBytes)
 }
 
-// grown is called with the answer's size.
+// grown checks the response's size against MaxBytes, and reports it to Grown.
 func (q *Query) grown(bytes uint64) error {
 	if q.MaxBytes > 0 && bytes > q.MaxBytes {
 		return ErrTooLarge
@@ -75,8 +73,7 @@ func (q *Query) grown(bytes uint64) error {
 	return q.Grown(bytes)
 }
 
-// shards returns the index shards that may hold data of the tenants at the
-// time, in the order of answers.
+// shards returns the index shards that may hold the tenants' data in the query's time range, in response order.
 func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 	var found []ShardKey
 	rows, segments, spans := 0, map[ShardKey]struct{}{}, points.Of(q.Spans)
@@ -97,7 +94,7 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 				if !spans.Has(keyspace, key.Point) {
 					return nil
 				}
-				if len(q.Tenants) > 1 && key.Segments() { // each of its tenants leads to it
+				if len(q.Tenants) > 1 && key.Segments() { // deduplicate: a segment shard is found once for each of its tenants
 					if _, known := segments[key]; known {
 						return nil
 					}
@@ -115,8 +112,8 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 	return slices.Compact(found), nil
 }
 
-// scan calls fn with each shard that has label sets the query selects, with the
-// numbers of the query's tenants in it, and with these sets.
+// scan calls fn for each shard that has series matching the query. It passes the string numbers of the query's tenants in that
+// shard, and the matching series.
 func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn func(*shardView, *tenantNumbers, *seriesSet) error) error {
 	q.Tenants = slices.Compact(slices.Sorted(slices.Values(q.Tenants)))
 	asked := newAskedTenants(q.Tenants)
@@ -133,7 +130,7 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 			return err
 		}
 		if shard == nil {
-			return wrap(key, errRecord) // the timeline knows a shard that is not there
+			return wrap(key, errRecord) // the timeline lists a shard that does not exist
 		}
 		if !shard.record.overlaps(q.Time) {
 			continue
@@ -165,8 +162,8 @@ func (r Reader) scan(ctx context.Context, q *Query, cost *nodev1.QueryCost, fn f
 	return nil
 }
 
-// Blocks returns the blocks that have selected datasets, each with just these,
-// encoded and sorted by (tenant, shard, id).
+// Blocks returns the blocks that have matching datasets, sorted by (tenant, shard, id). Each block is encoded with only its
+// matching datasets.
 func (r Reader) Blocks(ctx context.Context, q Query) (*nodev1.QueryBlocksResponse, error) {
 	answer := &nodev1.QueryBlocksResponse{Cost: &nodev1.QueryCost{}}
 	found := &foundBlocks{}
@@ -194,7 +191,7 @@ func compareBlocks(a, b *nodev1.EncodedBlock) int {
 	return cmp.Or(cmp.Compare(a.Id, b.Id), cmp.Compare(a.Transfer, b.Transfer))
 }
 
-// mergeBlocks sorts two lists into one. The first list is long and nearly sorted, so the lists are sorted separately.
+// mergeBlocks sorts two lists and merges them. Sorting them separately is faster, because the first is long and nearly sorted.
 func mergeBlocks(indexed, outside []*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
 	slices.SortFunc(indexed, compareBlocks)
 	slices.SortFunc(outside, compareBlocks)
@@ -282,9 +279,8 @@ func (r Reader) LabelSets(ctx context.Context, q Query) (*nodev1.QueryLabelsResp
 	return answer, nil
 }
 
-// projections adds the shard's projections to those that were found. A series
-// whose projection is known already is not looked for; the search ends when
-// each was found, or proves to have no data at the time.
+// projections adds the shard's projections to found. It does not search for series whose projection is already known, and it
+// stops as soon as no series is left to search for.
 func (s *shardView) projections(ctx context.Context, q *Query, tenants *tenantNumbers, selected *seriesSet, found *distinctProjections, cost *nodev1.QueryCost) error {
 	names := make([]int32, len(q.Labels))
 	for i, name := range q.Labels {

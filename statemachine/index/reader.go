@@ -14,37 +14,35 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Reader reads the index in one transaction: everything it returns is of one
-// state.
+// Reader reads the index in one transaction, so all its results come from the same snapshot.
 type Reader struct {
 	tx    *kv.Tx
 	cache *GroupCache
 }
 
-// NewReader returns a reader; the transaction must outlive it. The cache must
-// be that of the group's writer.
+// NewReader returns a reader. The transaction must outlive it, and the cache must be the one that the group's writer uses.
 func NewReader(tx *kv.Tx, cache *GroupCache) Reader { return Reader{tx, cache} }
 
-// contextInterval is the number of rows between two looks at the context: there a read
-// lets others work, and rows of large segments take long.
+// contextInterval is the number of rows between two checks of the context, at which a read also yields to other work. It is
+// small because rows of large segments are slow to process.
 const contextInterval = 16
 
-// ErrTooLarge means that an answer exceeds the size that the caller allows.
+// ErrTooLarge means that a response exceeds the size that the caller allows.
 var ErrTooLarge = errors.New("the answer is too large")
 
-// shardView is one index shard under the reader's transaction.
+// shardView is one index shard as seen by the reader's transaction.
 type shardView struct {
 	key    ShardKey
 	bucket *kv.Bucket
 	record Record
 	terms  terms
-	// Of who searches it.
+	// frontier is set by Reader.begin before the shard is searched.
 	frontier *frontier
 }
 
 func (s *shardView) wrap(err error) error { return wrap(s.key, err) }
 
-// open reads a shard's record; nil if there is no such shard.
+// open reads a shard's record. It returns nil if the shard does not exist.
 func (r Reader) open(key ShardKey) (*shardView, error) {
 	bucket := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
 	if bucket == nil {
@@ -58,8 +56,7 @@ func (r Reader) open(key ShardKey) (*shardView, error) {
 	return shard, shard.wrap(err)
 }
 
-// learn gets the shard's strings and series, and returns the number of bytes
-// read for it.
+// learn loads the shard's strings and series into s.terms, and returns the number of bytes read from the store.
 func (r Reader) learn(s *shardView) (int, error) {
 	name := shardName(s.key)
 	d := r.cache.dictionary(name, s.record.Born)
@@ -76,8 +73,7 @@ func (r Reader) learn(s *shardView) (int, error) {
 	return read, nil
 }
 
-// begin gets what a search of the shard, whose terms are known, begins with, and
-// returns the number of bytes read for it.
+// begin loads the shard's frontier, and returns the number of bytes read from the store. The caller must have called learn.
 func (r Reader) begin(s *shardView) (read int, err error) {
 	if s.frontier, read, err = s.readFrontier(); err != nil {
 		return read, s.wrap(err)
@@ -88,23 +84,20 @@ func (r Reader) begin(s *shardView) (read int, err error) {
 	return read, nil
 }
 
-// Entries calls fn with the entries of one tenant and data shard, as they were
-// added, encoded as metastore.v1.BlockMeta, in the order of the ids; ids that
-// are not there are left out. A shard's strings are read once, however many of
-// its blocks are asked for. What is hidden, by tenant as in Query, is left out of
-// segments: who compacts them leaves it behind.
+// Entries calls fn with the given blocks of one tenant and data shard, encoded as metastore.v1.BlockMeta, in the order of ids.
+// It skips unknown IDs, and reads each shard's strings only once. It omits hidden datasets from segments (see Query.Hidden),
+// so that compaction drops them.
 func (r Reader) Entries(ctx context.Context, tenant string, shardNumber uint32, ids []ulid.ULID, hidden map[string]uint64, fn func([]byte) error) error {
 	return r.entries(ctx, ids, hidden, func(id ulid.ULID) ShardKey { return KeyOf(id, tenant, shardNumber) }, fn)
 }
 
-// OutboxEntries is Entries for a tenant's blocks that wait in the outbox of a
-// stream.
+// OutboxEntries is like Entries, for a tenant's blocks that wait in a stream's outbox.
 func (r Reader) OutboxEntries(ctx context.Context, tenant string, shardNumber uint32, ids []ulid.ULID, fn func([]byte) error) error {
 	return r.entries(ctx, ids, nil, func(id ulid.ULID) ShardKey { return OutboxKey(id, tenant, shardNumber) }, fn)
 }
 
 func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]uint64, keyOf func(ulid.ULID) ShardKey, fn func([]byte) error) error {
-	opened := map[uint64]*exportView{} // by partition; nil for those that do not exist
+	opened := map[uint64]*exportView{} // keyed by partition; nil if the shard does not exist
 	neighbours := len(ids) >= worthWalking && slices.IsSortedFunc(ids, ulid.ULID.Compare)
 	leave := func() {}
 	defer func() { leave() }()
@@ -122,7 +115,7 @@ func (r Reader) entries(ctx context.Context, ids []ulid.ULID, hidden map[string]
 				return err
 			}
 			if opened[key.Partition] = shard; shard != nil && neighbours {
-				leave() // no later id is of the shard before
+				leave() // the IDs are sorted, so the previous shard's cursors are no longer needed
 				leave = shard.walk()
 			}
 		}
@@ -148,15 +141,15 @@ type exportView struct {
 	*shardView
 	*exporter
 	hidden hidden
-	// Read rows of ids and of entries.
+	// number reads an ID row, and entry reads a block's entry row.
 	number, entry func(key []byte) []byte
 }
 
-// worthWalking is from how many rows on a seek and steps beat a look for each.
+// worthWalking is the number of rows from which a cursor is faster than separate point reads.
 const worthWalking = 6
 
-// walk is for ids that ascend: the sources of a job are neighbours, and so are their entries. It ends at the first
-// id that is missing, since a cursor steps over all that was deleted behind it.
+// walk switches to cursors for reading ascending IDs, because a job's source blocks are usually adjacent. It falls back to
+// point reads at the first missing ID, because a cursor would have to skip all deleted rows after it.
 func (s *exportView) walk() (leave func()) {
 	numbers, entries := newRowCursor(s.bucket), newRowCursor(s.bucket)
 	s.entry = entries.get
@@ -184,7 +177,7 @@ func (r Reader) openExport(key ShardKey, until map[string]uint64) (*exportView, 
 	return &exportView{shard, newExporter(shard.terms), shard.hide(until), shard.bucket.Get, shard.bucket.Get}, nil
 }
 
-// byID returns a block's encoded metadata, nil if it is not there.
+// byID returns a block's encoded metadata, or nil if the block does not exist.
 func (s *exportView) byID(id ulid.ULID) ([]byte, error) {
 	number := s.number(idKey(id))
 	if number == nil {
@@ -229,12 +222,11 @@ func (r Reader) Tenants(ctx context.Context, spans []*clusterv1.RangeRef) ([]str
 	return slices.Compact(found), nil
 }
 
-// hidden tells which datasets of a segment a reader must not see: those of
-// tenants whose data was deleted after the segment was made.
+// hidden maps a tenant's string number to the time at which its data was deleted. Readers must not see that tenant's datasets
+// in segments created up to that time.
 type hidden map[int32]uint64
 
-// hide translates moments by tenant for a shard of segments; others hide
-// nothing.
+// hide translates Query.Hidden to the shard's string numbers. It returns nil unless the shard holds segments.
 func (s *shardView) hide(until map[string]uint64) hidden {
 	if len(until) == 0 || !s.key.Segments() {
 		return nil

@@ -10,17 +10,17 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// A backup has index shards row by row, as a move sends them.
+// A backup stores index shards row by row, in the same way as a range move sends them.
 
-// savedBytes is about the most that one item holds.
+// savedBytes is the approximate maximum size of one backup item.
 const savedBytes = 128 << 10
 
 func (k ShardKey) saved() *raftlogv1.Saved {
 	return &raftlogv1.Saved{Keyspace: k.Keyspace, Tenant: []byte(k.Tenant), Shard: k.Shard}
 }
 
-// Save yields the index shards at some points, the oldest partition first, and then their timeline. What waits in
-// an outbox is left out.
+// Save yields the index shards at the points that at selects, oldest partition first, and then their timeline rows. It skips
+// outbox shards.
 func (r Reader) Save(at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlogv1.Saved, error] {
 	return func(yield func(*raftlogv1.Saved, error) bool) {
 		more := true
@@ -83,7 +83,7 @@ func (r Reader) saveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keys
 
 var errSaved = errors.New("index: malformed saved rows")
 
-// CheckSaved refuses an item of Save at which Restore would fail.
+// CheckSaved validates an item produced by Save, and returns an error if Restore would fail on it.
 func CheckSaved(item *raftlogv1.Saved) error {
 	rows := item.GetRows()
 	if rows == nil {
@@ -110,7 +110,7 @@ func CheckSaved(item *raftlogv1.Saved) error {
 	return nil
 }
 
-// Restore puts an item of Save in place; see Install.
+// Restore writes an item produced by Save to the index; see Install.
 func Restore(tx *kv.Tx, item *raftlogv1.Saved, entry uint64, sums *Sums) error {
 	rows := item.GetRows()
 	if rows == nil {

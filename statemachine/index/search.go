@@ -15,14 +15,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// search finds the blocks of a shard that hold wanted series at a time. If it
-// shrinks, the caller may take series out of wanted while it runs; it ends when
-// none is left.
+// search finds the blocks of a shard that contain wanted series in a time range. It ends early if wanted becomes empty.
 type search struct {
 	shard  *shardView
 	time   Bounds
 	wanted *seriesSet
-	// Whether found takes series out of wanted.
+	// shrinks is set if the found callback removes series from wanted during the search.
 	shrinks bool
 	cost    *nodev1.QueryCost
 
@@ -33,8 +31,7 @@ type search struct {
 	entries entryCursor
 }
 
-// run calls found for each block, in no particular order, until the context
-// ends.
+// run calls found for each matching block, in no particular order. It stops if the context ends.
 func (s *search) run(ctx context.Context, found func(head) error) error {
 	s.ctx, s.found = ctx, found
 	s.nodes = newRowCursor(s.shard.bucket)
@@ -64,10 +61,10 @@ func (s *search) run(ctx context.Context, found func(head) error) error {
 	return nil
 }
 
-// span is the number of blocks below a node.
+// span returns the number of blocks that a node of the given level covers.
 func span(level int) uint32 { return 1 << (6 * (level + 1)) }
 
-// node visits what a node of the postings leads to.
+// node searches the subtree under one postings node.
 func (s *search) node(level int, number uint32) error {
 	if s.wanted.count == 0 {
 		return nil
@@ -98,7 +95,7 @@ func (s *search) node(level int, number uint32) error {
 		if err != nil {
 			return err
 		}
-		// What was found meanwhile is not wanted any more.
+		// Skip the children that hold only series which are no longer wanted.
 		if children &^= 1 << bit; s.shrinks {
 			children &= n.mask(s.wanted)
 		}
@@ -106,7 +103,7 @@ func (s *search) node(level int, number uint32) error {
 	return nil
 }
 
-// candidate tests a block that the postings or the frontier name. It may be gone.
+// candidate tests a block that the postings or the frontier refer to. The block may have been removed since.
 func (s *search) candidate(number uint32) error {
 	at, stored := s.entries.seek(number)
 	if stored == nil || at != number {
@@ -132,8 +129,7 @@ func (s *search) test(stored []byte) error {
 	return s.found(h)
 }
 
-// entryCursor goes through a shard's entries, steps over short gaps and seeks
-// over long ones.
+// entryCursor iterates over a shard's entries. It steps over short gaps and seeks over long ones.
 type entryCursor struct {
 	cursor *kv.Cursor
 	placed bool
@@ -144,8 +140,7 @@ type entryCursor struct {
 // stepsPerSeek is the number of steps that cost as much as a seek.
 const stepsPerSeek = 4
 
-// seek returns the entry with the number, or the next one there is; nil at the
-// end. Numbers must ascend.
+// seek returns the first entry at or after the given number, or nil at the end. Successive calls must use ascending numbers.
 func (c *entryCursor) seek(number uint32) (uint32, []byte) {
 	for step := 0; c.placed && c.stored != nil && c.number < number && step < stepsPerSeek; step++ {
 		c.next()
@@ -169,39 +164,38 @@ func (c *entryCursor) take(key, value []byte) {
 	}
 }
 
-// frontier is where a query of a shard begins: at the nodes of the postings that are
-// below no complete node, and at the blocks behind them. Most queries of a short time
-// need to read nothing else of most shards, so it is kept with the shard's dictionary.
+// frontier is the starting point of a search in a shard: the postings nodes that have no parent yet, and the newest blocks,
+// which have no node yet. It is cached with the shard's dictionary, because most short-range queries need nothing else from
+// most shards.
 //
-// It does not change. Within one beginning of a shard, nodes do not change either, and
-// blocks may only go: a query looks for those that it finds here. But where one had
-// gone already, a query of an older state must look for itself.
+// A frontier is immutable. It stays valid within a generation of the shard, because nodes never change and a query checks that
+// each listed block still exists. But a frontier that omits a removed block cannot serve a snapshot from before the removal.
 type frontier struct {
-	// Blocks below are covered; those of the tail from first on.
+	// The frontier covers the blocks with numbers below next. The tail starts at block number first.
 	first, next uint32
 	roots       []root
-	// What a node would say of each block; nothing for one that had gone.
+	// tail summarizes each block that has no node yet. The summary of a removed block is empty.
 	tail []child
-	// Revision of the shard in which gaps of the tail were found, 0 if there are none.
+	// gaps is the shard revision at which removed blocks were found in the tail, or 0 if there are none.
 	gaps uint64
 }
 
-// root is a node without a complete parent; nothing if no block below has series.
+// root is a postings node that has no parent yet. Its bounds are empty if none of its blocks has series.
 type root struct {
 	level  int
 	number uint32
 	Bounds
 }
 
-// covers tells whether a query of a state can use what was found in another.
+// covers reports whether the frontier is valid for the snapshot that has the given record.
 func (f *frontier) covers(record Record) bool {
 	return f != nil && f.first == firstOfTail(record) && f.next >= record.Next && f.gaps <= record.Revision
 }
 
-// firstOfTail is the number of the first block that is below no complete node.
+// firstOfTail returns the number of the first block that no postings node covers.
 func firstOfTail(record Record) uint32 { return record.Next / fanout * fanout }
 
-// cost is about what it takes in memory.
+// cost estimates the frontier's memory in bytes.
 func (f *frontier) cost() int {
 	if f == nil {
 		return 0
@@ -213,8 +207,7 @@ func (f *frontier) cost() int {
 	return cost
 }
 
-// readFrontier returns the shard's, whose terms must be known, and how many bytes were
-// read for it.
+// readFrontier returns the shard's frontier and the number of bytes read from the store. s.terms must be loaded.
 func (s *shardView) readFrontier() (f *frontier, read int, err error) {
 	kept := &s.terms.dictionary.frontier
 	known := kept.Load()
@@ -230,12 +223,12 @@ func (s *shardView) readFrontier() (f *frontier, read int, err error) {
 	}
 	more, err := s.readTail(f)
 	if err == nil && !older {
-		kept.CompareAndSwap(known, f) // another one is as good
+		kept.CompareAndSwap(known, f) // if a concurrent query stored its frontier first, keep that one
 	}
 	return f, read + more, err
 }
 
-// readRoots finds the roots, of which some may be known.
+// readRoots fills in f.roots, and reuses the roots that the known frontier already has.
 func (s *shardView) readRoots(f, known *frontier) (read int, err error) {
 	rows := newRowCursor(s.bucket)
 	defer rows.cursor.Release()
@@ -258,7 +251,7 @@ func (s *shardView) readRoots(f, known *frontier) (read int, err error) {
 	return read, nil
 }
 
-// find returns the place of a root, -1 if it is none.
+// find returns the index of a node in f.roots, or -1.
 func (f *frontier) find(level int, number uint32) int {
 	if f == nil {
 		return -1
@@ -298,14 +291,13 @@ func (s *shardView) readTail(f *frontier) (read int, err error) {
 	return read, nil
 }
 
-// foundBlocks collects the blocks of an answer, shard by shard. Answers have tens
-// of thousands: what they consist of is made for a shard at once, not for each
-// block.
+// foundBlocks collects the blocks of a response, shard by shard. A response can have tens of thousands of blocks, so memory is
+// allocated per shard and not per block.
 type foundBlocks struct {
-	// Of the shard under way.
+	// shard holds the blocks found in the current shard.
 	shard []foundBlock
 	bytes arena
-	// Block under way.
+	// scratch is the buffer in which the current block is encoded.
 	scratch []byte
 	ids     []byte
 }
@@ -316,12 +308,12 @@ type foundBlock struct {
 	encoded  []byte
 }
 
-// add takes a block of the shard under way. It keeps no reference to encoded.
+// add records a block of the current shard. It copies encoded.
 func (f *foundBlocks) add(id ulid.ULID, transfer uint64, encoded []byte) {
 	f.shard = append(f.shard, foundBlock{id, transfer, f.bytes.keep(encoded)})
 }
 
-// finish appends the shard's blocks to an answer, in the order of their ids.
+// finish appends the current shard's blocks to the response, sorted by ID.
 func (f *foundBlocks) finish(key ShardKey, answer []*nodev1.EncodedBlock) []*nodev1.EncodedBlock {
 	slices.SortFunc(f.shard, func(a, b foundBlock) int { return bytes.Compare(a.id[:], b.id[:]) })
 	f.ids = f.ids[:0]
@@ -341,11 +333,10 @@ func (f *foundBlocks) finish(key ShardKey, answer []*nodev1.EncodedBlock) []*nod
 	return answer
 }
 
-// arena keeps copies of many short slices in few long ones. A long one lives as
-// long as one of the copies in it does.
+// arena packs copies of many small slices into a few large buffers. A buffer stays in memory while any copy in it is in use.
 type arena struct{ last []byte }
 
-// Lengths of the long slices: each is twice as long as the one before.
+// The arena's buffers double in size from arenaFirst up to arenaMost.
 const (
 	arenaFirst = 1 << 10
 	arenaMost  = 64 << 10

@@ -7,19 +7,18 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// series is a label set of a tenant: pairs of references (name, value) in the
-// order they came in. Blocks hold the same sets again and again.
+// series is a label set of a tenant, as (name, value) pairs of string numbers in their original order. Many blocks share the
+// same series.
 type series struct {
 	tenant int32
 	set    []int32
 }
 
-// seriesList is series by number, each its tenant and its set, one behind the
-// other: there are many, of many shards. It only grows, so a copy is the list as
-// it was.
+// seriesList stores series by number in one flat array, at about 35 bytes each: the tenant, and then the label set. The list
+// is append-only, so a copy of the struct is a snapshot.
 type seriesList struct {
 	refs []int32
-	// Where each ends in refs.
+	// ends holds the end offset of each series in refs.
 	ends []uint32
 }
 
@@ -28,10 +27,9 @@ func (l *seriesList) add(s series) {
 	l.ends = append(l.ends, uint32(len(l.refs)))
 }
 
-// decode appends a chunk of series: of each the number of its references, which is
-// even, its tenant, its references, all of them to one of so many strings. If the
-// chunk is anything else it reports false and appends nothing. A search of a week
-// that finds nothing cached decodes half a million.
+// decode appends a chunk of encoded series. Each has an even reference count, a tenant, and the references. All references
+// must be less than strings. If the chunk is malformed, decode returns false and appends nothing. This is a hot path: a
+// one-week query on a cold cache decodes half a million series.
 func (l *seriesList) decode(chunk []byte, strings int) bool {
 	refs, ends := l.refs, l.ends
 	r := reader{rest: chunk}
@@ -42,7 +40,7 @@ func (l *seriesList) decode(chunk []byte, strings int) bool {
 		}
 		for range n + 1 {
 			var ref uint64
-			if len(r.rest) > 0 && r.rest[0] < 0x80 { // as uvarint has it, but without a call
+			if len(r.rest) > 0 && r.rest[0] < 0x80 { // the one-byte case of uvarint, inlined for speed
 				ref, r.rest = uint64(r.rest[0]), r.rest[1:]
 			} else if ref = r.uvarint(); r.failed {
 				return false
@@ -64,10 +62,10 @@ func (l *seriesList) decode(chunk []byte, strings int) bool {
 	return true
 }
 
-// expectMax bounds what room is made for at once: a record may be damaged.
+// expectMax limits how many series are preallocated at once, because the count may come from a corrupt record.
 const expectMax = 4096
 
-// expect makes room for so many series, as long as those that are there.
+// expect preallocates room for a total of all series, based on the average length of the existing ones.
 func (l *seriesList) expect(all int) {
 	if n := len(l.ends); n > 0 && n < all {
 		more := min(all-n, expectMax)
@@ -78,7 +76,7 @@ func (l *seriesList) expect(all int) {
 
 func (l seriesList) len() int { return len(l.ends) }
 
-// first returns the list when it had so many.
+// first returns a list of the first count series.
 func (l seriesList) first(count uint32) seriesList { return seriesList{l.refs, l.ends[:count]} }
 
 func (l seriesList) begin(number int32) uint32 {
@@ -96,7 +94,7 @@ func (l seriesList) set(number int32) []int32 {
 
 func (l seriesList) at(number int32) series { return series{l.tenant(number), l.set(number)} }
 
-// bytes is about what the list takes in memory.
+// bytes estimates the list's memory size.
 func (l seriesList) bytes() int { return 4 * (cap(l.refs) + cap(l.ends)) }
 
 // setReader walks flattened label sets: a count, then count pairs of string
@@ -120,12 +118,12 @@ func (r *setReader) next() ([]int32, bool) {
 	return set, true
 }
 
-// translate is that of the shard's dictionary, and stores new strings and series.
+// translate calls dictionary.translate, and writes any new strings and series to the shard.
 func (s *openShard) translate(block *metastorev1.BlockMeta) ([][]int32, error) {
 	d := s.dictionary
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// The cache may have shed what was there when the shard was opened.
+	// The cache may have freed the lookup table since the shard was opened.
 	d.indexStrings()
 	d.indexSeries()
 	firstString, firstSeries := len(d.strings), d.series.len()
@@ -152,10 +150,9 @@ func (s *openShard) translate(block *metastorev1.BlockMeta) ([][]int32, error) {
 	return sets, nil
 }
 
-// translate numbers a block's strings and label sets, rewrites tenant, creator and
-// dataset names by these numbers, and returns the series of each dataset's label sets.
-// Strings are interned in the fixed order of exported tables: block tenant, creator, then
-// for each dataset tenant, name and labels.
+// translate interns a block's strings and label sets, and returns the series numbers of each dataset. It rewrites the block's
+// tenant, creator and dataset references in place. Strings are interned in the order that the exporter uses: block tenant,
+// creator, and then each dataset's tenant, name and labels.
 func (d *dictionary) translate(block *metastorev1.BlockMeta) [][]int32 {
 	i := interner{
 		d: d, block: block, known: make([]int32, len(block.StringTable)),
@@ -174,9 +171,9 @@ func (d *dictionary) translate(block *metastorev1.BlockMeta) [][]int32 {
 type interner struct {
 	d     *dictionary
 	block *metastorev1.BlockMeta
-	// By the block's own number; 0 if not translated yet (and for "").
+	// known maps the block's string numbers to the shard's. Zero means not translated yet, or "".
 	known []int32
-	// The label set under way, and the series of all that came.
+	// set is a buffer for the current label set. numbers collects the series numbers of all sets so far.
 	set, numbers []int32
 }
 

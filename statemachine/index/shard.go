@@ -21,32 +21,32 @@ type openShard struct {
 	writing    *writing
 	dirty      bool
 
-	// Where the shard and its tenants lie in the timeline: as it was before
-	// this transaction. A nil place stands for none.
+	// These fields record where the timeline rows of the shard (place) and of its changed tenants (moved) were before this
+	// transaction. A nil place means that there was no row.
 	place *place
 	live  bool
 	moved map[string]*place
 	order []string
 
-	// See Writer.Hide.
+	// hidden is the map that was passed to Writer.Hide.
 	hidden map[string]uint64
-	// Numbers of blocks that were looked up: who asks for one often removes it next.
+	// numbers caches block numbers by ID, because a lookup is often followed by the block's removal.
 	numbers map[ulid.ULID][]byte
 }
 
-// writing is what a shard's writer keeps from one transaction to the next.
+// writing is the state of a shard that its writer caches between transactions.
 type writing struct {
-	// As stored.
+	// record is a copy of the stored record.
 	record Record
-	// Of the blocks that are there, and some that were.
+	// ids lets most lookups of absent blocks skip the store. It may still include removed blocks.
 	ids recent.IDs
-	// Bounds of the tenants met so far, and those whose rows do not say them yet.
+	// tenants holds the bounds of the tenants seen so far. unsettled lists the tenants whose stored bounds are out of date.
 	tenants   map[string]Bounds
 	unsettled map[string]struct{}
-	// allTenants is true if the writer created the shard, so that tenants lacks none.
+	// allTenants is true if this writer created the shard, so that the tenants map is complete.
 	allTenants bool
-	// Blocks that are not below a node of the postings yet, by number; nil if
-	// they are not known. They are read when they become a node.
+	// tail summarizes the blocks that no postings node covers yet, in order. It is nil if it has not been loaded, and is loaded
+	// only when a node is about to be written.
 	tail []child
 }
 
@@ -64,7 +64,7 @@ func (w *writing) cost() int {
 
 func (s *openShard) wrap(err error) error { return wrap(s.key, err) }
 
-// begin makes it a new shard.
+// begin initializes a new, empty shard.
 func (s *openShard) begin(entry uint64) {
 	s.record = Record{Bounds: nothing, Born: entry, Revision: entry}
 	s.moved = map[string]*place{}
@@ -73,16 +73,15 @@ func (s *openShard) begin(entry uint64) {
 	s.dirty = true
 }
 
-// restart begins the numbers of strings, series and blocks anew.
+// restart starts a new generation, in which strings, series and blocks are numbered from zero.
 func (s *openShard) restart(entry uint64) {
 	s.record.Born, s.record.Blocks, s.record.ObjectBytes = entry, 0, 0
 	s.record.Strings, s.record.Series, s.record.Next, s.record.Settled = 0, 0, 0, 0
-	s.writing.tail = []child{} // without room: most shards get a few blocks
+	s.writing.tail = []child{} // do not preallocate, because most shards get only a few blocks
 	s.dictionary, s.numbers = newDictionary(entry), nil
 }
 
-// load gets what is needed to change a stored shard: what its writer left, or
-// what can be read.
+// load prepares an existing shard for writing. It uses the cached writer state if there is any, and otherwise reads the store.
 func (s *openShard) load(cache *GroupCache) error {
 	if s.dictionary, s.writing = cache.take(s.name); s.writing != nil {
 		s.begun(s.writing.record)
@@ -92,7 +91,7 @@ func (s *openShard) load(cache *GroupCache) error {
 		cache.cache.streamLoads.Add(1)
 	}
 	rows := newRowCursor(s.bucket)
-	defer rows.cursor.Release() // a transaction may change thousands of shards
+	defer rows.cursor.Release() // free the iterator early, because a transaction may change thousands of shards
 	if err := s.loadRecord(rows); err != nil {
 		return err
 	}
@@ -119,19 +118,19 @@ func (s *openShard) loadRecord(rows *rowCursor) error {
 	return nil
 }
 
-// begun notes what a stored shard is like before the transaction.
+// begun records the state of an existing shard at the start of the transaction.
 func (s *openShard) begun(record Record) {
 	s.record, s.live = record, record.Blocks > 0
 	at := placeOf(record.Bounds, s.live)
 	s.place, s.moved = &at, map[string]*place{}
 }
 
-// has tells whether a block is there.
+// has reports whether the shard contains the block.
 func (s *openShard) has(id ulid.ULID) bool {
 	return s.number(id) != nil
 }
 
-// number returns the row of a block's id, nil if it is not there.
+// number returns the block's encoded number, or nil if the shard does not contain the block.
 func (s *openShard) number(id ulid.ULID) []byte {
 	if s.writing.ids.Absent(id) {
 		return nil
@@ -152,7 +151,7 @@ func (s *openShard) number(id ulid.ULID) []byte {
 func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64) error {
 	bounds, objectBytes := Bounds{block.GetMinTime(), block.GetMaxTime()}, block.GetSize()
 	tenants, anyHidden := s.boundsIn(block, id.Time())
-	if s.record.Next%fanout == fanout-1 { // it completes a node
+	if s.record.Next%fanout == fanout-1 { // this block completes a postings node
 		if err := s.loadTail(); err != nil {
 			return err
 		}
@@ -190,14 +189,13 @@ func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64
 	switch {
 	case !s.key.Segments():
 		s.record.Settled = s.record.Next
-	case anyHidden || s.record.Next%fanout == 0: // the entry does not tell, or postings are written, too
+	case anyHidden || s.record.Next%fanout == 0: // settle with each postings node, and at once if datasets are hidden, since entries do not record that
 		return s.settle()
 	}
 	return nil
 }
 
-// remove deletes a block whose id row was read, and returns the bytes of its
-// object.
+// remove deletes a block and returns the size of its object. idRow is the value of the block's ID row.
 func (s *openShard) remove(id ulid.ULID, idRow []byte, entry uint64) (uint64, error) {
 	if len(idRow) != 4 {
 		return 0, fmt.Errorf("%w %s: the number", errEntry, id)
@@ -241,8 +239,7 @@ func (s *openShard) remove(id ulid.ULID, idRow []byte, entry uint64) (uint64, er
 	return other.GetSize(), s.tidy(entry)
 }
 
-// flush writes the record, and moves the shard and its tenants to their places
-// in the timeline.
+// flush writes the record, and updates the timeline rows of the shard and its tenants.
 func (s *openShard) flush(tx *kv.Tx) error {
 	if err := s.bucket.Put([]byte{tagRecord}, s.record.encode()); err != nil {
 		return err
@@ -253,8 +250,8 @@ func (s *openShard) flush(tx *kv.Tx) error {
 		return err
 	}
 	if live != s.live && s.place != nil {
-		// The tenants that did not move go along.
-		tenants, err := settledTenants(s.bucket) // those that are not settled did move
+		// The shard became empty or non-empty, so the rows of the unchanged tenants must change level too.
+		tenants, err := settledTenants(s.bucket) // unsettled tenants are in s.moved, and are handled below
 		if err != nil {
 			return err
 		}
@@ -279,11 +276,10 @@ func (s *openShard) flush(tx *kv.Tx) error {
 	return nil
 }
 
-// leaveTimeline removes the rows of the shard and its tenants, as they were
-// before this transaction.
+// leaveTimeline deletes the timeline rows of the shard and its tenants, at their positions from before this transaction.
 func (s *openShard) leaveTimeline(tx *kv.Tx) error {
 	if s.place == nil {
-		// Never flushed. If it had been, there would be a timeline.
+		// The shard was never flushed, so it has no rows. Still create the timeline bucket, as a flush would have done.
 		_, err := tx.CreateBucketIfNotExists(timelineName(s.key.Keyspace))
 		return err
 	}

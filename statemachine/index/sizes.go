@@ -11,12 +11,13 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Bytes that are estimated: of the other rows of a block, with the names of all; of a string or a series; of the rows
-// that each index shard has.
+// These are size estimates in bytes: the overhead of a block (its keys and its other rows), one string or series, and the
+// fixed rows of an index shard.
 const blockRowsBytes, termBytes, shardRowsBytes = 250, 24, 200
 
-// Sizes calls fn for up to so many index shards of a range, in the order of their points, from one on that an earlier
-// call has returned. It returns nil after the last. Bytes are estimated from the shard's first block.
+// Sizes calls fn with the estimated size of a range's index shards, in point order, and visits at most the given number of
+// shards. To continue, pass the returned next as from; next is nil after the last shard. The estimate is extrapolated from
+// each shard's first block.
 func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(point, blocks, bytes uint64)) (next []byte, err error) {
 	root := r.tx.Bucket(rootName(of.GetKeyspace()))
 	if root == nil {
@@ -51,8 +52,8 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 	return nil, nil
 }
 
-// TenantRecords calls fn for the index shards of tenants at the points from lo up to hi, where hi 0 is the end of the space.
-// It stops at the first point after a number of shards, and returns that point. It returns 0 after the last point.
+// TenantRecords calls fn for the tenants' index shards at the points in [lo, hi), where hi 0 means no upper limit. After the
+// given number of shards, it stops at the next point and returns that point. It returns 0 when it has reached the end.
 func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn func(ShardKey, Record)) (next uint64, err error) {
 	root := r.tx.Bucket(rootName(clusterv1.Keyspace_KEYSPACE_TENANT))
 	if root == nil {

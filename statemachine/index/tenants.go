@@ -9,12 +9,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// A shard of segments has a row for each tenant with the bounds of its datasets,
-// of all blocks that ever came. They grow with nearly every block, for each of
-// its tenants, so they are written for up to 64 blocks at a time: the record says
-// how many blocks are counted in the rows (settled), and the entries of the
-// blocks behind say the rest. Before one of these goes, or what is hidden
-// changes, the shard is settled.
+// A segment shard has one row per tenant, with the bounds of all datasets that the tenant ever had in the shard. Nearly every
+// new block widens these bounds, so the rows are written ("settled") only once per 64 blocks. Record.Settled counts the blocks
+// that the rows cover, and readers get the rest from the entries of the newer blocks. The shard is also settled before an
+// unsettled block is removed, and before a tenant's data is hidden.
 
 // tenantBounds are the bounds of the datasets of a tenant.
 type tenantBounds struct {
@@ -22,9 +20,8 @@ type tenantBounds struct {
 	Bounds
 }
 
-// boundsIn returns the bounds of each tenant that has datasets in a segment that
-// comes, so that a tenant is known from its first profile on. Datasets that are
-// hidden do not count; anyHidden reports whether there are any.
+// boundsIn returns the bounds of each tenant's datasets in a new segment, so that a tenant is listed from its first profile
+// on. It ignores hidden datasets, and anyHidden reports whether there were any.
 func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (found []tenantBounds, anyHidden bool) {
 	if !s.key.Segments() {
 		return nil, false
@@ -50,7 +47,7 @@ func (s *openShard) boundsIn(block *metastorev1.BlockMeta, createdAt uint64) (fo
 	return found, anyHidden
 }
 
-// widen notes the bounds of a tenant in the shard, if they grew.
+// widen extends a tenant's bounds in memory. If they grew, it marks the tenant's bounds row and timeline row for an update.
 func (s *openShard) widen(tenant string, bounds Bounds) error {
 	before, known, err := s.boundsOf(tenant)
 	if err != nil {
@@ -75,7 +72,7 @@ func (s *openShard) widen(tenant string, bounds Bounds) error {
 	return nil
 }
 
-// boundsOf returns the bounds of a tenant, of all blocks.
+// boundsOf returns a tenant's bounds over all blocks, including the unsettled ones.
 func (s *openShard) boundsOf(tenant string) (Bounds, bool, error) {
 	bounds, known := s.writing.tenants[tenant]
 	if known || s.writing.allTenants {
@@ -89,7 +86,7 @@ func (s *openShard) boundsOf(tenant string) (Bounds, bool, error) {
 	return bounds, true, err
 }
 
-// settle writes the bounds that are not in rows yet.
+// settle writes the tenants' pending bounds to their rows.
 func (s *openShard) settle() error {
 	if s.record.Settled == s.record.Next {
 		return nil
@@ -104,7 +101,7 @@ func (s *openShard) settle() error {
 	return nil
 }
 
-// loadUnsettled finds what the rows of a stored shard do not say yet.
+// loadUnsettled rebuilds the tenants' pending bounds from the shard's unsettled blocks.
 func (s *openShard) loadUnsettled() error {
 	pending, err := unsettled(s.bucket, s.dictionary.terms(s.record), s.record)
 	if err != nil {
@@ -122,8 +119,7 @@ func (s *openShard) loadUnsettled() error {
 	return nil
 }
 
-// unsettled returns the bounds of tenants in the blocks that are not counted in
-// their rows, by first occurrence.
+// unsettled returns each tenant's bounds in the unsettled blocks, in order of first occurrence.
 func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error) {
 	if record.Settled == record.Next {
 		return nil, nil
@@ -163,8 +159,8 @@ func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error)
 	return found, nil
 }
 
-// settledTenants returns the bounds of all tenants that have rows in the shard,
-// by name: of all there are, if it is settled.
+// settledTenants returns the stored bounds of the shard's tenants, sorted by name. The result is complete only if the shard is
+// settled.
 func settledTenants(shard *kv.Bucket) ([]tenantBounds, error) {
 	var found []tenantBounds
 	cursor := shard.Cursor()
@@ -178,7 +174,7 @@ func settledTenants(shard *kv.Bucket) ([]tenantBounds, error) {
 	return found, nil
 }
 
-// allTenants returns the bounds of all tenants in a shard of segments, by name.
+// allTenants returns the bounds of all tenants in a segment shard, sorted by name.
 func allTenants(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error) {
 	all, err := settledTenants(shard)
 	if err != nil {

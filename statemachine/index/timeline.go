@@ -11,26 +11,21 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// The timeline tells which index shards hold data of an owner at a time. The
-// owner of a tenant's shard is the tenant; a shard of segments has a row for
-// each tenant that has datasets in it, and one for the segments as such, under
-// the empty tenant.
+// The timeline finds the index shards that hold an owner's data in a time range. A tenant's shard is owned by that tenant. A
+// segment shard has one row for each tenant with datasets in it, and one row under the empty tenant for the whole shard.
 //
 // A row's key is
 //
 //	tenant span (8) | length, tenant | level (1) | start (8) | point (8) | partition (8) | shard (4) | kind (1)
 //
-// and it has no value. The kind tells, in streams, the tenant's own blocks, which
-// wait in the outbox, from segments; there is none among tenants. The span makes the rows of a range of tenants
-// contiguous. The interval of the shard's data begins in the quarter of an hour
-// that starts at start, and ends less than window(level) later: intervals of
-// about the same length share a level. So those that overlap a query begin
-// within one window before it, and finding them is one seek and one scan for
-// each level that the owner has, however many shards there are at other times.
-// Windows grow fourfold, so at least about a fifth of what is scanned overlaps.
+// and its value is empty. The kind byte exists only in the stream keyspace, where it distinguishes outbox shards from segment
+// shards. The span keeps the rows of a range of tenants contiguous.
 //
-// Shards without blocks are kept at the level dormant until they are dropped: no
-// query reads them, and they make no tenant known.
+// A shard's data starts within 15 minutes after start, and ends less than window(level) after start. So the shards of a level
+// that overlap a query start at most one window before it. Finding them takes one seek and one scan per level, however many
+// shards exist at other times. Windows grow fourfold, so about a fifth or more of the scanned rows overlap.
+//
+// Shards without blocks stay at the level dormant until they are dropped. Queries and tenant listings skip that level.
 
 const (
 	timelineQuantum = 15 * 60 * 1000 // milliseconds
@@ -38,7 +33,7 @@ const (
 	maxLevel        = 23
 )
 
-// window is the length of a level's intervals, milliseconds.
+// window returns the maximum length of an interval at the given level, in milliseconds.
 func window(level int) uint64 {
 	high, low := bits.Mul64(timelineQuantum, 1<<(2*min(level, 31)))
 	if high > 0 {
@@ -47,7 +42,7 @@ func window(level int) uint64 {
 	return low
 }
 
-// place is where an interval lies in the timeline.
+// place is the position of a shard's time range in the timeline.
 type place struct {
 	level byte
 	start int64
@@ -97,7 +92,7 @@ func (p place) append(to []byte) []byte {
 
 const placeSize = 1 + 8
 
-// Kinds of a stream's rows.
+// Values of the kind byte in the timeline rows of the stream keyspace.
 const (
 	kindSegments = 0
 	kindOutbox   = 1
@@ -114,7 +109,7 @@ func timelineKey(owner string, p place, shard ShardKey) []byte {
 	return key
 }
 
-// timelineRow is a row's key, taken apart.
+// timelineRow is the decoded key of a timeline row.
 type timelineRow struct {
 	owner string
 	place
@@ -144,7 +139,7 @@ func decodeTimelineKey(keyspace clusterv1.Keyspace, key []byte) (timelineRow, er
 	return row, err
 }
 
-// moveInTimeline replaces an owner's row for a shard; nil stands for none.
+// moveInTimeline moves an owner's row for a shard. A nil from only inserts the row, and a nil to only deletes it.
 func moveInTimeline(tx *kv.Tx, owner string, shard ShardKey, from, to *place) error {
 	if from != nil && to != nil && *from == *to || from == nil && to == nil {
 		return nil
@@ -164,14 +159,14 @@ func moveInTimeline(tx *kv.Tx, owner string, shard ShardKey, from, to *place) er
 	return rows.Put(timelineKey(owner, *to, shard), nil)
 }
 
-// owned calls fn for the shards of an owner whose data may overlap the query,
-// and for no shard of which none does by more than a window.
+// owned calls fn for each shard of an owner whose data may overlap the query. It may include shards that miss the query by up
+// to one window.
 func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, fn func(ShardKey) error) error {
 	rows := tx.Bucket(timelineName(keyspace))
 	if rows == nil {
 		return nil
 	}
-	// Rows of segments are deleted all the time. Without the prefix, a seek would step over those of later owners, too.
+	// Rows of segment shards are deleted all the time. A prefix cursor avoids skipping over the deleted rows of later owners.
 	prefix := ownerKey(owner)
 	cursor := rows.PrefixCursor(prefix)
 	defer cursor.Release()
@@ -184,7 +179,7 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 				return err
 			}
 			if int(row.level) != level {
-				// The levels between have no rows.
+				// Jump to this row's level, because the levels in between are empty.
 				level = int(row.level) - 1
 				break
 			}
@@ -202,11 +197,10 @@ func owned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, query Bounds, f
 	return nil
 }
 
-// earliestStart is the first start of a level with which an interval can reach
-// a time.
+// earliestStart returns the earliest start from which an interval of the given level can extend to the time reach.
 func earliestStart(reach int64, level int) int64 {
 	back := window(level)
-	if uint64(reach)-1<<63 < back { // the distance from the least time
+	if uint64(reach)-1<<63 < back { // reach-back would underflow; the left side is the distance from MinInt64
 		return math.MinInt64
 	}
 	return int64(uint64(reach) - back)
@@ -237,8 +231,7 @@ func allOwned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, fn func(time
 	return nil
 }
 
-// owners calls fn for each owner that has a shard with blocks in the span, once; the
-// rest of an owner's rows is stepped over.
+// owners calls fn once for each owner that has a non-empty shard in the span. It seeks past the owner's remaining rows.
 func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) error {
 	rows := tx.Bucket(timelineName(span.GetKeyspace()))
 	if rows == nil {
@@ -247,7 +240,7 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 	cursor := rows.Cursor()
 	key, _ := cursor.First()
 	if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM {
-		// The rows are in the order of tenants' spans. A range may begin within one.
+		// The rows are sorted by tenant span. A range may start in the middle of a tenant's span, so round down.
 		key, _ = cursor.Seek(binary.BigEndian.AppendUint64(nil, span.GetLo()&^(1<<16-1)))
 	}
 	for key != nil {
@@ -262,7 +255,7 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 			key, _ = cursor.Next()
 			continue
 		}
-		if row.level != dormant { // the last level: there is no other row in the span
+		if row.level != dormant { // dormant sorts last, so a dormant first row means that the owner has no blocks in the span
 			if err := fn(row.owner); err != nil {
 				return err
 			}
@@ -272,11 +265,11 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 	return nil
 }
 
-// beyondOwner follows an owner's key after its last row.
+// beyondOwner, appended to an owner's key, sorts after all rows of that owner.
 var beyondOwner = bytes.Repeat([]byte{0xff}, placeSize+shardKeyFixed+2)
 
-// withinTenant tells whether a point lies in the span of a tenant that the end
-// of a range divides: others of that tenant's points are in the range.
+// withinTenant reports whether point belongs to the same tenant span as the last point of the range. If so, other shards of
+// that tenant may still be inside the range.
 func withinTenant(point uint64, span *clusterv1.RangeRef) bool {
 	return span.GetHi() != 0 && point>>16 == (span.GetHi()-1)>>16
 }

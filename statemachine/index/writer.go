@@ -10,31 +10,27 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Writer changes the index in one transaction. It keeps what it has read of
-// the shards it touches, and writes each shard's record, and what follows from
-// it, once, in Flush.
+// Writer modifies the index in one transaction. It keeps the shards that it touches in memory, and writes each shard's record
+// and timeline rows once, in Flush.
 type Writer struct {
 	tx     *kv.Tx
 	cache  *GroupCache
 	shards map[ShardKey]*openShard
-	// In order of first use, so that flushing does not depend on map order.
+	// order lists the open shards in order of first use, so that Flush is deterministic.
 	order []*openShard
-	// See Hide.
+	// hidden is the map that was passed to Hide.
 	hidden map[string]uint64
 }
 
-// NewWriter returns a writer for a writable transaction. Call Flush before the
-// transaction commits. It takes dictionaries from the cache and gives them
-// back in Flush; a transaction that does not commit must be followed by
-// cache.Clear.
+// NewWriter returns a writer for a write transaction. Call Flush before the transaction commits. The writer takes state from
+// the cache and returns it in Flush, so call cache.Clear if the transaction does not commit.
 func NewWriter(tx *kv.Tx, cache *GroupCache) *Writer {
 	return &Writer{tx: tx, cache: cache, shards: map[ShardKey]*openShard{}}
 }
 
-// Add files a block, at the index of the Raft entry that holds it, in the shard
-// of a key (KeyOf, or OutboxKey). It reports false, and changes nothing, if the
-// block is already there. The block must be valid (metastorev1.ValidateBlock)
-// and is used up by the call.
+// Add adds a block to the shard with the given key (see KeyOf and OutboxKey). entry is the index of the Raft entry being
+// applied. Add returns false and changes nothing if the block already exists. The block must be valid
+// (metastorev1.ValidateBlock), and Add modifies it, so the caller must not reuse it.
 func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, entry uint64) (bool, error) {
 	shard, err := w.open(key, entry)
 	if err != nil {
@@ -46,7 +42,7 @@ func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, e
 	return true, shard.wrap(shard.add(id, block, entry))
 }
 
-// Has tells whether a block is there.
+// Has reports whether the shard contains the block.
 func (w *Writer) Has(key ShardKey, id ulid.ULID) bool {
 	if shard, open := w.shards[key]; open {
 		return shard.has(id)
@@ -55,8 +51,7 @@ func (w *Writer) Has(key ShardKey, id ulid.ULID) bool {
 	return bucket != nil && bucket.Get(idKey(id)) != nil
 }
 
-// Present is Has for blocks of a shard that is about to change: what it finds is kept for
-// Remove.
+// Present is like Has, but opens the shard for writing and caches the lookup for a following Remove.
 func (w *Writer) Present(key ShardKey, id ulid.ULID, entry uint64) (bool, error) {
 	if exists, err := w.exists(key); err != nil || !exists {
 		return false, err
@@ -68,10 +63,9 @@ func (w *Writer) Present(key ShardKey, id ulid.ULID, entry uint64) (bool, error)
 	return shard.has(id), nil
 }
 
-// Remove takes a block away, at the index of the Raft entry that says so, and
-// returns the bytes of its object. It reports false if there is no such block.
-// The shard stays, with its bounds, also without blocks; what its blocks shared
-// is given back when few of those that came are left.
+// Remove removes a block and returns the size of its object, or false if the block does not exist. entry is the index of the
+// Raft entry being applied. The shard and its bounds remain even if it becomes empty. Unused strings and series are reclaimed
+// once most of the shard's blocks have been removed.
 func (w *Writer) Remove(key ShardKey, id ulid.ULID, entry uint64) (objectBytes uint64, existed bool, err error) {
 	if exists, err := w.exists(key); err != nil || !exists {
 		return 0, false, err
@@ -88,7 +82,7 @@ func (w *Writer) Remove(key ShardKey, id ulid.ULID, entry uint64) (objectBytes u
 	return objectBytes, true, shard.wrap(err)
 }
 
-// Revision returns the revision of a shard; false if there is no such shard.
+// Revision returns a shard's revision, or false if the shard does not exist.
 func (w *Writer) Revision(key ShardKey) (uint64, bool, error) {
 	shard, err := w.glance(key)
 	if shard == nil || err != nil {
@@ -97,7 +91,7 @@ func (w *Writer) Revision(key ShardKey) (uint64, bool, error) {
 	return shard.record.Revision, true, nil
 }
 
-// OldestLive is Reader.OldestLive of what was written so far.
+// OldestLive is like Reader.OldestLive, and includes the writes made so far.
 func (w *Writer) OldestLive(tenant string, shardNumber uint32) (partition uint64, found bool, err error) {
 	if err := w.Flush(); err != nil {
 		return 0, false, err
@@ -105,9 +99,8 @@ func (w *Writer) OldestLive(tenant string, shardNumber uint32) (partition uint64
 	return NewReader(w.tx, w.cache).OldestLive(tenant, shardNumber)
 }
 
-// Drop takes a shard away with all it holds, and returns the number of its
-// blocks and the bytes of their objects; a shard that is not there counts as
-// empty.
+// Drop removes a whole shard, and returns the number of its blocks and the total size of their objects. A missing shard counts
+// as empty.
 func (w *Writer) Drop(key ShardKey) (blocks, objectBytes uint64, err error) {
 	shard, err := w.glance(key)
 	if shard != nil && err == nil && shard.record.Settled < shard.record.Next {
@@ -137,7 +130,7 @@ func (w *Writer) Tidy(key ShardKey) error {
 	return err
 }
 
-// glance returns a shard with its record only, nil if there is none.
+// glance returns a shard without loading more than its record, or nil if the shard does not exist.
 func (w *Writer) glance(key ShardKey) (*openShard, error) {
 	if shard, open := w.shards[key]; open {
 		return shard, nil
@@ -159,13 +152,12 @@ func (w *Writer) exists(key ShardKey) (bool, error) {
 	return w.tx.BucketAt(rootName(key.Keyspace), key.encode()) != nil, nil
 }
 
-// shardName is what a shard is called in caches: unlike the bucket's name, it
-// says the keyspace.
+// shardName returns a shard's cache key. Unlike the bucket's name, it includes the keyspace.
 func shardName(key ShardKey) string {
 	return string(append([]byte{byte(key.Keyspace)}, key.encode()...))
 }
 
-// open returns a shard to write to, a new one if there is none.
+// open returns a shard for writing, and creates it if it does not exist.
 func (w *Writer) open(key ShardKey, entry uint64) (*openShard, error) {
 	if shard, ok := w.shards[key]; ok {
 		return shard, nil
@@ -202,8 +194,7 @@ func (w *Writer) forget(shard *openShard) {
 	}
 }
 
-// Flush writes the records of the shards that changed and their places in the
-// timeline, and gives the dictionaries to the cache.
+// Flush writes the records and timeline rows of the changed shards, and returns the writer's state to the cache.
 func (w *Writer) Flush() error {
 	for _, shard := range w.order {
 		if shard.dirty {
@@ -227,8 +218,8 @@ func wrap(key ShardKey, err error) error {
 	return fmt.Errorf("index shard %s %q/%d in partition %d: %w", keyspace, key.Tenant, key.Shard, key.Partition, err)
 }
 
-// Hide tells the writer what readers do not see, by tenant as in Query: segments
-// that come or are filed anew do not make the tenant known again.
+// Hide sets the hidden datasets, as in Query.Hidden. Segments that are added or renumbered afterwards do not make a deleted
+// tenant reappear.
 func (w *Writer) Hide(until map[string]uint64) {
 	w.hidden = until
 	for _, shard := range w.order {

@@ -1,4 +1,6 @@
 // Package compactions decides when a Pebble store may compact.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package compactions
 
 import (
@@ -8,34 +10,30 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Scheduler lets one Pebble store run as many compactions at a time as its options
-// allow, as the scheduler does that Pebble brings along. That one looks ten times a
-// second whether more are allowed; this one does so only while compactions run or rest (see Pace), since
-// a store where none runs is granted the next when it asks. So stores at rest wake no
-// processor, which is a good part of what a node at rest takes.
+// Scheduler lets one Pebble store run as many concurrent compactions as its options allow, like Pebble's default scheduler.
+// The default scheduler polls ten times a second, which is a large part of an idle node's CPU use. This scheduler polls only
+// while compactions are running or paused (see Pace), because an idle store gets its next compaction when it asks.
 //
-// It can also keep a store that was just opened from compacting for a while: what was left
-// to compact at the end of the last process would take processors from who waits for the
-// start to end. What the start itself needs is not held back: see Open.
+// A Scheduler can also delay compactions after the store is opened, so that the backlog of the previous process does not take
+// CPU from the startup. The delay ends early if writes need a compaction; see Open.
 //
-// A Scheduler serves the store that it is given to in pebble.Options, once. It may be
-// used concurrently, as Pebble does.
+// A Scheduler serves a single store and cannot be reused. It is safe for concurrent use.
 type Scheduler struct {
 	db    pebble.DBForCompaction
 	after time.Duration
-	look  *time.Timer // grants what became allowed while compactions run
-	begin *time.Timer // ends a time without compactions
+	look  *time.Timer // polls for compactions that have become allowed
+	begin *time.Timer // ends the period in which compactions are held back
 	pace  Pace
 
 	mu       sync.Mutex
-	held     bool // nothing may run yet
-	gathered int  // flushes since it is held for them
-	// Until when what the store calls optional waits.
+	held     bool // no compaction may start yet
+	gathered int  // number of flushes during the current Gather delay
+	// resting is the time until which optional compactions are paused.
 	resting  time.Time
-	running  int  // compactions that run, or are being offered
-	deferred bool // such a compaction waits
+	running  int  // number of compactions that are running or being offered
+	deferred bool // an optional compaction is waiting for the pause to end
 	granting bool
-	again    bool // something changed since the grants began
+	again    bool // the state changed while grant was running, so it must loop again
 	closed   bool
 	settled  sync.Cond // signalled when granting ends
 }
@@ -45,11 +43,10 @@ var (
 	_ pebble.CompactionGrantHandle = (*Scheduler)(nil)
 )
 
-// How often to look, while compactions run, whether more are allowed.
+// lookEvery is how often the scheduler checks, while compactions are running, whether more are allowed.
 const lookEvery = 100 * time.Millisecond
 
-// New returns a scheduler for one store, which compacts nothing until it was open for the
-// duration.
+// New returns a scheduler for one store. It starts no compaction until the store has been open for the given duration.
 func New(after time.Duration) *Scheduler {
 	s := &Scheduler{after: after}
 	s.settled.L = &s.mu
@@ -60,19 +57,18 @@ func New(after time.Duration) *Scheduler {
 	return s
 }
 
-// Open opens a store that compacts nothing until it was open for the duration, unless writes
-// have to wait for that. Each start may leave a table more in L0, so a process that crashes again
-// and again comes near the number at which they do.
+// Open opens a store whose compactions are delayed by the given duration, unless that would stall writes. Each start can add a
+// table to L0, so a crash-looping process would otherwise reach the write stall threshold.
 func Open(dir string, options *pebble.Options, after time.Duration) (*pebble.DB, error) {
 	return OpenPaced(dir, options, after, Pace{})
 }
 
-// OpenPaced is Open of a store that compacts at a pace.
+// OpenPaced is like Open, and also applies the given Pace.
 func OpenPaced(dir string, options *pebble.Options, after time.Duration, pace Pace) (*pebble.DB, error) {
 	s := New(after)
 	s.pace = pace
 	options.Experimental.CompactionScheduler = s
-	// Not by AddEventListener, which silences what Pebble does about events that nobody listens to.
+	// Avoid AddEventListener, because it disables Pebble's default handling of events that have no listener.
 	listener := *options.EventListener
 	listener.WriteStallBegin = both(func(pebble.WriteStallBeginInfo) { s.pressed() }, listener.WriteStallBegin)
 	listener.FlushEnd = both(s.flushed, listener.FlushEnd)
@@ -85,7 +81,7 @@ func OpenPaced(dir string, options *pebble.Options, after time.Duration, pace Pa
 	return db, err
 }
 
-// both calls one function, and another if there is one.
+// both returns a function that calls first, and then second unless it is nil.
 func both[T any](first, second func(T)) func(T) {
 	if second == nil {
 		return first
@@ -107,7 +103,7 @@ func (s *Scheduler) Register(_ int, db pebble.DBForCompaction) {
 	}
 }
 
-// release lets compactions begin.
+// release stops holding compactions back.
 func (s *Scheduler) release() {
 	s.mu.Lock()
 	s.held, s.gathered = false, 0
@@ -115,8 +111,7 @@ func (s *Scheduler) release() {
 	s.grant()
 }
 
-// pressed lets compactions begin, if they are held back: writes wait for them, or soon will.
-// The store may call it under its lock.
+// pressed ends the delay early, because writes are stalled or about to stall. Pebble may call it with its lock held.
 func (s *Scheduler) pressed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,8 +132,8 @@ func (s *Scheduler) Unregister() {
 	}
 }
 
-// TrySchedule implements pebble.CompactionScheduler. The store keeps what is refused,
-// and calls this under its lock: a grant that comes after the refusal finds it.
+// TrySchedule implements pebble.CompactionScheduler. Pebble calls it with its lock held and keeps a refused compaction
+// waiting, so a later grant finds that compaction.
 func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,10 +141,10 @@ func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 		return false, nil
 	}
 	if s.running >= s.db.GetAllowedWithoutPermission() {
-		s.again = true // what is being offered may not be taken
+		s.again = true // a slot that is being offered may turn out to be free
 		return false, nil
 	}
-	if s.rests() { // only an offer tells of which kind it is
+	if s.rests() { // only offer can find out whether the compaction is optional
 		s.again = true
 		s.look.Reset(0)
 		return false, nil
@@ -159,8 +154,8 @@ func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	return true, s
 }
 
-// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler. The store
-// calls it under its lock, so it must not be called back here.
+// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler. Pebble calls it with its lock held, so it must not
+// call back into Pebble.
 func (s *Scheduler) UpdateGetAllowedWithoutPermission() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,7 +182,7 @@ func (s *Scheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
 // CumulativeStats implements pebble.CompactionGrantHandle.
 func (s *Scheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}
 
-// grant starts what waits, as far as it is allowed.
+// grant starts as many waiting compactions as are allowed.
 func (s *Scheduler) grant() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -213,8 +208,8 @@ func (s *Scheduler) grant() {
 	}
 }
 
-// offer offers the store to run one more compaction, and tells whether it took it.
-// Meanwhile it counts as running, so that not more run than are allowed.
+// offer offers Pebble a slot for one more compaction, and reports whether Pebble took it. The slot counts as running during
+// the offer, so that the limit is never exceeded.
 func (s *Scheduler) offer() bool {
 	s.running++
 	rests := s.rests()

@@ -9,7 +9,7 @@ import (
 // FreelistType exists for programs written for bbolt.
 type FreelistType string
 
-// The kinds of free list bbolt knows. They have no effect.
+// These are bbolt's freelist types. They have no effect here.
 const (
 	FreelistArrayType = FreelistType("array")
 	FreelistMapType   = FreelistType("hashmap")
@@ -21,7 +21,7 @@ type Info struct {
 	PageSize int     // a constant
 }
 
-// Info returns constants.
+// Info returns constant values. It exists for programs written for bbolt.
 func (db *DB) Info() *Info { return &Info{PageSize: os.Getpagesize()} }
 
 // Logger is the interface of bbolt's logger. Nothing is written to it.
@@ -67,7 +67,7 @@ func (l *DefaultLogger) Warning(v ...any) { l.Print(v...) }
 // Warningf writes a formatted message.
 func (l *DefaultLogger) Warningf(format string, v ...any) { l.Printf(format, v...) }
 
-// Logger returns the logger of Options, or one that writes nowhere.
+// Logger returns Options.Logger, or a logger that discards its output if none was set.
 func (db *DB) Logger() Logger {
 	if db.logger != nil {
 		return db.logger

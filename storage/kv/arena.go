@@ -2,25 +2,24 @@ package kv
 
 import "sync"
 
-// arena makes the copies a transaction gives out. The first of them lie in blocks borrowed from the
-// engine, which are given back and used again when the transaction ends: most transactions then
-// allocate nothing for what they read. A long scan goes on in blocks of its own, each freed by the
-// garbage collector with the last slice of it, so it holds only what its caller keeps.
+// arena allocates the copies of keys and values that a transaction returns. The first 4 MB go into blocks from the engine's
+// pool, which are reused after the transaction ends, so most transactions allocate nothing for reads. A longer scan allocates
+// further blocks on the heap. The garbage collector frees those, so the scan holds only the memory that its caller keeps.
 type arena struct {
-	lend     bool   // nothing is copied: what the store gives out lives as long as the transaction
+	lend     bool   // skip copying, because the store's slices stay valid for the whole transaction
 	free     []byte // the unused rest of the current block
 	pool     *blockPool
 	borrowed []*[arenaBlockBytes]byte
-	first    [1]*[arenaBlockBytes]byte // the room of borrowed, as long as that is enough
+	first    [1]*[arenaBlockBytes]byte // initial backing array of borrowed, which saves an allocation
 }
 
 const (
 	arenaBlockBytes  = 64 << 10
-	arenaBorrowedMax = 64                  // blocks one transaction borrows at most
-	arenaOwnBytes    = arenaBlockBytes / 4 // copies this large get memory of their own
+	arenaBorrowedMax = 64                  // maximum number of pooled blocks per transaction
+	arenaOwnBytes    = arenaBlockBytes / 4 // copies of at least this size get their own allocation
 )
 
-// blockPool keeps blocks between transactions, as long as the garbage collector lets it.
+// blockPool reuses arena blocks between transactions.
 type blockPool struct{ blocks sync.Pool }
 
 func (p *blockPool) get() *[arenaBlockBytes]byte {
@@ -51,10 +50,10 @@ func (a *arena) copy(p []byte) []byte {
 	return out
 }
 
-// copyPair copies two slices side by side.
+// copyPair copies two slices into adjacent memory.
 func (a *arena) copyPair(p, q []byte) (p2, q2 []byte) {
 	n, m := len(p), len(p)+len(q)
-	if n == 0 || m == n || m > len(a.free) { // never enough where all is lent
+	if n == 0 || m == n || m > len(a.free) { // always true if a.lend is set, because a.free is then empty
 		return a.copy(p), a.copy(q)
 	}
 	out := a.free[:m:m]
@@ -77,8 +76,8 @@ func (a *arena) grow() {
 	a.free = b[:]
 }
 
-// release gives the borrowed blocks back. Built for the race detector it overwrites them, so that who
-// uses a slice after its transaction sees it.
+// release returns the borrowed blocks to the pool. Race-detector builds overwrite them first, which exposes callers that use a
+// slice after its transaction has ended.
 func (a *arena) release() {
 	for _, b := range a.borrowed {
 		for i := 0; raceEnabled && i < len(b); i++ {

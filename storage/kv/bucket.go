@@ -5,8 +5,8 @@ import "bytes"
 // DefaultFillPercent exists for programs written for bbolt.
 const DefaultFillPercent = 0.5
 
-// Bucket is a sorted set of keys with values and of buckets, by name. All handles of one bucket in
-// a transaction share its state. A handle is for the transaction's goroutine and its life.
+// Bucket is a sorted collection of key-value pairs and nested buckets. Within a transaction, all handles of the same bucket
+// share its state. A handle is valid only during its transaction, and only on the transaction's goroutine.
 type Bucket struct {
 	// FillPercent exists for programs written for bbolt. It has no effect.
 	FillPercent float64
@@ -14,33 +14,32 @@ type Bucket struct {
 	tx *Tx
 	span
 
-	// The bucket's own row, as it was when the transaction's shape was that of the field.
+	// row and alive cache the bucket's own row. They are current while shape equals tx.shape.
 	row   bucketRow
 	alive bool
 	shape uint64
 
-	// A bucket that this transaction created holds only what it wrote, all of it through this
-	// handle; a name beyond the greatest written so far is then in use by nothing, which saves
-	// looking.
+	// fresh is set if this transaction created the bucket and all writes to it went through this handle. A name greater than top
+	// then cannot exist, which saves a lookup.
 	fresh   bool
-	removed uint64 // the transaction's when the bucket was created
+	removed uint64 // value of tx.removed when the bucket was created
 	top     []byte // the greatest name written
-	used    bool   // found in the list of handles since that last made room
+	used    bool   // the handle was used since the last eviction pass over tx.handles
 }
 
-// isNew reports whether it is certain without looking that the bucket holds no such name.
+// isNew reports whether name is known to be absent from the bucket without a lookup.
 func (b *Bucket) isNew(name []byte) bool {
 	return b.fresh && bytes.Compare(name, b.top) > 0
 }
 
-// wrote notes that a name was written.
+// wrote records that name was written, for isNew.
 func (b *Bucket) wrote(name []byte) {
 	if b.isNew(name) {
 		b.top = append(b.top[:0], name...)
 	}
 }
 
-// begin makes the handle that of a bucket just created.
+// begin marks the handle's bucket as newly created and empty.
 func (b *Bucket) begin() {
 	b.fresh, b.removed, b.top = true, b.tx.removed, b.top[:0]
 }
@@ -51,15 +50,15 @@ func (b *Bucket) Tx() *Tx { return b.tx }
 // Writable reports whether the bucket may be written.
 func (b *Bucket) Writable() bool { return b.tx.writable }
 
-// Cursor returns a cursor over the bucket, not yet placed.
+// Cursor returns an unpositioned cursor over the bucket.
 func (b *Bucket) Cursor() *Cursor { return &Cursor{bucket: b} }
 
-// LendingCursor returns a cursor whose keys and values are not copied: they are valid until its next
-// move or Release, or a write of the transaction. bbolt has no such cursor.
+// LendingCursor returns a cursor that does not copy keys and values. They are valid only until the cursor's next move or
+// Release, or the transaction's next write. bbolt has no such cursor.
 func (b *Bucket) LendingCursor() *Cursor { return &Cursor{bucket: b, lending: true} }
 
-// PrefixCursor returns a LendingCursor over the names that begin with a prefix alone: coming to their
-// end it does not look at what lies behind, where many rows may have been deleted lately.
+// PrefixCursor returns a LendingCursor that is limited to the names with the given prefix. It never reads past the end of the
+// prefix, where it might have to skip many recently deleted rows.
 func (b *Bucket) PrefixCursor(prefix []byte) *Cursor {
 	c := b.LendingCursor()
 	if len(prefix) > 0 {
@@ -69,9 +68,9 @@ func (b *Bucket) PrefixCursor(prefix []byte) *Cursor {
 	return c
 }
 
-// HeadCursor is PrefixCursor for a queue: names that are deleted from the first one on, while
-// greater ones come. First then costs the same however many were deleted lately. It is of use to
-// reading transactions, and of two prefixes that overlap only to the one that was walked first.
+// HeadCursor returns a PrefixCursor optimized for a queue, in which the smallest names are deleted and greater ones are added.
+// The cost of First does not depend on how many names were deleted recently. The optimization applies only to read
+// transactions. If two prefixes overlap, it applies only to the prefix that was iterated first.
 func (b *Bucket) HeadCursor(prefix []byte) *Cursor {
 	c := b.PrefixCursor(prefix)
 	c.head = !b.tx.writable
@@ -80,8 +79,8 @@ func (b *Bucket) HeadCursor(prefix []byte) *Cursor {
 
 func (b *Bucket) isRoot() bool { return b == &b.tx.root }
 
-// exists reports whether the bucket still exists, and brings the copy of its row up to date.
-// The root always exists and needs none: its row holds a sequence at most.
+// exists reports whether the bucket still exists, and refreshes the cached b.row. The root always exists and needs no refresh,
+// because its row holds only a sequence.
 func (b *Bucket) exists() bool {
 	if b.isRoot() {
 		return true
@@ -98,7 +97,7 @@ func (b *Bucket) reload() {
 	b.fresh = b.fresh && b.removed == b.tx.removed
 }
 
-// child returns the row key of a name in the bucket, valid until the next row key is made.
+// child returns the row key of name in this bucket. The result is in a shared buffer, and the next row key overwrites it.
 func (b *Bucket) child(name []byte, end byte) []byte {
 	key := append(b.tx.keyBuf[:0], b.prefix...)
 	key = appendElement(key, name, end)
@@ -106,7 +105,7 @@ func (b *Bucket) child(name []byte, end byte) []byte {
 	return key
 }
 
-// holdsBucket reports whether name is a bucket in this one. exists must have been called.
+// holdsBucket reports whether name is a nested bucket of b. The caller must have called exists.
 func (b *Bucket) holdsBucket(name []byte) bool {
 	return b.row.nests && !b.isNew(name) && b.tx.has(b.child(name, endBucket))
 }
@@ -121,8 +120,8 @@ func (b *Bucket) Get(key []byte) []byte {
 	return v
 }
 
-// Peek calls fn with the value of a key, which is not copied: it is valid until fn returns, which must
-// not read the transaction. It reports false, without a call, if Get would return nil.
+// Peek calls fn with the value of a key, without copying it. The value is valid until fn returns, and fn must not read from
+// the transaction. If Get would return nil, Peek returns false and does not call fn.
 func (b *Bucket) Peek(key []byte, fn func(value []byte)) bool {
 	if b.tx.db == nil || len(key) == 0 {
 		return false
@@ -169,7 +168,7 @@ func checkKey(key []byte) error {
 	return nil
 }
 
-// Delete removes a key. A missing key is no error.
+// Delete removes a key. Deleting a missing key is not an error.
 func (b *Bucket) Delete(key []byte) error {
 	if err := b.tx.checkWritable(); err != nil {
 		return err
@@ -221,7 +220,7 @@ func (b *Bucket) NextSequence() (uint64, error) {
 	return v, nil
 }
 
-// setRow writes the bucket's own row. exists must have been called.
+// setRow writes the bucket's own row. The caller must have called exists.
 func (b *Bucket) setRow(row bucketRow) error {
 	if err := b.tx.setBucketRow(b.prefix, row); err != nil {
 		return err
@@ -231,8 +230,8 @@ func (b *Bucket) setRow(row bucketRow) error {
 	return nil
 }
 
-// ForEach calls fn for each name in order, with a nil value for a bucket, until it returns an
-// error, which is returned as it is. fn must not change the bucket.
+// ForEach calls fn for each name in order, with a nil value for nested buckets. It stops at the first error from fn and
+// returns it unchanged. fn must not modify the bucket.
 func (b *Bucket) ForEach(fn func(k, v []byte) error) error {
 	if b.tx.db == nil {
 		return ErrTxClosed
@@ -247,7 +246,7 @@ func (b *Bucket) ForEach(fn func(k, v []byte) error) error {
 	return nil
 }
 
-// ForEachBucket is ForEach for the buckets only.
+// ForEachBucket is like ForEach, but visits only nested buckets.
 func (b *Bucket) ForEachBucket(fn func(k []byte) error) error {
 	if b.tx.db == nil {
 		return ErrTxClosed

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// CreateBucket creates an empty bucket with sequence 0. Buckets nest as deep as anybody can go: where
-// the names on the way from the root add up to more than about 4 MiB it returns ErrKeyTooLarge.
+// CreateBucket creates an empty bucket with sequence 0. Nesting is limited only by the length of the path: if the names from
+// the root add up to more than about 4 MiB, it returns ErrKeyTooLarge.
 func (b *Bucket) CreateBucket(name []byte) (*Bucket, error) {
 	if err := b.checkCreate(name); err != nil {
 		return nil, err
@@ -17,7 +17,7 @@ func (b *Bucket) CreateBucket(name []byte) (*Bucket, error) {
 	return b.create(name)
 }
 
-// CreateBucketIfNotExists returns the bucket of that name, which it creates if it is missing.
+// CreateBucketIfNotExists returns the named bucket, and creates it first if it is missing.
 func (b *Bucket) CreateBucketIfNotExists(name []byte) (*Bucket, error) {
 	if err := b.checkCreate(name); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (b *Bucket) checkCreate(name []byte) error {
 	return nil
 }
 
-// create makes a bucket where there is none; the name may still be a key's.
+// create creates a bucket that is known not to exist. It fails if a key has the same name.
 func (b *Bucket) create(name []byte) (*Bucket, error) {
 	if err := b.prepareNest(name); err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (b *Bucket) create(name []byte) (*Bucket, error) {
 	b.wrote(name)
 	known := b.tx.handles.find(key)
 	if known != nil {
-		known.reload() // a handle from before the name's bucket was deleted
+		known.reload() // this handle belonged to a deleted bucket of the same name
 	} else {
 		known = b.tx.newBucket(key, bucketRow{})
 	}
@@ -67,8 +67,7 @@ func (b *Bucket) create(name []byte) (*Bucket, error) {
 	return known, nil
 }
 
-// prepareNest makes ready for a bucket of that name: no key may have it, and the bucket's own row
-// must say that buckets are inside.
+// prepareNest prepares b for a new nested bucket. It checks that no key has the name, and sets the nests flag in b's row.
 func (b *Bucket) prepareNest(name []byte) error {
 	if len(b.prefix) > maxHolderBytes {
 		return ErrKeyTooLarge
@@ -84,8 +83,8 @@ func (b *Bucket) prepareNest(name []byte) error {
 	return b.setRow(row)
 }
 
-// DeleteBucket removes a bucket with everything in it. Handles of it and of buckets inside are
-// dead: they hold nothing and refuse writes, until a bucket is created in their place.
+// DeleteBucket removes a bucket and all its contents. Existing handles of the bucket and of its nested buckets read as empty
+// and reject writes, until a bucket is created at the same path.
 func (b *Bucket) DeleteBucket(name []byte) error {
 	if err := b.tx.checkWritable(); err != nil {
 		return err
@@ -96,7 +95,7 @@ func (b *Bucket) DeleteBucket(name []byte) error {
 	return b.tx.removeSpan(newSpan(b.child(name, endBucket)))
 }
 
-// checkNested returns nil if name is a bucket in this one.
+// checkNested returns nil if name is a nested bucket of b.
 func (b *Bucket) checkNested(name []byte) error {
 	if len(name) == 0 || !b.exists() {
 		return ErrBucketNotFound
@@ -110,8 +109,8 @@ func (b *Bucket) checkNested(name []byte) error {
 	return ErrBucketNotFound
 }
 
-// fewRows is how many rows are rather deleted one by one than by a range: ranges are dearer for
-// later reads than the same few single deletions.
+// fewRows is the size up to which a bucket is deleted row by row. A range deletion slows down later reads more than a few
+// point deletions do.
 const fewRows = 32
 
 // removeSpan deletes a bucket's own row and all rows inside.
@@ -132,7 +131,7 @@ func (tx *Tx) removeSpan(s span) error {
 	tx.removed++
 	tx.changed.span(s.prefix)
 	if tx.follower != nil {
-		defer func() { tx.shape++ }() // it may have got handles of what is about to go
+		defer func() { tx.shape++ }() // the follower may open handles of the buckets being deleted
 	}
 	if !all {
 		if tx.follower != nil {
@@ -148,7 +147,7 @@ func (tx *Tx) removeSpan(s span) error {
 	return nil
 }
 
-// firstRows returns the keys of a span's first rows, its own included, and whether these are all.
+// firstRows returns up to limit row keys of a span, starting with the bucket's own row, and whether the span has no more.
 func (tx *Tx) firstRows(s span, limit int) (keys [][]byte, all bool) {
 	it := tx.newIterator(s.prefix, s.upper)
 	defer tx.freeIterator(it)
@@ -174,9 +173,8 @@ func (tx *Tx) MoveBucket(child []byte, src, dst *Bucket) error {
 	return src.MoveBucket(child, dst)
 }
 
-// MoveBucket moves the bucket key from b to dst with everything inside, sequences too, as the
-// transaction sees it. It rewrites every row. A bucket cannot be moved into itself, which gives
-// ErrIncompatibleValue. After any error nothing has changed.
+// MoveBucket moves the nested bucket named key from b to dst, with all its contents and sequences. It rewrites every row.
+// Moving a bucket into itself returns ErrIncompatibleValue. After an error, nothing has changed.
 func (b *Bucket) MoveBucket(key []byte, dst *Bucket) error {
 	tx := b.tx
 	if tx.db == nil || dst.tx.db == nil {
@@ -211,7 +209,7 @@ func (b *Bucket) MoveBucket(key []byte, dst *Bucket) error {
 	if err := tx.checkMove(from, b.prefix, to); err != nil {
 		return err
 	}
-	// From here on it fits: a move is made whole or not at all.
+	// All size checks have passed, so the move cannot fail halfway.
 	if err := dst.prepareNest(key); err != nil {
 		return err
 	}
@@ -222,15 +220,15 @@ func (b *Bucket) MoveBucket(key []byte, dst *Bucket) error {
 	return tx.removeSpan(from)
 }
 
-// checkMove returns ErrTxTooLarge if the bucket of a span, which is in that of the row key parent, cannot
-// be moved to the row key to within this transaction, and ErrKeyTooLarge if a bucket inside would have
-// too long a path there.
+// checkMove checks that the bucket with span s, nested in the bucket with row key parent, can be moved to the row key to. It
+// returns ErrTxTooLarge if the move does not fit in this transaction, and ErrKeyTooLarge if the path of a nested bucket would
+// become too long.
 func (tx *Tx) checkMove(s span, parent, to []byte) error {
 	it := tx.newIterator(s.prefix, s.upper)
 	defer tx.freeIterator(it)
 	by := len(to) - len(s.prefix)
 	walk := newWalker(parent)
-	// What prepareNest writes, and the deletion.
+	// Start with the bytes that prepareNest and the deletion of the old span will write.
 	need := len(to) + bucketRowLen + rowOverhead + 2*len(s.upper) + rowOverhead
 	for rows, ok := 0, it.First(); ok; rows, ok = rows+1, it.Next() {
 		if _, err := walk.step(it.Key()); err != nil {
@@ -257,8 +255,7 @@ func (tx *Tx) checkMove(s span, parent, to []byte) error {
 	return nil
 }
 
-// copySpan writes all rows of a bucket, its own included, again under another prefix. The iterator
-// does not see these writes.
+// copySpan copies all rows of a bucket, including its own row, to another prefix. Its iterator does not see the copies.
 func (tx *Tx) copySpan(from span, prefix []byte) error {
 	it := tx.newIterator(from.prefix, from.upper)
 	defer tx.freeIterator(it)

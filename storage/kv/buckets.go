@@ -9,19 +9,18 @@ import (
 	"sync/atomic"
 )
 
-// bucketCache holds rows of buckets that transactions of a namespace read or missed, so that opening the same
-// buckets in every transaction costs no read. Its contents belong to one version of the namespace's
-// buckets; a commit that changes any makes the next version, to which it takes over the rows of all
-// others.
+// bucketCache caches a namespace's bucket rows, including misses, so that transactions can open the same buckets again without
+// a read. The contents are valid for one version. A commit that changes a bucket row creates the next version, and the rows
+// that it did not change stay cached.
 type bucketCache struct {
 	version atomic.Uint64 // odd while a change is being applied
 
 	mu   sync.RWMutex
-	of   uint64 // the version the rows belong to
+	of   uint64 // the version for which rows is valid
 	rows map[string]soughtRow
 }
 
-// soughtRow is what a look for a bucket came to.
+// soughtRow is the result of a bucket lookup.
 type soughtRow struct {
 	bucketRow
 	exists bool
@@ -29,18 +28,18 @@ type soughtRow struct {
 
 const (
 	maxCachedBuckets  = 4096
-	maxCachedRowBytes = 1024 // longer row keys are not kept
-	noVersion         = 1    // no transaction sees an odd version
+	maxCachedRowBytes = 1024 // longer row keys are not cached
+	noVersion         = 1    // disables the cache, because valid versions are even
 )
 
-// change runs fn, which changes rows of buckets for those who begin later.
+// change runs fn, which changes bucket rows, and invalidates the whole cache.
 func (c *bucketCache) change(fn func() error) error {
 	c.version.Add(1)
 	defer c.version.Add(1)
 	return fn()
 }
 
-// changeSome is change where it is known which rows fn changes.
+// changeSome is like change, but invalidates only the given rows.
 func (c *bucketCache) changeSome(rows *bucketChanges, fn func() error) error {
 	before := c.version.Load()
 	return c.change(func() error {
@@ -55,7 +54,8 @@ func (c *bucketCache) changeSome(rows *bucketChanges, fn func() error) error {
 	})
 }
 
-// during returns the version that what take takes belongs to, noVersion if that is uncertain.
+// during calls take, which takes a snapshot, and returns the cache version that matches the snapshot. It returns noVersion if
+// a change ran at the same time.
 func (c *bucketCache) during(take func()) uint64 {
 	before := c.version.Load()
 	take()
@@ -75,7 +75,7 @@ func (c *bucketCache) get(version uint64, key []byte) (row soughtRow, found bool
 	return row, found
 }
 
-// put keeps a row that was read at a version.
+// put caches a row that was read at the given version.
 func (c *bucketCache) put(version uint64, key []byte, row soughtRow) {
 	if version == noVersion || len(key) > maxCachedRowBytes {
 		return
@@ -91,19 +91,19 @@ func (c *bucketCache) put(version uint64, key []byte, row soughtRow) {
 	c.rows[string(key)] = row
 }
 
-// bucketChanges are the buckets whose rows a transaction wrote or removed.
+// bucketChanges records which bucket rows a transaction wrote or removed.
 type bucketChanges struct {
 	rows  map[string]struct{}
-	spans [][]byte // all rows that begin with one
-	all   bool     // more than are worth knowing
+	spans [][]byte // prefixes under which all rows count as changed
+	all   bool     // too many spans to track, so every row counts as changed
 }
 
-// maxChangedSpans bounds what each look at the cache costs.
+// maxChangedSpans limits the spans that each cache lookup has to check.
 const maxChangedSpans = 64
 
 func (c *bucketChanges) none() bool { return !c.all && len(c.rows) == 0 && len(c.spans) == 0 }
 
-// row notes that a bucket's row changed.
+// row records that a bucket's row changed.
 func (c *bucketChanges) row(key []byte) {
 	if c.rows == nil {
 		c.rows = map[string]struct{}{}
@@ -111,7 +111,7 @@ func (c *bucketChanges) row(key []byte) {
 	c.rows[string(key)] = struct{}{}
 }
 
-// span notes that a bucket's row changed, and those of all buckets inside.
+// span records that the rows of a bucket and of all its nested buckets changed.
 func (c *bucketChanges) span(prefix []byte) {
 	if len(c.spans) == maxChangedSpans {
 		c.all = true
@@ -120,7 +120,7 @@ func (c *bucketChanges) span(prefix []byte) {
 	c.spans = append(c.spans, bytes.Clone(prefix))
 }
 
-// has tells whether a row may have changed.
+// has reports whether a row may have changed.
 func (c *bucketChanges) has(key []byte) bool {
 	if _, changed := c.rows[string(key)]; changed || c.all {
 		return true
@@ -149,8 +149,8 @@ func (c *bucketChanges) dropFrom(rows map[string]soughtRow) {
 	}
 }
 
-// outermost returns those prefixes that no other is a prefix of, in order. So of a row
-// only the last one that does not follow it can be a prefix.
+// outermost sorts the prefixes and drops each one that starts with another. A row can then match only the last prefix that
+// sorts at or before it, which allows a binary search.
 func outermost(prefixes [][]byte) []string {
 	sorted := make([]string, len(prefixes))
 	for i, prefix := range prefixes {
@@ -172,8 +172,8 @@ func (tx *Tx) Cursor() *Cursor { return tx.root.Cursor() }
 // Bucket returns the bucket of that name in the root, nil if there is none.
 func (tx *Tx) Bucket(name []byte) *Bucket { return tx.root.Bucket(name) }
 
-// BucketAt returns the bucket at a path of names from the root, nil if there is none. It looks
-// once, however long the path.
+// BucketAt returns the bucket at a path of names from the root, or nil if there is none. It needs one lookup for a path of any
+// length.
 func (tx *Tx) BucketAt(path ...[]byte) *Bucket {
 	if tx.db == nil || len(path) == 0 {
 		return nil
@@ -192,7 +192,7 @@ func (tx *Tx) BucketAt(path ...[]byte) *Bucket {
 // CreateBucket creates a bucket in the root. See Bucket.CreateBucket.
 func (tx *Tx) CreateBucket(name []byte) (*Bucket, error) { return tx.root.CreateBucket(name) }
 
-// CreateBucketIfNotExists returns a bucket of the root, which it creates if it is missing.
+// CreateBucketIfNotExists returns the named top-level bucket, and creates it first if it is missing.
 func (tx *Tx) CreateBucketIfNotExists(name []byte) (*Bucket, error) {
 	return tx.root.CreateBucketIfNotExists(name)
 }
@@ -200,8 +200,7 @@ func (tx *Tx) CreateBucketIfNotExists(name []byte) (*Bucket, error) {
 // DeleteBucket removes a bucket of the root with everything in it.
 func (tx *Tx) DeleteBucket(name []byte) error { return tx.root.DeleteBucket(name) }
 
-// ForEach calls fn for each bucket of the root in order, until it returns an error, which is
-// returned as it is.
+// ForEach calls fn for each top-level bucket in order. It stops at the first error from fn and returns it unchanged.
 func (tx *Tx) ForEach(fn func(name []byte, b *Bucket) error) error {
 	return tx.root.ForEach(func(name, _ []byte) error {
 		return fn(name, tx.root.Bucket(name))
@@ -226,7 +225,7 @@ func (tx *Tx) openBucket(key []byte) *Bucket {
 	return tx.newBucket(key, row)
 }
 
-// newBucket makes the handle of a bucket known to exist and remembers it.
+// newBucket creates and caches the handle of a bucket that is known to exist.
 func (tx *Tx) newBucket(key []byte, row bucketRow) *Bucket {
 	b := &Bucket{
 		FillPercent: DefaultFillPercent,
@@ -240,11 +239,11 @@ func (tx *Tx) newBucket(key []byte, row bucketRow) *Bucket {
 	return b
 }
 
-// handles remembers buckets a transaction opened, so that opening one again costs no read. There are
-// few: going through them is cheaper than keeping a map. Those used again stay longest.
+// handles caches the buckets that a transaction has opened, so that reopening one costs no read. The list is short, so a
+// linear search is cheaper than a map. Eviction uses the clock algorithm.
 type handles struct {
 	known []*Bucket
-	next  int // the one to forget, once the list is full
+	next  int // index of the next candidate for eviction
 }
 
 const maxHandles = 64
@@ -269,17 +268,17 @@ func (h *handles) add(b *Bucket) {
 		h.known[h.next].used = false
 		h.next = (h.next + 1) % maxHandles
 	}
-	h.known[h.next].fresh = false // there may be another handle from now on
+	h.known[h.next].fresh = false // a second handle may now write to the evicted bucket
 	h.known[h.next] = b
 	h.next = (h.next + 1) % maxHandles
 }
 
-// passedBucket is the row of a bucket that a cursor came by: walking a tree, the next bucket to be
-// opened is that one, and its row need not be read again.
+// passedBucket caches the row of the last bucket that a cursor visited. A tree traversal usually opens that bucket next, and
+// then need not read the row again.
 type passedBucket struct {
 	key   []byte
 	row   bucketRow
-	shape uint64 // the transaction's when the row was read
+	shape uint64 // value of tx.shape when the row was read
 }
 
 func (p *passedBucket) set(key []byte, row bucketRow, shape uint64) {

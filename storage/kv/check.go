@@ -7,21 +7,21 @@ import (
 	"strings"
 )
 
-// Fault is something wrong with one row of a namespace.
+// Fault describes an inconsistency in one row of a namespace.
 type Fault struct {
 	Row []byte // key of the row in the store, nil if a row is missing
 	Err error  // what is wrong
 }
 
-// Error names the row by its path of buckets as far as that can be read.
+// Error describes the fault, and names the row by its bucket path as far as the key can be decoded.
 func (f Fault) Error() string {
 	return fmt.Sprintf("kv: check: row %s: %v", describeRow(f.Row), f.Err)
 }
 
-// Unwrap returns what is wrong.
+// Unwrap returns f.Err.
 func (f Fault) Unwrap() error { return f.Err }
 
-// describeRow writes a row key as a path, its unreadable rest as it is.
+// describeRow formats a row key as a path. Any part that cannot be decoded is quoted raw.
 func describeRow(row []byte) string {
 	if len(row) <= namespaceLen || row[namespaceLen] != areaRoot {
 		return fmt.Sprintf("%q", row)
@@ -46,15 +46,16 @@ func describeRow(row []byte) string {
 	return text.String()
 }
 
-// maxFaults bounds what one Check reports.
+// maxFaults is the maximum number of faults that one Check reports.
 const maxFaults = 100
 
-// Check reads every row of the namespace that the transaction sees and returns what is wrong with
-// them, at most a hundred faults: a malformed, missing or misplaced row that counts commits, rows
-// outside of every bucket, names badly encoded or too long, a name that is both key and bucket, a
-// key in the root, malformed rows of buckets, buckets in a bucket that is not marked to hold any.
-// It changes nothing, so it serves on a store opened read-only. The error says why Check could not
-// go to the end: the context ended, the transaction is closed or a file cannot be read.
+// Check reads every row of the namespace that the transaction sees, and returns up to 100 faults. It detects a missing or
+// malformed meta row, an impossible commit ID, rows outside any bucket, names that are badly encoded or too long, a name used
+// for both a key and a bucket, keys in the root, malformed bucket rows, nested buckets in a bucket that lacks the nests flag,
+// and paths that are too long.
+//
+// Check only reads, so it works on a read-only store. It returns an error if it could not finish: the context ended, the
+// transaction is closed, or a file is unreadable.
 func Check(ctx context.Context, tx *Tx) ([]Fault, error) {
 	if tx.db == nil {
 		return nil, ErrTxClosed
@@ -81,13 +82,13 @@ func Check(ctx context.Context, tx *Tx) ([]Fault, error) {
 	return c.faults, nil
 }
 
-// checker takes the rows of a namespace in order.
+// checker validates the rows of a namespace, which it must be given in key order.
 type checker struct {
 	ns     *namespace
-	meta   bool // its row was seen
-	rows   bool // any other was
+	meta   bool // the meta row has been seen
+	rows   bool // a row other than the meta row has been seen
 	walk   *walker
-	marks  []bool // for each bucket the walk is in: marked to hold buckets
+	marks  []bool // the nests flag of each bucket on the current path
 	faults []Fault
 }
 
@@ -145,7 +146,7 @@ func (c *checker) element(key, value []byte) {
 	}
 	if holder := len(c.marks) - 1; !c.marks[holder] {
 		c.fault(c.walk.parent(), "holds buckets and is not marked so")
-		c.marks[holder] = true // said once
+		c.marks[holder] = true // report this only once per bucket
 	}
 	if holder := c.walk.parent(); len(holder) > maxHolderBytes {
 		c.fault(holder, "holds buckets below a path of %d bytes", len(holder))
@@ -153,7 +154,7 @@ func (c *checker) element(key, value []byte) {
 	row, err := decodeBucketRow(value)
 	if err != nil {
 		c.fault(key, "%w", err)
-		row.nests = true // what it was is not known
+		row.nests = true // the real flag is unknown, so avoid follow-up faults
 	}
 	c.marks = append(c.marks, row.nests)
 }
@@ -161,8 +162,8 @@ func (c *checker) element(key, value []byte) {
 // CheckOption exists for programs written for bbolt.
 type CheckOption func()
 
-// Check is the function Check in bbolt's shape: the faults come in a closed channel. It may be
-// called from several goroutines at once on a reading transaction.
+// Check wraps the package-level Check in bbolt's signature: it returns the faults in a buffered, closed channel. On a read
+// transaction, several goroutines may call it at once.
 func (tx *Tx) Check(...CheckOption) <-chan error {
 	found, err := Check(context.Background(), tx)
 	faults := make(chan error, len(found)+1)

@@ -1,7 +1,7 @@
 package kv
 
-// Compact copies all of src into dst, in transactions of about txMaxSize bytes; 0 means one. The
-// buckets of src must not exist in dst.
+// Compact copies all of src into dst, in transactions of about txMaxSize bytes. If txMaxSize is 0, it uses a single
+// transaction. The buckets of src must not exist in dst.
 func Compact(dst, src *DB, txMaxSize int64) error {
 	return src.View(func(from *Tx) error {
 		c := &compaction{dst: dst, max: txMaxSize}
@@ -17,7 +17,7 @@ func Compact(dst, src *DB, txMaxSize int64) error {
 	})
 }
 
-// compaction is the writing side of Compact.
+// compaction holds the state of Compact's destination.
 type compaction struct {
 	dst  *DB
 	tx   *Tx
@@ -31,15 +31,14 @@ func (c *compaction) begin() (err error) {
 	return err
 }
 
-// abandon rolls back what an error left open.
+// abandon rolls back the transaction if an error left it open.
 func (c *compaction) abandon() {
 	if c.tx != nil {
 		c.tx.abandon()
 	}
 }
 
-// bucket copies a bucket, at path in both databases. What path has room for behind its end belongs to
-// the buckets inside.
+// bucket copies b to the same path in the destination. Recursive calls append to path and may overwrite its spare capacity.
 func (c *compaction) bucket(path [][]byte, b *Bucket) error {
 	into, err := c.create(path)
 	if err != nil {
@@ -74,7 +73,7 @@ func (c *compaction) create(path [][]byte) (*Bucket, error) {
 	return c.tx.BucketAt(path[:len(path)-1]...).CreateBucket(name)
 }
 
-// room begins another transaction if this one is full, and counts n bytes to come.
+// room reserves n bytes in the transaction. If the transaction is full, room first commits it and starts a new one.
 func (c *compaction) room(n int) (begun bool, err error) {
 	if c.max > 0 && c.size > 0 && c.size+int64(n) > c.max {
 		if err := c.tx.Commit(); err != nil {

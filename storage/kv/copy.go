@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Restore makes a database at path, where nothing may be yet, out of a stream that WriteTo wrote.
-// It leaves a complete database or nothing.
+// Restore creates a database at path from a stream written by WriteTo. The path must not exist. After a failure, no partial
+// database is left.
 func Restore(path string, r io.Reader) error {
 	if _, err := os.Lstat(path); err == nil {
 		return &fs.PathError{Op: "restore", Path: path, Err: fs.ErrExist}
@@ -19,7 +19,7 @@ func Restore(path string, r io.Reader) error {
 	return restoreAt(path, 0o700, r)
 }
 
-// restoreAt builds the database beside its path and moves it there when it is whole.
+// restoreAt builds the database in a temporary directory and renames it to path when it is complete.
 func restoreAt(path string, mode os.FileMode, r io.Reader) error {
 	building := path + ".restoring"
 	if err := os.RemoveAll(building); err != nil {
@@ -42,8 +42,8 @@ func restoreInto(path string, mode os.FileMode, r io.Reader) error {
 	return errors.Join(db.Restore(r), db.Close())
 }
 
-// CopyFile makes a database at path that equals what the transaction sees and is independent of
-// it. A file or database that is there is replaced, anything else refused with ErrInvalid.
+// CopyFile creates an independent database at path with the contents that the transaction sees. It replaces an existing file
+// or database, and returns ErrInvalid if the path holds anything else.
 func (tx *Tx) CopyFile(path string, mode os.FileMode) error {
 	if tx.db == nil {
 		return ErrTxClosed
@@ -55,7 +55,7 @@ func (tx *Tx) CopyFile(path string, mode os.FileMode) error {
 	restored := make(chan error, 1)
 	go func() {
 		err := restoreAt(path, mode, r)
-		r.CloseWithError(err) // ends the writer if it still writes
+		r.CloseWithError(err) // unblocks the writer if the restore failed early
 		restored <- err
 	}()
 	err := tx.Copy(w)

@@ -7,27 +7,26 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// Cursor walks a bucket in order. It keeps its place by name, so writes of any kind may happen
-// between its moves: Next is always the next greater element there is, Prev the next smaller.
-// It needs no closing.
+// Cursor iterates over a bucket in order. It tracks its position by name, so any write may happen between two moves: Next and
+// Prev always return the neighbouring element that exists at that moment. A cursor does not need to be closed.
 type Cursor struct {
 	bucket *Bucket
 	place  placement
-	name   []byte      // of the element the cursor is on, also when it has been deleted
-	kind   elementKind // of that element when the cursor came there
+	name   []byte      // name of the current element, even if it has since been deleted
+	kind   elementKind // kind of the current element when the cursor reached it
 
-	// An iterator on loan and what it sees. Without one the next move seeks.
+	// it is the iterator borrowed from the transaction. If it is nil, the next move borrows one and seeks.
 	it    rowstore.Iterator
-	slot  int    // in the transaction's list of loans
-	onRow bool   // it stands on a row of the element
-	seen  uint64 // the transaction's writes that it sees
-	own   uint64 // the same, with this cursor's own deletions that it need not see
-	dir   int    // where the cursor went since it was placed: forward, backward or 0
+	slot  int    // index of this cursor in tx.iters.lent or tx.iters.lending
+	onRow bool   // the iterator is positioned on a row of the current element
+	seen  uint64 // value of tx.writes when the iterator was last refreshed
+	own   uint64 // like seen, but also advanced by this cursor's own deletions
+	dir   int    // direction of the last move: forward, backward, or 0 after First, Last or Seek
 
 	lending bool
-	nameBuf []byte // the name, if it is lent
+	nameBuf []byte // backing buffer of name in a lending cursor
 
-	lower, upper []byte // of rows, if they are not the bucket's
+	lower, upper []byte // row key bounds of a prefix cursor; nil means the whole bucket
 	head         bool   // see HeadCursor
 }
 
@@ -36,7 +35,7 @@ type placement byte
 const (
 	unplaced placement = iota
 	placed
-	pastEnd // by a Seek behind the last element
+	pastEnd // Seek went past the last element
 )
 
 const (
@@ -47,7 +46,7 @@ const (
 // Bucket returns the handle the cursor was made from.
 func (c *Cursor) Bucket() *Bucket { return c.bucket }
 
-// bounds returns where the cursor's rows lie.
+// bounds returns the range of row keys that the cursor covers.
 func (c *Cursor) bounds() (lower, upper []byte) {
 	if c.lower != nil {
 		return c.lower, c.upper
@@ -55,16 +54,16 @@ func (c *Cursor) bounds() (lower, upper []byte) {
 	return c.bucket.lower, c.bucket.upper
 }
 
-// Release gives back early what the cursor holds of the store. It keeps its place and may go on,
-// with a seek. Who walks through many buckets in one transaction spares it new iterators.
+// Release returns the cursor's iterator to the transaction early. The cursor keeps its position, and its next move seeks. A
+// caller that scans many buckets in one transaction uses Release so that the iterator is reused.
 func (c *Cursor) Release() {
 	if !c.closed() {
 		c.release()
 	}
 }
 
-// First moves to the first element and returns it; nil, nil if the bucket is empty. The value of a
-// bucket is nil. This holds for all moves.
+// First moves to the first element and returns it, or returns nil, nil if the bucket is empty. As with every move, the value
+// is nil if the element is a nested bucket.
 func (c *Cursor) First() (key, value []byte) {
 	if c.closed() {
 		return nil, nil
@@ -76,7 +75,7 @@ func (c *Cursor) First() (key, value []byte) {
 	return c.arrive(c.it.First(), 0, unplaced)
 }
 
-// headFirst is First of the iterator, past rows that are known to be gone.
+// headFirst moves the iterator to its first row, and skips the rows that are known to be deleted.
 func (c *Cursor) headFirst() bool {
 	tx := c.bucket.tx
 	lower, upper := c.bounds()
@@ -108,8 +107,8 @@ func (c *Cursor) Last() (key, value []byte) {
 	return c.arrive(c.it.Last(), 0, unplaced)
 }
 
-// Seek moves to the key, or to the next greater one if it does not exist. Behind the last element
-// it returns nil, nil and the cursor stands past the end.
+// Seek moves to the key, or to the next greater one if it does not exist. If there is no such key, it returns nil, nil and
+// leaves the cursor past the end.
 func (c *Cursor) Seek(seek []byte) (key, value []byte) {
 	if len(seek) == 0 {
 		return c.First()
@@ -131,7 +130,7 @@ func (c *Cursor) Next() (key, value []byte) {
 		return c.arrive(c.it.Next(), forward, placed)
 	}
 	c.refreshFor(forward)
-	// Behind a key's row and behind everything inside a bucket.
+	// endBoth sorts after a key's row, and after all rows of a bucket with this name.
 	return c.arrive(c.it.SeekGE(c.bucket.child(c.name, endBoth)), forward, placed)
 }
 
@@ -151,9 +150,8 @@ func (c *Cursor) Prev() (key, value []byte) {
 	return c.arrive(c.it.SeekLT(c.bucket.child(c.name, endKey)), backward, placed)
 }
 
-// Delete removes the element the cursor is on. The cursor stays in its place: Next and Prev then
-// give the neighbours. If there is no element, because the cursor was never placed or the element
-// is gone already, it does nothing.
+// Delete removes the current element. The cursor keeps its position, so Next and Prev return the neighbours. Delete does
+// nothing if the cursor is unpositioned or the element was already deleted.
 func (c *Cursor) Delete() error {
 	if err := c.bucket.tx.checkWritable(); err != nil {
 		return err
@@ -173,14 +171,14 @@ func (c *Cursor) Delete() error {
 
 func (c *Cursor) closed() bool { return c.bucket.tx.db == nil }
 
-// sees reports whether the iterator's view lacks no write but deletions by this cursor.
+// sees reports whether the iterator sees all writes, apart from this cursor's own deletions.
 func (c *Cursor) sees() bool {
 	writes := c.bucket.tx.writes
 	return c.it != nil && (c.seen == writes || c.own == writes)
 }
 
-// trusts reports whether the iterator's view is good for going in a direction: going on the same
-// way, the elements this cursor deleted are behind it.
+// trusts reports whether the iterator can move in direction dir without a refresh. The cursor's own deletions do not matter
+// while it keeps its direction, because it has already passed them.
 func (c *Cursor) trusts(dir int) bool {
 	if c.it != nil && c.seen == c.bucket.tx.writes {
 		return true
@@ -188,7 +186,7 @@ func (c *Cursor) trusts(dir int) bool {
 	return c.sees() && c.dir != -dir
 }
 
-// canStep reports whether the neighbour row is the neighbour element.
+// canStep reports whether one step of the iterator reaches the next element in direction dir, without a seek.
 func (c *Cursor) canStep(dir int) bool {
 	return c.onRow && c.kind == kindKey && c.trusts(dir)
 }
@@ -197,7 +195,7 @@ func (c *Cursor) canStep(dir int) bool {
 func (c *Cursor) refresh() {
 	tx := c.bucket.tx
 	if c.it != nil && c.seen != tx.writes {
-		tx.order() // which may take the iterator away, if it can never see the writes
+		tx.order() // may close c.it and set it to nil, if that iterator can never see the writes
 	}
 	switch {
 	case c.it == nil:
@@ -216,8 +214,8 @@ func (c *Cursor) refreshFor(dir int) {
 	}
 }
 
-// arrive takes the iterator's new position. If it has none, the cursor is left where otherwise
-// says: it keeps its element if that is placed.
+// arrive updates the cursor after its iterator has moved. If the iterator found no row, the cursor's placement becomes
+// otherwise; the value placed keeps the cursor on its previous element.
 func (c *Cursor) arrive(valid bool, dir int, otherwise placement) (key, value []byte) {
 	if !valid {
 		if err := c.it.Error(); err != nil {
@@ -238,14 +236,14 @@ func (c *Cursor) arrive(valid bool, dir int, otherwise placement) (key, value []
 	return c.name, value
 }
 
-// readElement takes the name and kind of the element whose row, or a row inside, is current, and
-// returns a key's value.
+// readElement decodes the name and kind of the element at the iterator, and returns the value if it is a key. For a nested
+// bucket, the iterator may be on any row inside that bucket.
 func (c *Cursor) readElement() (value []byte, err error) {
 	tx := c.bucket.tx
 	rest := c.it.Key()[len(c.bucket.prefix):]
 	var name []byte
 	if i := bytes.IndexByte(rest, byteEscape); i > 0 && i+1 < len(rest) && rest[i+1] != escapedZero {
-		// No zero byte in the name: it stands there as it is.
+		// The name contains no zero byte, so it needs no unescaping.
 		name, c.kind = rest[:i], elementKind(rest[i+1])
 	} else {
 		name, c.kind, _, err = cutElement(tx.keyBuf[:0], rest)
@@ -278,8 +276,8 @@ func (c *Cursor) readElement() (value []byte, err error) {
 	return value, nil
 }
 
-// passBucket notes the row of the bucket the cursor is on, if that is the row it stands on: the
-// caller will likely open the bucket.
+// passBucket caches the row of the nested bucket at the cursor, because the caller will probably open that bucket. It does
+// nothing unless the iterator is on the bucket's own row.
 func (c *Cursor) passBucket() {
 	tx := c.bucket.tx
 	if c.seen != tx.writes {
@@ -300,21 +298,20 @@ func (c *Cursor) passBucket() {
 	tx.passed.set(key, row, tx.shape)
 }
 
-// release gives the iterator back. The cursor keeps its place.
+// release returns the iterator to the transaction. The cursor keeps its position.
 func (c *Cursor) release() {
 	if c.it != nil {
 		c.bucket.tx.takeBack(c)
 	}
 }
 
-// iterators keeps a transaction's iterators of the storage engine. A cursor borrows one while it
-// moves and can go on without it: it knows its place by name. So cursors need no closing, and
-// however many there are, few iterators exist.
+// iterators is a transaction's pool of store iterators. A cursor borrows an iterator, and can lose it at any time because it
+// tracks its position by name. So cursors need no closing, and many cursors share a few iterators.
 type iterators struct {
 	idle    []rowstore.Iterator
-	lent    []*Cursor // who holds one
-	lending []*Cursor // who holds one and keeps it, as it lends on
-	victim  int       // next in lent to lose its iterator
+	lent    []*Cursor // copying cursors that hold an iterator
+	lending []*Cursor // lending cursors that hold an iterator; it is never taken from them
+	victim  int       // index in lent of the cursor that last lost its iterator
 }
 
 const (
@@ -324,7 +321,7 @@ const (
 
 // newIterator returns an iterator over [lower, upper) that sees all writes so far.
 func (tx *Tx) newIterator(lower, upper []byte) rowstore.Iterator {
-	tx.order() // first: it may close the idle ones
+	tx.order() // must come first, because it may close the idle iterators
 	if n := len(tx.iters.idle); n > 0 {
 		it := tx.iters.idle[n-1]
 		tx.iters.idle = tx.iters.idle[:n-1]
@@ -338,7 +335,7 @@ func (tx *Tx) newIterator(lower, upper []byte) rowstore.Iterator {
 	return it
 }
 
-// freeIterator takes back an iterator.
+// freeIterator puts an iterator back in the pool, or closes it if the pool is full.
 func (tx *Tx) freeIterator(it rowstore.Iterator) {
 	if len(tx.iters.idle) < maxIdleIterators {
 		tx.iters.idle = append(tx.iters.idle, it)
@@ -369,14 +366,15 @@ func (its *iterators) holders(c *Cursor) *[]*Cursor {
 	return &its.lent
 }
 
-// takeOne ends a loan, but none of a cursor that lends on: there may then be more than there should.
+// takeOne takes the iterator from one copying cursor. Lending cursors keep theirs, because their callers use the iterator's
+// memory, so the total may exceed maxLentIterators.
 func (tx *Tx) takeOne() {
 	its := &tx.iters
 	its.victim = (its.victim + 1) % len(its.lent)
 	tx.takeBack(its.lent[its.victim])
 }
 
-// takeBack ends a loan.
+// takeBack returns the cursor's iterator to the pool.
 func (tx *Tx) takeBack(c *Cursor) {
 	list := tx.iters.holders(c)
 	holders := *list
@@ -390,7 +388,7 @@ func (tx *Tx) takeBack(c *Cursor) {
 	tx.freeIterator(it)
 }
 
-// close closes all iterators: cursors will seek with new ones. Errors were reported when they arose.
+// close closes all iterators, so cursors seek with new ones. It ignores errors, which were reported when they occurred.
 func (its *iterators) close() {
 	for _, holders := range [][]*Cursor{its.lent, its.lending} {
 		for _, c := range holders {

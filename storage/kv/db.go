@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Limits of keys, in bytes.
+// Size limits of keys and values, in bytes.
 const (
 	// MaxKeySize is the largest length of a key or a bucket's name.
 	MaxKeySize = 32768
@@ -15,28 +15,27 @@ const (
 	MaxValueSize = (1 << 31) - 2
 )
 
-// What MaxBatchSize and MaxBatchDelay of a new handle are.
+// Defaults of DB.MaxBatchSize and DB.MaxBatchDelay.
 const (
 	DefaultMaxBatchSize  = 1000
 	DefaultMaxBatchDelay = 10 * time.Millisecond
 )
 
-// DB is a database: a namespace of an engine, or a directory of its own opened by Open. All methods
-// may be called from many goroutines; the fields may be changed while no call runs. The zero DB is
-// closed.
+// DB is a database: either a namespace of an Engine, or a standalone directory opened by Open. Its methods are safe for
+// concurrent use. Its fields may be changed only while no call is running. The zero DB is closed.
 type DB struct {
-	// NoSync lets Commit return before the transaction is on disk. It matters only where
-	// commits are synced at all: databases of Open, and engines with WALSync.
+	// NoSync lets Commit return before the transaction is on disk. It has an effect only where commits are synced: in standalone
+	// databases, and in engines with WALSync.
 	NoSync bool
 
-	// NoMemory has transactions read again what others remember of earlier ones: which buckets there
-	// are, and where queues begin. They see the same. It must not be set while one is open.
+	// NoMemory disables the caches shared between transactions (bucket rows and queue heads). Transactions see the same data, but
+	// are slower. It must not be changed while a transaction is open.
 	NoMemory bool
 
-	// MaxBatchSize is how many calls of Batch share a transaction at most. Zero or less: one.
+	// MaxBatchSize is the maximum number of Batch calls that share a transaction. Zero or less disables batching.
 	MaxBatchSize int
 
-	// MaxBatchDelay is how long a call of Batch waits for others. Zero or less: not at all.
+	// MaxBatchDelay is how long a Batch call waits for other calls. Zero or less disables batching.
 	MaxBatchDelay time.Duration
 
 	// The fields below exist for programs written for bbolt. They have no effect.
@@ -52,12 +51,12 @@ type DB struct {
 	path    string
 	engine  *Engine
 	ns      *namespace
-	alone   bool // the engine is this handle's own and closes with it
+	alone   bool // the handle owns the engine, and Close closes both
 	logger  Logger
-	gate    gate // open while the handle is; inside: transactions
+	gate    gate // counts open transactions, and rejects new ones after Close
 	batches batcher
-	txCount atomic.Int64 // reading transactions begun
-	txOpen  atomic.Int64 // reading transactions open
+	txCount atomic.Int64 // number of read transactions started
+	txOpen  atomic.Int64 // number of open read transactions
 }
 
 func newDB(e *Engine, ns *namespace, path string) *DB {
@@ -84,8 +83,8 @@ func (db *DB) GoString() string { return fmt.Sprintf("kv.DB{path:%q}", db.path) 
 // IsReadOnly reports whether the database was opened for reading only.
 func (db *DB) IsReadOnly() bool { return db.engine != nil && db.engine.opts.ReadOnly }
 
-// Begin starts a transaction, which must be ended by Commit or Rollback. A writing one waits until
-// the previous one ended; reading ones wait for nothing.
+// Begin starts a transaction, which must be ended by Commit or Rollback. A write transaction waits for the previous write
+// transaction to end. A read transaction never waits.
 func (db *DB) Begin(writable bool) (*Tx, error) {
 	if writable {
 		return db.beginWrite()
@@ -116,7 +115,7 @@ func (db *DB) beginWrite() (*Tx, error) {
 	}
 	db.ns.writer.Lock()
 	if !db.gate.isOpen() {
-		// Closed while we waited: let Close go on.
+		// The database was closed while we waited for the lock. Leave the gate so that Close can finish.
 		db.ns.writer.Unlock()
 		db.gate.leave()
 		return nil, ErrDatabaseNotOpen
@@ -129,7 +128,7 @@ func (db *DB) beginWrite() (*Tx, error) {
 	return tx, err
 }
 
-// ended is called once by each transaction when it has let go of everything else.
+// ended is called once by each transaction, after it has released its other resources.
 func (db *DB) ended(tx *Tx) {
 	if tx.writable {
 		db.ns.writer.Unlock()
@@ -139,8 +138,8 @@ func (db *DB) ended(tx *Tx) {
 	db.gate.leave()
 }
 
-// Update runs fn in a writing transaction and commits it. When fn returns an error or panics, the
-// transaction is rolled back and the caller gets the same error or panic.
+// Update runs fn in a write transaction and commits it. If fn returns an error or panics, the transaction is rolled back and
+// the caller gets the same error or panic.
 func (db *DB) Update(fn func(*Tx) error) error {
 	tx, err := db.Begin(true)
 	if err != nil {
@@ -153,7 +152,7 @@ func (db *DB) Update(fn func(*Tx) error) error {
 	return tx.Commit()
 }
 
-// View runs fn in a reading transaction.
+// View runs fn in a read transaction.
 func (db *DB) View(fn func(*Tx) error) error {
 	tx, err := db.Begin(false)
 	if err != nil {
@@ -172,8 +171,8 @@ func (db *DB) Sync() error {
 	return db.engine.Sync()
 }
 
-// Close waits for open transactions and closes the handle. The engine of a namespace stays open;
-// that of a database opened by Open is closed too. A second Close returns nil.
+// Close waits for open transactions and closes the handle. It closes the engine too only if the database was opened by Open. A
+// second Close returns nil.
 func (db *DB) Close() error {
 	if !db.gate.close() || db.engine == nil {
 		return nil
@@ -185,11 +184,11 @@ func (db *DB) Close() error {
 	return nil
 }
 
-// gate counts who is inside and, once closed, lets nobody in and waits for the last to leave. The
-// zero gate is closed.
+// gate counts operations in flight. Closing the gate rejects new operations and waits for the running ones. The zero gate is
+// closed.
 type gate struct {
 	mu     sync.Mutex
-	left   sync.Cond // inside fell to zero
+	left   sync.Cond // signalled when inside drops to zero
 	open   bool
 	inside int
 }
@@ -199,7 +198,7 @@ func (g *gate) init() {
 	g.open = true
 }
 
-// enter reports whether the gate is open; if so the caller must leave.
+// enter reports whether the gate is open. If it returns true, the caller must call leave.
 func (g *gate) enter() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -224,7 +223,7 @@ func (g *gate) leave() {
 	}
 }
 
-// close shuts the gate, waits until nobody is inside and reports whether this call shut it.
+// close closes the gate, waits for the operations in flight, and reports whether this call was the first to close it.
 func (g *gate) close() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

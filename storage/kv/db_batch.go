@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// batcher gathers calls of Batch into groups.
+// batcher collects Batch calls into groups.
 type batcher struct {
 	mu   sync.Mutex
-	next *batchGroup // takes calls; nil if none waits
+	next *batchGroup // the group that new calls join; nil if no call is waiting
 }
 
-// batchGroup is the calls that will share a transaction.
+// batchGroup holds the calls that will share a transaction.
 type batchGroup struct {
 	db    *DB
 	calls []batchCall // guarded by the batcher's mutex until the group is started
@@ -26,13 +26,12 @@ type batchCall struct {
 	done chan error // capacity 1
 }
 
-// errRunAlone tells a caller that its function failed in company and gets a transaction to itself.
+// errRunAlone signals to Batch that its function failed in a shared transaction and must be retried in its own.
 var errRunAlone = errors.New("kv: run alone")
 
-// Batch is Update for many callers at once: it waits up to MaxBatchDelay for others, at most
-// MaxBatchSize, and runs all in one transaction. A function that fails is taken out and run again
-// by Update, so that only its own caller gets its error or panic. Functions may therefore run more
-// than once and must bear it.
+// Batch is like Update, but combines concurrent calls. It waits up to MaxBatchDelay for up to MaxBatchSize calls, and runs
+// them in one transaction. A function that fails is removed and retried with Update, so that only its own caller gets the
+// error or panic. Functions may therefore run more than once, and must be idempotent.
 func (db *DB) Batch(fn func(*Tx) error) error {
 	if db.MaxBatchSize <= 1 || db.MaxBatchDelay <= 0 {
 		return db.Update(fn)
@@ -61,7 +60,7 @@ func (b *batcher) add(db *DB, call batchCall) {
 	}
 }
 
-// run runs the group, when it is full or its time has come, whichever is first.
+// run runs the group once, when it is full or its timer fires.
 func (g *batchGroup) run() {
 	g.start.Do(func() {
 		b := &g.db.batches
@@ -76,8 +75,7 @@ func (g *batchGroup) run() {
 	})
 }
 
-// runBatch runs the calls in one transaction, and again without the first that failed, until all
-// have got their answer.
+// runBatch runs the calls in one transaction. If a call fails, runBatch removes it and retries the others.
 func (db *DB) runBatch(calls []batchCall) {
 	for len(calls) > 0 {
 		failed := -1
@@ -101,8 +99,7 @@ func (db *DB) runBatch(calls []batchCall) {
 	}
 }
 
-// callGuarded turns a panic into an error: run alone, the function will panic in its own caller's
-// goroutine.
+// callGuarded calls fn and converts a panic into an error. When fn is retried alone, it panics in its caller's goroutine.
 func callGuarded(fn func(*Tx) error, tx *Tx) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -1,26 +1,24 @@
-// Package kv is a transactional key-value store with nested buckets and cursors: the interface and
-// the semantics of bbolt over one shared Pebble.
+// Package kv is a transactional key-value store with nested buckets and cursors. It offers bbolt's API and semantics on top of
+// one shared Pebble instance. Other programs may import this package.
 //
-// An Engine is a store directory. It holds any number of namespaces, each a database of its own with
-// its own writer; a Raft group's state is one namespace. Open makes an engine with a single
-// namespace, for programs that want a file of their own.
+// An Engine is a store directory. It holds any number of namespaces, and each namespace is a separate database with its own
+// writer. A Raft group keeps its state in one namespace. Open creates an engine with a single namespace, for programs that
+// want a standalone database.
 //
 //	Engine ─ one directory, one Pebble
 //	  ├─ DB (namespace 1) ─ Tx ─ Bucket ─ Bucket … ─ Cursor
 //	  ├─ DB (namespace 2)
 //	  └─ …
 //
-// A reading transaction is a snapshot: it waits for nobody and nobody waits for it. A writing one
-// gathers its writes in a batch, sees them at once, and hands them over whole at Commit,
-// together with a row that numbers the commit.
+// A read transaction is a snapshot, so it never blocks and is never blocked. A write transaction collects its writes in a
+// batch and can read them immediately. Commit applies the batch atomically, together with a row that holds the commit's ID.
 //
-// What survives a crash depends on EngineOptions.Durability. With NoWAL, the default of engines, each
-// namespace is found at the state after some commit, never out of order; whoever needs more replays
-// a log of its own from there and calls Sync before cutting it.
+// What survives a crash depends on EngineOptions.Durability. With NoWAL, the default for engines, each namespace recovers to
+// the state after some earlier commit. A caller that needs more must replay its own log from that commit, and call Sync before
+// it truncates that log.
 //
-// Reads that fail because files are damaged or gone panic: bbolt's signatures have no room for an
-// error, and a row that cannot be read must not look like a row that is not there.
+// Reads panic if files are corrupt or missing. bbolt's signatures cannot return an error, and an unreadable row must not look
+// like a missing row.
 //
-// The package never interprets values and never starts work of its own beside Pebble's. DESIGN.md
-// shows the layout of rows and says why it is so.
+// The package never interprets values, and runs no background work other than Pebble's. DESIGN.md explains the row layout.
 package kv

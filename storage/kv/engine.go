@@ -15,55 +15,54 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// Engine is one store directory shared by many namespaces, each a database of its own. All methods
-// may be called from many goroutines.
+// Engine is a store directory that holds many namespaces, each of them a separate database. Its methods are safe for
+// concurrent use.
 type Engine struct {
 	opts    EngineOptions
 	dir     *engineDir
 	fs      storeFS
 	store   rowstore.Store
-	pebble  *pebble.DB // what is behind the store, nil if it is another
+	pebble  *pebble.DB // the Pebble instance under store; nil if store is not Pebble
 	events  *engineEvents
 	durable durable
 	syncer  *syncer
-	gate    gate // open while the engine is; inside: calls under way
+	gate    gate // counts calls in flight, and rejects new ones after Close
 
 	mu         sync.Mutex
 	handles    map[uint64]*DB        // open handles
-	namespaces map[uint64]*namespace // all that were ever asked for
+	namespaces map[uint64]*namespace // every namespace that has been opened
 	scratch    uint64                // number of the latest scratch directory
 
-	blocks     blockPool // of transactions' copies
-	txBytesMax int       // of one transaction's writes
+	blocks     blockPool // pool of blocks for the transactions' arenas
+	txBytesMax int       // maximum size of one transaction's writes
 
-	tableOptions sstable.WriterOptions // of tables to ingest
+	tableOptions sstable.WriterOptions // options for the tables that a restore builds
 }
 
-// namespace is what all handles on one namespace share, one after the other or not.
+// namespace is the state shared by all handles of one namespace. It outlives the handles.
 type namespace struct {
 	id     uint64
 	span   rowstore.Namespace
 	meta   []byte     // key of the meta row
-	root   span       // of the root bucket
-	writer sync.Mutex // held by the writing transaction, a restore or a drop
-	txID   uint64     // of the last commit; guarded by writer
+	root   span       // key range of the root bucket
+	writer sync.Mutex // held by the write transaction, a restore or a drop
+	txID   uint64     // ID of the last commit; guarded by writer
 
 	buckets bucketCache
 	heads   heads
 }
 
-// replaced runs fn, which replaces all rows for those who begin later.
+// replaced runs fn, which replaces all rows of the namespace, and invalidates the namespace's caches.
 func (ns *namespace) replaced(fn func() error) error {
 	return ns.heads.forget(func() error { return ns.buckets.change(fn) })
 }
 
-// firstTxID is what a reader of a namespace that was never written sees.
+// firstTxID is the transaction ID of a namespace that has never been written.
 const firstTxID = 1
 
-// OpenEngine opens the store in the directory dir, creating it and its parents if they are
-// missing. Errors wrap ErrForeignDirectory for a directory of something else, ErrNewerFormat for
-// one of a later version, ErrInUse while someone else has it open, unless both only read; the directory
-// is then as it was.
+// OpenEngine opens the store in dir, and creates the directory and its parents if they are missing. The error wraps
+// ErrForeignDirectory if dir holds unrelated files, ErrNewerFormat if a later version wrote it, and ErrInUse if it is already
+// open (unless both opens are read-only). In these cases the directory is left unchanged.
 func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -92,9 +91,9 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	return e, nil
 }
 
-// EngineOver returns an engine whose rows another store keeps than Pebble: for comparing them, and for nothing
-// else. Closing it closes the store. Of options only Durability counts: whether commits are synced; the directory is
-// what Path of databases tells.
+// EngineOver returns an engine that keeps its rows in the given store instead of Pebble. It is meant only for comparing
+// stores. Closing the engine closes the store. The only option with an effect is Durability, which decides whether commits are
+// synced. dir is used only as the result of DB.Path.
 func EngineOver(store rowstore.Store, dir string, opts EngineOptions) (*Engine, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -123,13 +122,13 @@ func (e *Engine) begin(store rowstore.Store) {
 	e.gate.init()
 }
 
-// Unlocked says why the store's directory is not locked, nil if it is. Only a store opened read-only
-// may be unlocked: its directory has no lock file and none can be made, or the file cannot be opened.
-// Nothing then keeps others from writing to the store, which would make reads of it fail.
+// Unlocked returns the reason why the store's directory is not locked, or nil if it is locked. Only a read-only store can be
+// unlocked, which happens if the lock file is missing or cannot be opened. Nothing then stops another process from writing to
+// the store, which would make reads fail.
 func (e *Engine) Unlocked() error { return e.dir.unlocked }
 
-// DB returns the database of a namespace, new or not. While the handle is open, calls for the same
-// namespace return the same handle. It need not be closed: Close of the engine does.
+// DB returns the database of a new or existing namespace. While the handle is open, calls for the same namespace return the
+// same handle. Closing the engine also closes the handle.
 func (e *Engine) DB(namespace uint64) (*DB, error) {
 	if !e.gate.enter() {
 		return nil, ErrDatabaseNotOpen
@@ -149,7 +148,7 @@ func (e *Engine) DB(namespace uint64) (*DB, error) {
 	return db, nil
 }
 
-// namespace returns the shared state of a namespace, read from its meta row the first time.
+// namespace returns the shared state of a namespace. The first call reads the meta row.
 func (e *Engine) namespace(id uint64) (*namespace, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -201,9 +200,8 @@ func (e *Engine) Namespaces() ([]uint64, error) {
 	return ids, nil
 }
 
-// Drop removes a namespace with all its contents, durably when it returns. It waits for the
-// writing transaction; reading ones keep what they see. Handles stay open on a namespace that is
-// empty and whose transaction IDs begin anew.
+// Drop durably removes a namespace and all its contents. It waits for the write transaction to end, and open read transactions
+// keep their snapshots. Handles stay open: they see an empty namespace whose transaction IDs start again.
 func (e *Engine) Drop(namespace uint64) error {
 	if !e.gate.enter() {
 		return ErrDatabaseNotOpen
@@ -229,7 +227,7 @@ func (e *Engine) Drop(namespace uint64) error {
 	return e.syncer.sync()
 }
 
-// dropUnreadable drops a namespace whose meta row is damaged. Nobody can have a handle on it.
+// dropUnreadable drops a namespace whose meta row is corrupt. Such a namespace cannot be opened, so it has no handles.
 func (e *Engine) dropUnreadable(id uint64) error {
 	span := rowstore.Namespace{ID: id}
 	span.Lower, span.Upper = namespaceSpan(id)
@@ -240,9 +238,8 @@ func (e *Engine) dropUnreadable(id uint64) error {
 	return e.syncer.sync()
 }
 
-// Sync makes everything committed before the call durable, in all namespaces. Callers who wait at
-// the same time share one flush that began after they called. After an error the state on disk is
-// an older one that is still in order; the caller may try again.
+// Sync makes all earlier commits durable, in all namespaces. Concurrent callers share one flush, which starts after their
+// calls. After an error, the disk holds an older but consistent state, and the caller may retry.
 func (e *Engine) Sync() error {
 	if !e.gate.enter() {
 		return ErrDatabaseNotOpen
@@ -254,8 +251,7 @@ func (e *Engine) Sync() error {
 	return e.syncer.sync()
 }
 
-// Close waits for all transactions and calls, makes everything durable and frees the directory. A
-// second Close returns nil.
+// Close waits for all transactions and calls, makes everything durable and unlocks the directory. A second Close returns nil.
 func (e *Engine) Close() error {
 	if !e.shut() {
 		return nil
@@ -267,8 +263,7 @@ func (e *Engine) Close() error {
 	return errors.Join(err, e.release())
 }
 
-// Abandon closes without making anything durable, as far as a running process can: with NoWAL
-// what was not synced is lost. It is for tests of what a crash leaves and of replay.
+// Abandon closes the engine without syncing, so with NoWAL unsynced commits are lost. Tests use it to simulate a crash.
 func (e *Engine) Abandon() error {
 	if !e.shut() {
 		return nil
@@ -276,7 +271,7 @@ func (e *Engine) Abandon() error {
 	return e.release()
 }
 
-// shut ends all handles and calls and reports whether this call was the first to do so.
+// shut closes all handles, waits for calls in flight, and reports whether this was the first call to shut.
 func (e *Engine) shut() bool {
 	first := e.gate.close()
 	e.mu.Lock()
@@ -295,7 +290,7 @@ func (e *Engine) release() error {
 	return errors.Join(e.store.Close(), e.dir.close())
 }
 
-// forget drops a closed handle from the table of open ones.
+// forget removes a closed handle from e.handles.
 func (e *Engine) forget(db *DB) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -304,19 +299,19 @@ func (e *Engine) forget(db *DB) {
 	}
 }
 
-// syncer makes commits durable, one flush for all who wait.
+// syncer coalesces concurrent sync calls into one flush.
 //
 //	caller A ── flush 1 ──────┤
 //	caller B    (waits)       ├── flush 2 ──┤
 //	caller C    (joins B)                   ┤
 //
-// B's flush begins after B called, so everything B committed before is in it.
+// B's flush starts after B's call, so it covers everything that B committed earlier.
 type syncer struct {
 	flush   func() error
 	running chan struct{} // capacity 1; full while a flush runs
 
 	mu   sync.Mutex
-	next *syncCall // the flush that has not begun yet
+	next *syncCall // the pending flush, which new callers join; nil if there is none
 }
 
 type syncCall struct {
@@ -349,11 +344,11 @@ func (s *syncer) sync() error {
 	return c.err
 }
 
-// durable makes all commits of an engine up to now survive a crash.
+// durable tracks which of an engine's commits are durable, so that needless syncs are skipped.
 type durable struct {
-	sync    func() error  // what makes them so
-	written atomic.Uint64 // commits applied
-	safe    uint64        // value of written that is known durable; owned by the running flush
+	sync    func() error  // makes all applied commits durable
+	written atomic.Uint64 // number of commits applied
+	safe    uint64        // value of written at the last successful sync; only the running flush uses it
 }
 
 // flush returns nil when everything applied before the call is durable.

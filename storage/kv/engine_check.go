@@ -8,9 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// CheckFiles verifies every checksum of the store's tables, and reports each damaged file. Reading all rows is not
-// enough: a block that holds only replaced rows is passed over, but a compaction must read it, and then fails for ever.
-// The engine should be read-only, so that no table is deleted meanwhile.
+// CheckFiles verifies every checksum in the store's tables, and reports each corrupt file. Reading all rows is not enough:
+// reads skip a block that holds only overwritten rows, but a compaction must read that block and would fail forever. The
+// engine should be read-only, so that no table is deleted during the check.
 func (e *Engine) CheckFiles(ctx context.Context, report func(error)) error {
 	if e.pebble == nil {
 		return nil

@@ -11,13 +11,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// What an engine's directory holds.
+// Names of the entries in an engine's directory.
 const (
-	fileFormat    = "FORMAT"     // first written, never changed: says whose directory this is
-	fileFormatNew = "FORMAT.new" // the same before its rename
-	fileLock      = "LOCK"       // held while open
-	dirData       = "data"       // the storage engine's files
-	dirScratch    = "scratch"    // tables under construction; emptied at opening
+	fileFormat    = "FORMAT"     // marks the directory as a store; written first and never changed
+	fileFormatNew = "FORMAT.new" // temporary name of FORMAT while it is written
+	fileLock      = "LOCK"       // locked while the engine is open
+	dirData       = "data"       // Pebble's files
+	dirScratch    = "scratch"    // tables that a restore is building; emptied on open
 )
 
 const (
@@ -25,18 +25,17 @@ const (
 	formatVersion = 1
 )
 
-// engineDir is a locked directory that holds a store of a format we know.
+// engineDir is a locked directory that holds a store in a supported format.
 type engineDir struct {
 	fs   vfs.FS
 	path string
 	lock io.Closer // nil if the directory is not locked
 
-	unlocked error // why it is not: nothing can be written there, to open it read-only
+	unlocked error // why a read-only directory could not be locked
 }
 
-// openDir checks, locks and if needed sets up the directory. A directory that is refused is left
-// as it was found, and so is one that is opened read-only: its lock is shared with others who read
-// and taken only if its file is there and can be opened.
+// openDir checks and locks the directory, and initializes it if needed. It does not modify a directory that it rejects or
+// opens read-only. A read-only open takes a shared lock, and only if the lock file exists and can be opened.
 func openDir(vfsys vfs.FS, path string, readOnly bool) (*engineDir, error) {
 	if path == "" {
 		return nil, errors.New("kv: empty path")
@@ -66,7 +65,7 @@ func openDir(vfsys vfs.FS, path string, readOnly bool) (*engineDir, error) {
 	return d, nil
 }
 
-// lockShared locks the directory against those who would write, if that can be done.
+// lockShared takes a shared lock, which keeps writers out. If the lock file is unusable, it records the reason in d.unlocked.
 func (d *engineDir) lockShared() error {
 	lock, err := tryLockShared(d.fs, d.join(fileLock))
 	switch {
@@ -113,7 +112,7 @@ func (d *engineDir) inspect() (found bool, err error) {
 		case fileFormat:
 			return true, d.checkFormat()
 		case fileLock, fileFormatNew:
-			// Left by a crash while the directory was being set up.
+			// A crash during initialization can leave these files.
 		default:
 			foreign = name
 		}
@@ -125,7 +124,7 @@ func (d *engineDir) inspect() (found bool, err error) {
 	return false, nil
 }
 
-// checkFormat reads the marker file.
+// checkFormat checks that the FORMAT file names a supported format.
 func (d *engineDir) checkFormat() error {
 	f, err := d.fs.Open(d.join(fileFormat))
 	if err != nil {
@@ -147,8 +146,8 @@ func (d *engineDir) checkFormat() error {
 	return nil
 }
 
-// prepare runs under the lock: it looks again, writes the marker if there is none and clears the
-// scratch directory.
+// prepare inspects the directory again, now under the lock. It writes FORMAT if that is missing, and clears the scratch
+// directory.
 func (d *engineDir) prepare() error {
 	found, err := d.inspect()
 	if err != nil {
@@ -165,7 +164,7 @@ func (d *engineDir) prepare() error {
 	return nil
 }
 
-// writeFormat writes the marker durably, whole or not at all.
+// writeFormat writes the FORMAT file durably and atomically.
 func (d *engineDir) writeFormat() error {
 	f, err := d.fs.Create(d.join(fileFormatNew), vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -14,12 +14,12 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// flushDelayDeleteRange is how long a range deletion waits in memory for company. Compaction
-// empties index shards all the time, and each write-out costs as much as thousands of rows.
+// flushDelayDeleteRange is how long a range deletion may stay in the memtable before it forces a flush. Block compaction
+// empties index shards all the time, and each flush costs as much as writing thousands of rows.
 const flushDelayDeleteRange = time.Minute
 
-// engineEvents listens to the storage engine: it passes warnings and errors on to the log, counts
-// write stalls and tells those who wait for a flush that it failed. It is its Logger as well.
+// engineEvents is Pebble's event listener and logger. It logs warnings and errors, counts write stalls, and notifies waiting
+// callers when a flush fails.
 type engineEvents struct {
 	log        *zap.Logger
 	stalls     atomic.Uint64
@@ -31,19 +31,19 @@ type engineEvents struct {
 	damage     paced.Damage
 
 	mu         sync.Mutex
-	flushEnded error                   // of the latest flush
-	flushing   map[chan error]struct{} // of those who wait for a flush
+	flushEnded error                   // the error of the latest flush, if any
+	flushing   map[chan error]struct{} // one channel for each caller that waits for a flush
 }
 
 func newEngineEvents(log *zap.Logger) *engineEvents {
-	// A failing flush is tried again for ever: say so a few times a second.
+	// Pebble retries a failing flush forever, so limit each message to a few log lines per second.
 	log = log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 		return zapcore.NewSamplerWithOptions(core, time.Second, 5, 0)
 	}))
 	return &engineEvents{log: log, flushing: map[chan error]struct{}{}}
 }
 
-// Infof drops the message: it tells of ordinary work only.
+// Infof discards the message, because Pebble logs only routine work at this level.
 func (e *engineEvents) Infof(string, ...any) {}
 
 // Errorf logs at level error.
@@ -51,8 +51,8 @@ func (e *engineEvents) Errorf(format string, args ...any) {
 	e.log.Error("storage engine", zap.String("message", fmt.Sprintf(format, args...)))
 }
 
-// Fatalf logs and panics. The engine calls it when it can neither apply a commit nor undo it, and
-// takes a return for success, so returning would lose the commit silently.
+// Fatalf logs and panics. Pebble calls it when it can neither apply nor undo a commit. Pebble treats a return as success, so
+// returning would silently lose the commit.
 func (e *engineEvents) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
 	e.log.Error("storage engine cannot go on", zap.String("message", msg))
@@ -95,12 +95,12 @@ func (e *engineEvents) backgroundError(err error) {
 	for waiting := range e.flushing {
 		select {
 		case waiting <- err:
-		default: // it was told already
+		default: // this waiter already has an error
 		}
 	}
 }
 
-// flushFailures tells of the first flush that fails from now on, until it is ended.
+// flushFailures returns a channel that receives the next flush error. The caller must call end to unsubscribe.
 func (e *engineEvents) flushFailures() (failed <-chan error, end func()) {
 	waiting := make(chan error, 1)
 	e.mu.Lock()
@@ -125,8 +125,8 @@ func (e *engineEvents) slowDisk(i pebble.DiskSlowInfo) {
 	e.log.Warn("disk is slow", zap.Stringer("detail", i))
 }
 
-// flushEnd keeps what ended a flush. It may be no failure: a flush that had nothing to write ends
-// with an error of its own that is not exported.
+// flushEnd records the error of a flush. The error does not always mean failure: a flush with nothing to write ends with an
+// unexported Pebble error.
 func (e *engineEvents) flushEnd(i pebble.FlushInfo) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

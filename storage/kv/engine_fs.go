@@ -9,8 +9,7 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// storeFS is the file system the storage engine works on: it does not hammer a disk on which
-// background work fails, and is watched for slow operations.
+// storeFS is the file system that Pebble uses. It backs off while background work is failing, and reports slow operations.
 type storeFS struct {
 	vfs.FS
 	paced *paced.FS
@@ -23,23 +22,24 @@ func newStoreFS(inner vfs.FS, slowAfter time.Duration, events *engineEvents) sto
 	return s
 }
 
-// hurry ends all holding up, so that the storage engine can be closed.
+// hurry cancels the backoff delays, so that Pebble can close promptly.
 func (s storeFS) hurry() { s.paced.Hurry() }
 
-// free ends the watch, when nobody uses the file system any more.
+// free stops the disk health checks. Call it after the last use of the file system.
 func (s storeFS) free() error { return s.watch.Close() }
 
-// unlockedFS gives out locks that lock nothing. A store that is opened read-only may lie where no file can
-// be made, such as the one the storage engine below would lock; our own lock is around it.
+// unlockedFS turns Pebble's directory lock into a no-op. Pebble's lock creates a file, which may be impossible for a read-only
+// store. The engine's own lock already protects the directory.
 type unlockedFS struct{ vfs.FS }
 
 // Lock does nothing.
 func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// Unwrap returns the file system below.
+// Unwrap returns the underlying file system.
 func (u unlockedFS) Unwrap() vfs.FS { return u.FS }
 
-// lockExisting takes the lock of a file system of its own kind, if its file is there: it would make one.
+// lockExisting locks path with the file system's own Lock method. It fails if the file is missing, because Lock would create
+// it.
 func lockExisting(vfsys vfs.FS, path string) (io.Closer, error) {
 	if _, err := vfsys.Stat(path); err != nil {
 		return nil, err

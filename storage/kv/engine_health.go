@@ -8,29 +8,25 @@ import (
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
-// health knows what keeps writes from getting on.
+// health tracks the conditions that block writes. A write stall lasts from its begin event to its end event. A flush or
+// compaction failure lasts until the next success. A slow disk lasts while the health check keeps reporting it.
 //
-//	a write stall        from its begin to its end
-//	a failing flush      from its first failure to a success; the same for compactions
-//	a slow disk          while its watcher repeats so
-//
-// While background work fails it is tried again at once by the storage engine, for ever; the pace
-// says how long to hold it up.
+// Pebble retries failed background work immediately and forever, so pace adds a backoff.
 type health struct {
 	mu         sync.Mutex
 	stall      string // the reason of a write stall, "" if there is none
 	flush      error  // why the latest flush failed, nil if it did not
 	compaction error
 	slow       string    // the file operation that is slow
-	slowUntil  time.Time // when that is forgotten
+	slowUntil  time.Time // when the slow-disk report expires
 
 	pace paced.Pace
 }
 
 const (
-	// slowDiskAfter is how long a file operation may take.
+	// slowDiskAfter is the duration after which a file operation is reported as slow.
 	slowDiskAfter = 5 * time.Second
-	// slowDiskMemory outlasts the time between two reports of one operation.
+	// slowDiskMemory is how long a slow-disk report stays valid. It exceeds the interval between two reports of one operation.
 	slowDiskMemory = 5 * time.Second
 )
 
@@ -56,15 +52,15 @@ func (h *health) diskSlow(what string) {
 	h.change(func() { h.slow, h.slowUntil = what, time.Now().Add(slowDiskMemory) })
 }
 
-// writesWait tells whether commits, and the begin of a flush, would have to wait until memory is written out, and
-// whether that fails.
+// writesWait reports whether writes are stalled, which blocks commits and new flushes. It also returns the error of the latest
+// flush, if that failed.
 func (h *health) writesWait() (stalled bool, failing error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.stall != "", h.flush
 }
 
-// reason returns what keeps writes from getting on, "" if nothing does.
+// reason describes what is blocking writes, or returns "" if nothing is.
 func (h *health) reason() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -81,11 +77,11 @@ func (h *health) reason() string {
 	return ""
 }
 
-// Stalled says why the store does not get on with writing, "" if it does: commits are held up until
-// memory is written out, flushes or compactions fail, or a file operation hangs. Commits may still
-// return meanwhile, and reads are not held up; but until it passes nothing more becomes durable with
-// NoWAL, and in the end commits wait. It passes by itself when the cause does.
+// Stalled returns the reason why writes are not making progress, or "" if the store is healthy. The possible reasons are a
+// write stall, failing flushes or compactions, and a hanging file operation. Reads are not affected, and commits may succeed
+// for a while. But with NoWAL nothing more becomes durable, and commits eventually block. The condition clears when its cause
+// does.
 func (e *Engine) Stalled() (reason string) { return e.events.health.reason() }
 
-// Damage returns an error that names a damaged file of the store, if a read or a compaction has met one. See paced.Damage.
+// Damage returns an error that names a corrupt file, if a read or a compaction has found one. See paced.Damage.
 func (e *Engine) Damage() (blocksWrites bool, err error) { return e.events.damage.Check(e.opts.FS) }

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metric is one figure and how it is taken.
+// metric pairs a metric's description with the function that reads its value.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
@@ -19,8 +19,8 @@ type engineMetrics struct {
 	metrics []metric
 }
 
-// Metrics returns a collector of the engine's state: disk, memory, cache, compaction and stalls. It
-// may be registered once per registry; after Close, and over another store than Pebble, it collects nothing.
+// Metrics returns a collector of the engine's disk, memory, cache, compaction and stall metrics. It may be registered once per
+// registry. It collects nothing after Close, or if the store is not Pebble.
 func (e *Engine) Metrics() prometheus.Collector {
 	return &engineMetrics{engine: e, metrics: []metric{
 		gauge("disk_usage_bytes", "Bytes of all files of the store.", func(m *pebble.Metrics, _ *engineEvents) float64 {
@@ -95,7 +95,7 @@ func (e *Engine) Metrics() prometheus.Collector {
 	}}
 }
 
-// DiskUsage returns the bytes of all files of the store; 0 after Close, and over another store than Pebble.
+// DiskUsage returns the total size of the store's files. It returns 0 after Close, or if the store is not Pebble.
 func (e *Engine) DiskUsage() uint64 {
 	if !e.gate.enter() {
 		return 0
@@ -126,7 +126,7 @@ func (c *engineMetrics) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect takes all figures at one moment.
+// Collect reports all metrics from one snapshot of Pebble's statistics.
 func (c *engineMetrics) Collect(out chan<- prometheus.Metric) {
 	e := c.engine
 	if !e.gate.enter() {

@@ -2,7 +2,7 @@ package kv
 
 import "github.com/skerrydb/skerry/storage/kv/errors"
 
-// The errors of package errors under the names callers know them by.
+// These are aliases of the errors in package kv/errors, as in bbolt.
 var (
 	ErrDatabaseNotOpen    = errors.ErrDatabaseNotOpen
 	ErrInvalid            = errors.ErrInvalid

@@ -8,29 +8,28 @@ import (
 	"sync/atomic"
 )
 
-// heads knows where the first rows of queues are, for a namespace. Who takes from the head of a
-// queue leaves deleted rows there, and to step over these costs as much as over others, as long as
-// the store keeps them: a walk from the start would pass all of them every time. So what a
-// HeadCursor found is remembered: in states that are no older than the one it saw, no row lies
-// before the one that it came to, but those that were set since.
+// heads caches the position of the first live row of each queue in a namespace. Consuming a queue leaves deleted rows at its
+// head until Pebble compacts them, and a scan from the start would have to skip them all every time. So heads records the row
+// that a HeadCursor found. In the same or a newer snapshot, only rows written since then can precede that row.
 type heads struct {
-	// Commits that whoever begins now sees. A commit counts as begun before anybody may see it.
+	// applied counts the commits that a new transaction is sure to see. begun is incremented earlier, before a commit becomes
+	// visible.
 	applied atomic.Uint64
 
 	mu    sync.Mutex
 	begun uint64
-	list  atomic.Pointer[[]*head] // by their lower bounds; they do not overlap
+	list  atomic.Pointer[[]*head] // sorted by lower bound; the ranges do not overlap
 }
 
-// head is the first row in [lower, upper), which never change.
+// head tracks the first live row in [lower, upper). The bounds never change.
 type head struct {
 	lower, upper []byte
 
-	// No row lies in [lower, floor) in states with all commits up to since; nil if nothing is known.
+	// No row exists in [lower, floor) in any snapshot that includes commit number since. floor is nil if it is unknown.
 	floor []byte
 	since uint64
-	// The least rows that commits after known set here, those that matter: one that a later commit
-	// undercut does not. So both commits and rows ascend.
+	// sets holds the smallest row that each commit after commit number known wrote in this range. An entry is dropped when a later
+	// commit writes a smaller or equal row, so both commits and rows ascend.
 	sets  []headSet
 	known uint64
 }
@@ -40,14 +39,14 @@ type headSet struct {
 	row    []byte
 }
 
-// maxHeads bounds what is remembered; beyond it all is forgotten.
+// maxHeads limits the number of cached heads. When the limit is reached, the cache is cleared.
 const maxHeads = 256
 
-// maxHeadSets is how many commits a walk may last, at least, for what it found to be remembered.
-// A test has fewer.
+// maxHeadSets limits head.sets. A scan's result can be cached even if this many commits happened since its snapshot. It is a
+// variable so that a test can lower it.
 var maxHeadSets = 64
 
-// all returns the heads there are.
+// all returns the cached heads.
 func (h *heads) all() []*head {
 	if list := h.list.Load(); list != nil {
 		return *list
@@ -55,12 +54,12 @@ func (h *heads) all() []*head {
 	return nil
 }
 
-// place returns where the last head is that does not begin behind a row, -1 if there is none.
+// place returns the index of the last head whose lower bound is at or before row, or -1 if there is none.
 func place(list []*head, row []byte) int {
 	return sort.Search(len(list), func(i int) bool { return bytes.Compare(list[i].lower, row) > 0 }) - 1
 }
 
-// holding returns the place of the head that a row lies in, -1 if it lies in none.
+// holding returns the index of the head whose range contains row, or -1 if there is none.
 func holding(list []*head, row []byte) int {
 	if i := place(list, row); i >= 0 && bytes.Compare(row, list[i].upper) < 0 {
 		return i
@@ -68,8 +67,8 @@ func holding(list []*head, row []byte) int {
 	return -1
 }
 
-// floor returns a row that none lies before, for who sees at least the commits up to at; nil if
-// none is known.
+// floor returns the key at which a scan from lower may start, for a snapshot that includes commit number at. It returns nil if
+// no such key is known.
 func (h *heads) floor(lower []byte, at uint64) []byte {
 	list := h.all()
 	i := place(list, lower)
@@ -84,7 +83,7 @@ func (h *heads) floor(lower []byte, at uint64) []byte {
 	return nil
 }
 
-// found remembers that who sees at least the commits up to at came to a row from the lower bound.
+// found records that row is the first row in [lower, upper) in a snapshot that includes commit number at.
 func (h *heads) found(lower, upper, row []byte, at uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -105,7 +104,7 @@ func (h *heads) found(lower, upper, row []byte, at uint64) {
 	}
 }
 
-// remember returns the head of bounds, a new one if there is none; nil if it would overlap another.
+// remember returns the head with these bounds, and creates it if needed. It returns nil if the range overlaps another head.
 func (h *heads) remember(lower, upper []byte) *head {
 	list := h.all()
 	i := place(list, lower)
@@ -124,7 +123,7 @@ func (h *heads) remember(lower, upper []byte) *head {
 	return one
 }
 
-// commit runs fn, which makes a transaction's writes visible.
+// commit lowers the heads to the rows in w, and then runs fn, which makes the transaction's writes visible.
 func (h *heads) commit(w *headWrites, fn func() error) error {
 	h.mu.Lock()
 	h.begun++
@@ -138,7 +137,7 @@ func (h *heads) commit(w *headWrites, fn func() error) error {
 	return fn()
 }
 
-// set notes the least row that a commit sets.
+// set records the smallest row that a commit writes in this head's range.
 func (one *head) set(commit uint64, row []byte) {
 	for n := len(one.sets); n > 0 && bytes.Compare(one.sets[n-1].row, row) >= 0; n-- {
 		one.sets = one.sets[:n-1]
@@ -153,7 +152,7 @@ func (one *head) set(commit uint64, row []byte) {
 	}
 }
 
-// forget runs fn, which replaces all rows.
+// forget clears all heads and runs fn, which replaces all rows.
 func (h *heads) forget(fn func() error) error {
 	h.mu.Lock()
 	h.begun++
@@ -163,7 +162,7 @@ func (h *heads) forget(fn func() error) error {
 	return fn()
 }
 
-// headWrites are the least rows that a transaction set, by the heads there were when it began.
+// headWrites holds the smallest row that a transaction wrote in each head that existed when the transaction started.
 type headWrites struct {
 	list []*head
 	rows [][]byte
@@ -171,7 +170,7 @@ type headWrites struct {
 
 func (w *headWrites) begin(list []*head) { w.list, w.rows = list, make([][]byte, len(list)) }
 
-// set notes a row.
+// set records a written row.
 func (w *headWrites) set(row []byte) {
 	i := holding(w.list, row)
 	if i >= 0 && (w.rows[i] == nil || bytes.Compare(row, w.rows[i]) < 0) {
@@ -179,8 +178,8 @@ func (w *headWrites) set(row []byte) {
 	}
 }
 
-// least returns the least row that was set in a head, which is likely the i-th, nil for none. Of one
-// that is younger than the transaction it knows nothing: any may have been.
+// least returns the smallest row that the transaction wrote in the head, or nil if it wrote none. i is a hint for the head's
+// index. Writes to a head created after the transaction started were not tracked, so least returns that head's lower bound.
 func (w *headWrites) least(i int, one *head) []byte {
 	if i >= len(w.list) || w.list[i] != one {
 		if i = place(w.list, one.lower); i < 0 || w.list[i] != one {

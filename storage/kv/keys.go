@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// The layout of rows in the shared store. DESIGN.md draws it.
+// Row keys in the shared store have this layout. DESIGN.md has an example.
 //
 //	namespace = 'n' id(8, big endian)
 //	meta row  = namespace 0x00
@@ -15,8 +15,8 @@ import (
 //	key       = parent escape(name) 0x00 0x01
 //	bucket    = parent escape(name) 0x00 0x02
 //
-// escape replaces each 0x00 of a name by 0x00 0xff. A bucket's row is also the prefix of
-// everything inside it, and that prefix with its last byte raised by one is the end.
+// escape replaces each 0x00 in a name with 0x00 0xff. A bucket's row key is also the prefix of all rows inside it.
+// Incrementing the last byte of that prefix gives the bucket's upper bound.
 const (
 	tagNamespace = 'n'
 
@@ -32,13 +32,13 @@ const (
 	namespaceLen = 1 + 8
 )
 
-// maxHolderBytes is the longest row key of a bucket that may hold buckets: its path from the root, with
-// two bytes for the end of each name and one for each zero byte inside. It is there so that row keys
-// have a bound, and is out of reach of programs: to get there by names of ten bytes takes 350,000
-// levels, whose rows together have 700 gigabytes of keys.
+// maxHolderBytes is the maximum row key length of a bucket that contains buckets. A row key is the path from the root, plus
+// two bytes per name and one per zero byte. The limit keeps a malicious stream from making a restore hold more than a few
+// hundred MB. Real programs do not reach it: it allows 64 levels of the longest all-zero names, 128 levels of other longest
+// names, and 350,000 levels of 10-byte names. One transaction reaches its 4 GiB limit at about 26,000 levels of 10-byte names.
 const maxHolderBytes = 4 << 20
 
-// elementKind tells whether a name in a bucket is a key or a bucket.
+// elementKind distinguishes keys from nested buckets.
 type elementKind byte
 
 const (
@@ -87,8 +87,8 @@ func appendElement(dst, name []byte, end byte) []byte {
 	return append(appendName(dst, name), byteEscape, end)
 }
 
-// prefixEnd returns the first key behind all that begin with a prefix, which must not be of
-// 0xff alone: no row key is.
+// prefixEnd returns the smallest key that is greater than all keys with the prefix. The prefix must contain a byte other than
+// 0xff, as every row key does.
 func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for end[len(end)-1] == 0xff {
@@ -98,8 +98,8 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// cutElement reads the first element of rest, a row key without its parent's prefix. It appends
-// the name to dst and returns it with the element's kind and what follows the element.
+// cutElement decodes the first element of rest, which is a row key without its parent's prefix. It returns the name (appended
+// to dst), the element's kind, and the remaining bytes.
 func cutElement(dst, rest []byte) (name []byte, kind elementKind, tail []byte, err error) {
 	name = dst
 	for {
@@ -146,9 +146,8 @@ func newSpan(prefix []byte) span {
 	}
 }
 
-// A bucket's own row holds its sequence and a mark that it has, or once had, buckets inside.
-// Without the mark a put need not look whether its key is the name of a bucket: the buckets that
-// hold data, which seldom hold buckets too, are written blindly.
+// bucketRow is the value of a bucket's own row: its sequence, and a flag that is set once it has had a nested bucket. While
+// the flag is clear, a put need not check whether its key names a bucket. So puts into plain data buckets read nothing.
 type bucketRow struct {
 	sequence uint64
 	nests    bool
@@ -177,7 +176,7 @@ func decodeBucketRow(v []byte) (bucketRow, error) {
 	return bucketRow{sequence: binary.BigEndian.Uint64(v), nests: v[8]&bucketNests != 0}, nil
 }
 
-// metaRow says how the rows of a namespace are laid out and which transaction wrote last.
+// metaRow holds a namespace's layout version and the ID of its last commit.
 type metaRow struct {
 	txID uint64
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tryLock uses what the file system layer offers.
+// tryLock takes the lock with the file system's own Lock method.
 func tryLock(vfsys vfs.FS, path string) (io.Closer, error) { return vfsys.Lock(path) }
 
-// tryLockShared shares with nobody here.
+// tryLockShared takes an exclusive lock, because this platform has no shared locks.
 func tryLockShared(vfsys vfs.FS, path string) (io.Closer, error) { return lockExisting(vfsys, path) }
 
-// isLocked cannot tell a held lock from other faults here: creating the file is all that can
-// fail, and a held lock is by far the likeliest reason. A missing file or right is another matter.
+// isLocked guesses whether err means that the lock is held, because this platform has no specific error for that. Apart from a
+// missing file or a denied permission, a held lock is by far the most likely cause.
 func isLocked(err error) bool {
 	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tryLock uses flock on the real file system: unlike record locks it also excludes a second
-// handle in the same process, and closing some other descriptor of the file does not drop it.
+// tryLock uses flock on the real file system. Unlike an fcntl lock, flock also excludes a second handle in the same process,
+// and is not released when another descriptor of the file is closed.
 func tryLock(vfsys vfs.FS, path string) (io.Closer, error) {
 	if vfs.Root(vfsys) != vfs.Default {
 		return vfsys.Lock(path)
@@ -24,7 +24,7 @@ func tryLock(vfsys vfs.FS, path string) (io.Closer, error) {
 	return flock(f, syscall.LOCK_EX)
 }
 
-// tryLockShared takes the lock together with others who take it so. It creates no file.
+// tryLockShared takes a shared lock. It does not create the file.
 func tryLockShared(vfsys vfs.FS, path string) (io.Closer, error) {
 	if vfs.Root(vfsys) != vfs.Default {
 		return lockExisting(vfsys, path)

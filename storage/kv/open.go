@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// Options are the settings of a database of its own. Nil means DefaultOptions.
+// Options configures a standalone database. A nil *Options means DefaultOptions.
 type Options struct {
-	// Timeout bounds how long Open waits for another handle to be closed. Zero: for ever.
+	// Timeout limits how long Open waits for another handle to be closed. Zero means no limit.
 	Timeout time.Duration
 
 	// ReadOnly opens without changing anything. The database must exist.
 	ReadOnly bool
 
-	// NoSync is the first value of DB.NoSync.
+	// NoSync is the initial value of DB.NoSync.
 	NoSync bool
 
 	// Logger is what DB.Logger returns. Nothing is written to it.
@@ -47,17 +47,16 @@ func (o *Options) String() string {
 	return fmt.Sprintf("{Timeout: %s, ReadOnly: %t, NoSync: %t}", o.Timeout, o.ReadOnly, o.NoSync)
 }
 
-// Settings of the engine under a database of its own: there may be many in one process.
+// A standalone database uses less memory than a default engine, because one process may open many of them.
 const (
 	aloneCacheBytes    = 64 << 20
 	aloneMemTableBytes = 16 << 20
 )
 
-// Open opens the database in the directory path, creating the directory, but not its parents, if it
-// is missing or an empty file; mode, with the right to enter added, is then the directory's. While another
-// handle holds the directory Open waits. It returns ErrInvalid for a path that holds something else and
-// ErrTimeout when Options.Timeout has passed. Unless NoSync is set, a commit that returned survives
-// a crash of the machine.
+// Open opens the database in the directory path. If path is missing or is an empty file, Open creates the directory (but not
+// its parents) with the given mode plus search permission. Open waits while another handle holds the directory, and returns
+// ErrTimeout after Options.Timeout. It returns ErrInvalid if path holds something else. Unless NoSync is set, a commit that
+// has returned survives a crash of the machine.
 func Open(path string, mode os.FileMode, options *Options) (*DB, error) {
 	if options == nil {
 		options = DefaultOptions
@@ -87,8 +86,8 @@ func makeDir(path string, mode os.FileMode, readOnly bool) error {
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.Mode().IsRegular() && info.Size() == 0 && !readOnly:
-		// Programs make a file of that name first, to be sure of it. Not os.Remove: it would
-		// also remove the directory that another caller put there meanwhile.
+		// Programs often create an empty file to reserve the name. Do not use os.Remove here, because it would also remove a directory
+		// that a concurrent caller has just created.
 		if err := syscall.Unlink(path); err != nil && !goneOrDirectory(path) {
 			return err
 		}
@@ -106,7 +105,7 @@ func makeDir(path string, mode os.FileMode, readOnly bool) error {
 	return syncParent(path)
 }
 
-// goneOrDirectory reports whether a file made way, whoever removed it.
+// goneOrDirectory reports whether path is now missing or a directory, which means that another caller removed the file.
 func goneOrDirectory(path string) bool {
 	info, err := os.Stat(path)
 	return errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
@@ -125,7 +124,7 @@ const (
 	lockWaitMax = 20 * time.Millisecond
 )
 
-// openWaiting opens the engine, trying again while the directory is in use.
+// openWaiting opens the engine, and retries while the directory is in use.
 func openWaiting(path string, options *Options) (*Engine, error) {
 	opts := EngineOptions{
 		Durability:    WALSync,

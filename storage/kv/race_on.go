@@ -2,5 +2,5 @@
 
 package kv
 
-// raceEnabled makes faults of callers show that would otherwise be luck.
+// raceEnabled turns on extra checks that expose the use of a slice after its transaction.
 const raceEnabled = true

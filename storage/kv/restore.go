@@ -5,17 +5,15 @@ import (
 	"io"
 )
 
-// Restore replaces the contents of the database by those of a stream that WriteTo wrote, all or
-// nothing, durably when it returns. The stream must end where r ends. A stream that is cut short or
-// damaged gives an error wrapping ErrCorruptStream, and nothing changes.
+// Restore atomically and durably replaces the database's contents with a stream written by WriteTo. r must hold nothing after
+// the stream. If the stream is truncated or corrupt, the error wraps ErrCorruptStream and nothing changes.
 //
-// Restore waits for the writing transaction and keeps the next one waiting. Reading transactions go
-// on and keep what they see; so do the other namespaces of the engine. The transaction ID becomes
-// the stream's, or one more than the last commit's here if that is greater.
+// Restore waits for the current write transaction and blocks the next one. Read transactions keep their snapshots, and other
+// namespaces are not affected. The transaction ID becomes the stream's ID, or the last local ID plus one if that is greater.
 func (db *DB) Restore(r io.Reader) error { return db.RestoreAfter(r, nil, nil, nil) }
 
-// RestoreAfter is Restore, but shows the value of a key in a top-level bucket, if the stream has it,
-// before anything changes. If seen returns an error, nothing does.
+// RestoreAfter is like Restore, but first passes the stream's value of key in the top-level bucket to seen, if the stream has
+// that key. If seen returns an error, the database is left unchanged.
 func (db *DB) RestoreAfter(r io.Reader, bucket, key []byte, seen func(value []byte) error) error {
 	if db.IsReadOnly() {
 		return ErrDatabaseReadOnly
@@ -38,8 +36,7 @@ func (db *DB) RestoreAfter(r io.Reader, bucket, key []byte, seen func(value []by
 	})
 }
 
-// restore replaces the rows by those of the stream, each of which is shown first. The namespace's
-// writer lock is held.
+// restore replaces the namespace's rows with the stream's, and passes each row to show first. The caller must hold ns.writer.
 func (e *Engine) restore(ns *namespace, r io.Reader, show func(key, value []byte) error) error {
 	stream, err := newStreamReader(r)
 	if err != nil {
@@ -61,7 +58,7 @@ func (e *Engine) restore(ns *namespace, r io.Reader, show func(key, value []byte
 	return nil
 }
 
-// fill adds the rows of a whole namespace, in order.
+// fill converts the stream to the rows of a namespace, and passes them to add in key order.
 func (stream *streamReader) fill(namespace, txID uint64, add func(key, value []byte) error) error {
 	meta := metaRow{txID: txID}.encode()
 	if err := add(metaKey(namespace), meta[:]); err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Stats counts a handle's reading transactions. The page figures of bbolt are zero.
+// Stats counts a handle's read transactions. bbolt's page statistics are always zero.
 type Stats struct {
 	TxStats TxStats
 
@@ -16,12 +16,12 @@ type Stats struct {
 	FreeAlloc     int
 	FreelistInuse int
 
-	TxN     int // reading transactions begun
-	OpenTxN int // reading transactions open
+	TxN     int // number of read transactions started
+	OpenTxN int // number of open read transactions
 }
 
-// Sub returns what changed since other: counters are subtracted, states are the receiver's except
-// OpenTxN, which is zero. A nil other gives a copy.
+// Sub returns the change since other. Counters are subtracted, and gauges keep the receiver's values, except that OpenTxN is
+// zero. If other is nil, Sub returns a copy of the receiver.
 func (s *Stats) Sub(other *Stats) Stats {
 	if other == nil {
 		return *s
@@ -36,7 +36,7 @@ func (s *Stats) Sub(other *Stats) Stats {
 	}
 }
 
-// Stats returns the counters now.
+// Stats returns the current counters.
 func (db *DB) Stats() Stats {
 	return Stats{TxN: int(db.txCount.Load()), OpenTxN: int(db.txOpen.Load())}
 }
@@ -48,7 +48,7 @@ type BucketStats struct {
 	LeafPageN       int
 	LeafOverflowN   int
 
-	KeyN  int // pairs and bucket entries inside, at all depths
+	KeyN  int // number of keys and nested buckets, at all depths
 	Depth int
 
 	BranchAlloc int
@@ -56,7 +56,7 @@ type BucketStats struct {
 	LeafAlloc   int
 	LeafInuse   int
 
-	BucketN           int // the bucket and all below it
+	BucketN           int // number of buckets, including this one
 	InlineBucketN     int
 	InlineBucketInuse int
 }
@@ -99,8 +99,8 @@ func (b *Bucket) Stats() BucketStats {
 	return stats
 }
 
-// Size estimates the bytes of tables that hold the database, including what is still to be
-// compacted away. It is not exact: in particular it is not the length of what WriteTo writes.
+// Size estimates the size of the tables that hold the database, including data that has not been compacted away yet. It is not
+// the length of the stream that WriteTo writes.
 func (tx *Tx) Size() int64 {
 	if tx.db == nil {
 		return 0
@@ -112,11 +112,10 @@ func (tx *Tx) Size() int64 {
 	return int64(n)
 }
 
-// Stats returns zero.
+// Stats returns zero values. It exists for programs written for bbolt.
 func (tx *Tx) Stats() TxStats { return TxStats{} }
 
-// TxStats exists for programs written for bbolt: the figures of a page store, which this is not.
-// The store leaves them zero; the arithmetic works.
+// TxStats exists for programs written for bbolt. This store has no pages and leaves all fields zero, but the methods work.
 type TxStats struct {
 	PageCount     int64
 	PageAlloc     int64
@@ -132,7 +131,7 @@ type TxStats struct {
 	WriteTime     time.Duration
 }
 
-// Sub returns the receiver less other.
+// Sub returns the receiver minus other.
 func (s *TxStats) Sub(other *TxStats) TxStats {
 	return TxStats{
 		PageCount:     s.PageCount - other.PageCount,
@@ -150,7 +149,7 @@ func (s *TxStats) Sub(other *TxStats) TxStats {
 	}
 }
 
-// addDuration adds to a duration others may read and returns the sum.
+// addDuration atomically adds delta to *d and returns the sum.
 func addDuration(d *time.Duration, delta time.Duration) time.Duration {
 	return time.Duration(atomic.AddInt64((*int64)(d), int64(delta)))
 }

@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// The stream of a database's contents, written by WriteTo and read by Restore. Numbers are
-// varints unless a size in bytes is given; those are big endian.
+// WriteTo writes a database's contents in this stream format, and Restore reads it. Numbers are varints, except where a size
+// in bytes is given; those numbers are big endian.
 //
 //	magic(7) version(1) txID(8) rootSequence(8)
 //	  'k' len key len value           a pair in the current bucket
@@ -17,8 +17,8 @@ import (
 //	  'u'                             back to the parent bucket
 //	'e' records(8) crc32c(4)          counts 'k' and 'b'; the sum is of all bytes before it
 //
-// Names in a bucket ascend. The stream knows nothing of namespaces or of the layout of rows, so it
-// fits any namespace and outlives a change of layout.
+// The names within a bucket are in ascending order. The stream contains no namespace IDs or row keys, so it can be restored
+// into any namespace and survives a change of the row layout.
 const (
 	streamMagic   = "skrykvs"
 	streamVersion = 1
@@ -33,7 +33,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// streamWriter writes records. The first error sticks.
+// streamWriter writes stream records. After the first error, it ignores further writes.
 type streamWriter struct {
 	out     *bufio.Writer
 	crc     uint32
@@ -115,8 +115,8 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteTo writes what the transaction sees as a stream that Restore reads, holding only a block of
-// it in memory. It returns the number of bytes written.
+// WriteTo writes the contents that the transaction sees as a stream for Restore, and returns the number of bytes written. It
+// holds only one buffer of the stream in memory.
 func (tx *Tx) WriteTo(w io.Writer) (int64, error) {
 	if tx.db == nil {
 		return 0, ErrTxClosed
@@ -126,7 +126,7 @@ func (tx *Tx) WriteTo(w io.Writer) (int64, error) {
 	return out.n, err
 }
 
-// Copy is WriteTo without the count.
+// Copy is like WriteTo, but does not return the byte count.
 func (tx *Tx) Copy(w io.Writer) error {
 	_, err := tx.WriteTo(w)
 	return err

@@ -10,7 +10,7 @@ import (
 	"io"
 )
 
-// streamReader reads a stream and trusts nothing in it.
+// streamReader reads a stream, and validates it as untrusted input.
 type streamReader struct {
 	in      *bufio.Reader
 	crc     uint32
@@ -19,18 +19,18 @@ type streamReader struct {
 	txID         uint64
 	rootSequence uint64
 
-	levels []streamLevel // the buckets the stream is in, root first
+	levels []streamLevel // the currently open buckets, root first
 
-	// The latest record. key and value are valid until the next one.
+	// These fields hold the latest record. key and value are valid until the next record is read.
 	kind  byte
 	key   []byte
 	value []byte
 	row   bucketRow
 }
 
-// streamLevel is a bucket that has begun and not ended.
+// streamLevel is a bucket whose records are still being read.
 type streamLevel struct {
-	last  []byte // the latest name in it
+	last  []byte // the latest name read in this bucket
 	nests bool
 }
 
@@ -61,7 +61,7 @@ func newStreamReader(r io.Reader) (*streamReader, error) {
 	return s, nil
 }
 
-// next reads a record. At the end of a whole and sound stream it returns io.EOF.
+// next reads a record. It returns io.EOF at the end of a complete and valid stream.
 func (s *streamReader) next() error {
 	var err error
 	if s.kind, err = s.readByte(); err != nil {
@@ -127,7 +127,7 @@ func (s *streamReader) readBucket() error {
 	return nil
 }
 
-// readName reads a name, which must follow the one before in its bucket.
+// readName reads a name, which must sort after the previous name in its bucket.
 func (s *streamReader) readName() error {
 	n, err := s.readUvarint()
 	if err != nil {
@@ -182,7 +182,7 @@ func (s *streamReader) read(p []byte) error {
 	return nil
 }
 
-// cutShort tells a stream that ends early from one that cannot be read.
+// cutShort converts an unexpected EOF to ErrCorruptStream, and wraps any other error as a read error.
 func (s *streamReader) cutShort(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return corrupt("cut short after %d records", s.records)
@@ -217,7 +217,7 @@ func (s *streamReader) readUvarint() (uint64, error) {
 	return 0, corrupt("record %d has a number out of range", s.records)
 }
 
-// readBytes appends n bytes to dst, growing it only as they arrive: a length may be a lie.
+// readBytes appends n bytes to dst. It grows dst only as the bytes arrive, because a corrupt stream may claim a huge length.
 func (s *streamReader) readBytes(dst []byte, n int) ([]byte, error) {
 	for n > 0 {
 		step := min(n, 1<<20)

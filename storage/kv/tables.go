@@ -12,19 +12,19 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tableBytes is about the size of one table built for a restore.
+// tableBytes is the approximate size of each table that a restore builds.
 const tableBytes = 64 << 20
 
-// tables builds sorted tables in a scratch directory out of the rows of one namespace in order. If
-// they are to cover what is there, their range deletions together span the namespace without a gap.
+// tables builds sstables in a scratch directory from the sorted rows of one namespace. If cover is set, the tables include
+// range deletions that together span the whole namespace.
 type tables struct {
 	engine    *Engine
 	namespace uint64
 	cover     bool
-	limit     uint64 // bytes of a table before the next one is begun
+	limit     uint64 // table size at which the next table is started
 	dir       string
 	made      bool
-	paths     []string // of all tables begun
+	paths     []string // paths of all tables created so far
 
 	w     *sstable.Writer
 	start []byte // where the current table's span begins
@@ -58,7 +58,7 @@ func (t *tables) add(key, value []byte) error {
 	return nil
 }
 
-// finish writes out the last table.
+// finish closes the last table.
 func (t *tables) finish() error {
 	_, upper := namespaceSpan(t.namespace)
 	return t.closeTable(upper)
@@ -96,7 +96,7 @@ func (t *tables) closeTable(end []byte) error {
 	return nil
 }
 
-// discard removes what is left of the tables: all of them unless they were ingested.
+// discard removes the scratch directory, including any tables that were not ingested.
 func (t *tables) discard() {
 	var err error
 	if t.w != nil {
@@ -106,7 +106,7 @@ func (t *tables) discard() {
 		err = errors.Join(err, t.engine.dir.fs.RemoveAll(t.dir))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		// The next opening clears the scratch directory.
+		// Only log the error, because the next open clears the scratch directory.
 		t.engine.events.Errorf("remove scratch tables: %v", err)
 	}
 }

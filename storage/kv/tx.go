@@ -7,52 +7,51 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// Tx is a transaction: a view of the database that does not change under others' hands, plus, if
-// it is writable, its own writes. It is for one goroutine; only Check may run beside it. Reading
-// from a store whose files fail panics, since a missing row and an unreadable one must not be
-// taken for each other.
+// Tx is a transaction. It sees a fixed snapshot of the database, plus its own writes if it is writable. It must be used by one
+// goroutine; only Check may run concurrently. Reads panic if the store's files are unreadable, so that an unreadable row is
+// never mistaken for a missing one.
 type Tx struct {
 	// WriteFlag exists for programs written for bbolt. It has no effect.
 	WriteFlag int
 
-	db       *DB // nil once ended
+	db       *DB // nil after the transaction has ended
 	writable bool
-	managed  bool // inside Update, View or Batch
+	managed  bool // the transaction is running inside Update, View or Batch
 	id       uint64
 
-	rows   rowstore.View   // what the transaction sees, nil once ended
-	writer rowstore.Writer // the same, of a writing one
+	rows   rowstore.View   // the transaction's view of the rows; nil after it has ended
+	writer rowstore.Writer // the same object as rows in a write transaction, otherwise nil
 
-	// What of the namespace's bucketCache is true here, but for rows that were changed.
+	// version is the bucketCache version that is valid for this transaction, except for the rows in changed.
 	version uint64
-	// Commits that it sees at least, and what a writing one sets, for the namespace's heads.
+	// commits is a lower bound on the commits that the transaction sees, and heads tracks its writes. Both are for the cache of
+	// queue heads.
 	commits uint64
 	heads   headWrites
 
 	root    Bucket
-	handles handles // of buckets given out lately
+	handles handles // recently opened buckets
 	passed  passedBucket
-	writes  uint64 // rises with each write
-	shape   uint64 // rises when rows of buckets change that handles may know
+	writes  uint64 // incremented on each write
+	shape   uint64 // incremented when a bucket row that a handle may have cached changes
 	changed bucketChanges
-	removed uint64 // rises when one is removed: a new bucket's name may be known to a dead handle
+	removed uint64 // incremented when a bucket is removed, after which stale handles may exist
 
 	arena    arena
-	keyBuf   []byte // the row key in use
+	keyBuf   []byte // reusable buffer for building row keys
 	keyRoom  [128]byte
-	rowRoom  [bucketRowLen]byte // the bucket's row being written
+	rowRoom  [bucketRowLen]byte // reusable buffer for encoding a bucket row or the meta row
 	iters    iterators
 	onCommit []func()
 	follower func(Change)
 }
 
 const (
-	// maxTxBytes keeps a transaction inside the four gigabytes a batch can address.
+	// maxTxBytes keeps a transaction within the 4 GiB that a Pebble batch can address.
 	maxTxBytes = 4<<30 - 64<<20
-	// retainedBatchBytes is how large a batch may be whose memory is kept for the next transaction: a
-	// thousand rows of a few KB.
+	// retainedBatchBytes is the largest batch buffer that is reused for the next transaction. It fits a thousand rows of a few KB.
 	retainedBatchBytes = 4 << 20
-	// rowOverhead is more than a row takes in a batch beside its key and value.
+	// rowOverhead is an upper bound on the bytes that a row takes in a batch, in addition to its key and value.
 	rowOverhead = 16
 )
 
@@ -100,8 +99,8 @@ func (tx *Tx) init(ns *namespace) {
 	tx.arena.lend = tx.rows.Stable()
 }
 
-// ID returns the number of the transaction: for a writer one more than the last commit, for a
-// reader that of the last commit it sees.
+// ID returns the transaction's ID. For a reader, that is the ID of the last commit it sees. For a writer, it is that ID plus
+// one.
 func (tx *Tx) ID() int {
 	if tx.id == 0 && tx.db != nil {
 		meta, err := readMeta(tx.rows, tx.db.ns)
@@ -113,14 +112,14 @@ func (tx *Tx) ID() int {
 	return int(tx.id)
 }
 
-// DB returns the handle the transaction was begun on, nil once it has ended.
+// DB returns the transaction's database, or nil after the transaction has ended.
 func (tx *Tx) DB() *DB { return tx.db }
 
 // Writable reports whether the transaction may write.
 func (tx *Tx) Writable() bool { return tx.writable }
 
-// OnCommit has fn run after a successful commit, when the transaction is closed and the next
-// writer may begin. Functions run in the order they were given.
+// OnCommit registers fn to run after a successful commit, once the transaction is closed and the write lock is released. The
+// functions run in the order of registration.
 func (tx *Tx) OnCommit(fn func()) { tx.onCommit = append(tx.onCommit, fn) }
 
 // Commit makes the writes visible to transactions that begin later, and durable as the database's
@@ -146,7 +145,7 @@ func (tx *Tx) Commit() error {
 	return nil
 }
 
-// apply hands the batch, with the meta row that numbers it, to the storage engine.
+// apply adds the meta row with the transaction's ID to the batch, and commits the batch to the store.
 func (tx *Tx) apply() error {
 	tx.rowRoom = metaRow{txID: tx.id}.encode()
 	if err := tx.writer.Set(tx.db.ns.meta, tx.rowRoom[:]); err != nil {
@@ -162,7 +161,7 @@ func (tx *Tx) apply() error {
 	})
 }
 
-// Rollback ends the transaction and forgets its writes.
+// Rollback ends the transaction and discards its writes.
 func (tx *Tx) Rollback() error {
 	tx.refuseManaged("rollback")
 	if tx.db == nil {
@@ -178,7 +177,7 @@ func (tx *Tx) refuseManaged(what string) {
 	}
 }
 
-// runManaged runs fn while Commit and Rollback are refused.
+// runManaged runs fn. While fn runs, Commit and Rollback panic.
 func (tx *Tx) runManaged(fn func(*Tx) error) error {
 	tx.managed = true
 	err := fn(tx)
@@ -186,7 +185,7 @@ func (tx *Tx) runManaged(fn func(*Tx) error) error {
 	return err
 }
 
-// abandon ends the transaction if nobody did.
+// abandon ends the transaction if it is still open.
 func (tx *Tx) abandon() {
 	if tx.db != nil {
 		tx.managed = false
@@ -194,11 +193,11 @@ func (tx *Tx) abandon() {
 	}
 }
 
-// end frees what the transaction holds and lets the next one begin.
+// end releases the transaction's resources, including the write lock.
 func (tx *Tx) end() {
 	tx.iters.close()
 	if err := tx.rows.Close(); err != nil {
-		// Freeing memory cannot fail for a reason a caller could act on.
+		// Only log the error, because the caller could not act on it.
 		tx.db.engine.events.Errorf("free transaction: %v", err)
 	}
 	db := tx.db
@@ -208,7 +207,7 @@ func (tx *Tx) end() {
 	db.ended(tx)
 }
 
-// checkWritable returns the error that comes before all others of a writing call.
+// checkWritable returns an error if the transaction is closed or read-only. These errors take precedence over all others.
 func (tx *Tx) checkWritable() error {
 	if tx.db == nil {
 		return ErrTxClosed
@@ -246,7 +245,7 @@ func (tx *Tx) remove(key []byte) error {
 	return tx.writer.Delete(key)
 }
 
-// setBucketRow writes the row of a bucket that handles may know.
+// setBucketRow writes the row of an existing bucket, and invalidates the copies that handles have cached.
 func (tx *Tx) setBucketRow(key []byte, row bucketRow) error {
 	if err := tx.addBucketRow(key, row); err != nil {
 		return err
@@ -255,8 +254,8 @@ func (tx *Tx) setBucketRow(key []byte, row bucketRow) error {
 	return nil
 }
 
-// addBucketRow writes the row of a bucket that is new. Other handles need not take notice, unless
-// they stood for a bucket of that name before it was removed.
+// addBucketRow writes the row of a new bucket. It invalidates handles only if the transaction has removed a bucket, because a
+// stale handle may then have the same name.
 func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	tx.rowRoom = row.encode()
 	if err := tx.set(key, tx.rowRoom[:]); err != nil {
@@ -269,8 +268,8 @@ func (tx *Tx) addBucketRow(key []byte, row bucketRow) error {
 	return nil
 }
 
-// order makes the writes so far readable in order. Iterators that can never see them are closed: cursors
-// will seek with new ones.
+// order makes the writes so far visible to iterators. It closes the iterators that can never see them, so cursors seek with
+// new ones.
 func (tx *Tx) order() {
 	if tx.writes == 0 {
 		return

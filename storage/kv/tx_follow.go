@@ -4,22 +4,22 @@ import "bytes"
 
 // Change is a row that a transaction is about to write.
 type Change struct {
-	// Names from the root bucket to what changes.
+	// Path holds the names from the root bucket to the changed key or bucket.
 	Path [][]byte
-	// What changes is a bucket, which is made, given a sequence, or dropped with all that it holds.
-	// Small buckets are dropped row by row: these are told, too.
+	// Bucket is set if a bucket is created, gets a new sequence, or is dropped with its contents. A small bucket is dropped row by
+	// row, so each of its rows is reported too.
 	Bucket bool
-	// The new value of a key.
+	// Value is the new value of a key.
 	Value []byte
-	// It goes.
+	// Gone is set if the key or bucket is being deleted.
 	Gone bool
 }
 
-// Follow has fn told of all that the transaction writes from here on, each before it is written: so fn
-// may read what was. It must not write, nor keep what it is given.
+// Follow registers fn to be called before each later write of the transaction, so fn can still read the old value. fn must not
+// write, and must not retain its argument.
 func (tx *Tx) Follow(fn func(Change)) { tx.follower = fn }
 
-// tell tells the follower of a row. What that reads may use the memory that the row's key is in.
+// tell reports a write to the follower. It saves and restores key, because the follower's reads may overwrite that buffer.
 func (tx *Tx) tell(key, value []byte, gone bool) {
 	kept := bytes.Clone(key)
 	defer copy(key, kept)
@@ -27,7 +27,7 @@ func (tx *Tx) tell(key, value []byte, gone bool) {
 	for rest := kept[len(tx.root.span.prefix):]; len(rest) > 0; {
 		name, kind, tail, err := cutElement(nil, rest)
 		if err != nil {
-			panic(err) // a fault of this package
+			panic(err) // a malformed row key here is a bug in this package
 		}
 		change.Path, change.Bucket, rest = append(change.Path, name), kind == kindBucket, tail
 	}

@@ -9,23 +9,23 @@ import (
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 )
 
-// writeIndex finds the latest write to a row in a transaction's batch. It is brought up to date when it
-// is asked, so that writes which are never read back do not pay for it; then a write costs one hash.
-// It knows no order: for that the batch itself is indexed (see Tx.index).
+// writeIndex is a hash index that finds the latest write to a row in a transaction's batch. It is updated lazily on reads, at
+// one hash per write, so writes that are never read back cost nothing. It is unordered; iteration uses an indexed batch
+// instead (see pebbleWriter.Order).
 type writeIndex struct {
-	slots  []writeSlot // open addressing; a power of two of them, at most half in use
+	slots  []writeSlot // open addressing; the length is a power of two, and at most half the slots are used
 	used   int
 	seed   maphash.Seed
-	end    int // how far the batch was read
+	end    int // batch offset up to which writes are indexed
 	ranges []deletedRange
 }
 
-// writeSlot names a write by its place in the batch; at zero there is none.
+// writeSlot refers to a write by its offset in the batch. Offset zero marks an empty slot.
 type writeSlot struct {
 	hash, at uint32
 }
 
-// deletedRange is a range deletion, of everything written before at and of what was there.
+// deletedRange is a range deletion at batch offset at. It hides committed rows and earlier writes in the batch.
 type deletedRange struct {
 	at            uint32
 	lower, higher []byte
@@ -33,12 +33,12 @@ type deletedRange struct {
 
 const (
 	minWriteSlots = 64
-	// maxDeletedRanges bounds what a read goes through. More are rare: small buckets are deleted row
-	// by row.
+	// maxDeletedRanges limits the range deletions that a read checks. With more, reads use an indexed batch. That is rare, because
+	// small buckets are deleted row by row.
 	maxDeletedRanges = 16
 )
 
-// update takes in what was written since the last time. It reports whether find can be asked.
+// update indexes the writes added since the last call. It reports whether find may be used.
 func (w *writeIndex) update(repr []byte) bool {
 	if w.end < len(repr) {
 		w.read(repr)
@@ -46,8 +46,8 @@ func (w *writeIndex) update(repr []byte) bool {
 	return len(w.ranges) <= maxDeletedRanges
 }
 
-// find returns the value of the latest write to a row. It is not known if nothing in the batch touched
-// the row; known and not found if that deleted it.
+// find returns the value of the latest write to a row. known is false if the batch has not touched the row. If the batch
+// deleted the row, known is true and found is false.
 func (w *writeIndex) find(repr, key []byte) (value []byte, found, known bool) {
 	slot := w.slot(repr, key, w.hash(key))
 	for i := range w.ranges {
@@ -73,7 +73,7 @@ func (w *writeIndex) read(repr []byte) {
 		at := uint32(len(repr) - len(rest))
 		kind, key, value, ok, err := rest.Next()
 		if !ok {
-			panic(fmt.Errorf("kv: read batch: %v", err)) // memory only: a fault of this package
+			panic(fmt.Errorf("kv: read batch: %v", err)) // no I/O is involved, so this is a bug in this package
 		}
 		if kind == pebble.InternalKeyKindRangeDelete {
 			w.ranges = append(w.ranges, deletedRange{at: at, lower: key, higher: value})
@@ -94,7 +94,7 @@ func (w *writeIndex) read(repr []byte) {
 
 func (w *writeIndex) hash(key []byte) uint32 { return uint32(maphash.Bytes(w.seed, key)) }
 
-// slot returns the slot of a row, or the empty one where it would be.
+// slot returns the slot of a row, or the empty slot where the row would be inserted.
 func (w *writeIndex) slot(repr, key []byte, hash uint32) *writeSlot {
 	mask := uint32(len(w.slots) - 1)
 	for i := hash & mask; ; i = (i + 1) & mask {
@@ -127,7 +127,7 @@ func (w *writeIndex) grow() {
 	}
 }
 
-// writeAt reads one write.
+// writeAt decodes the write at the given batch offset.
 func writeAt(repr []byte, at uint32) (kind pebble.InternalKeyKind, key, value []byte) {
 	rest := batchrepr.Reader(repr[at:])
 	kind, key, value, _, _ = rest.Next()

@@ -2,7 +2,8 @@ package kv
 
 import "errors"
 
-// Unreadable makes an error of a read's panic with ErrRead. It must be deferred itself.
+// Unreadable recovers from a read's ErrRead panic and stores the error in *outcome. Other panics continue. It must be deferred
+// directly, as in defer kv.Unreadable(&err).
 func Unreadable(outcome *error) {
 	r := recover()
 	if err, is := r.(error); is && errors.Is(err, ErrRead) {

@@ -5,14 +5,13 @@ import (
 	"fmt"
 )
 
-// walker follows the rows of a namespace in order and tells where each stands in the tree of
-// buckets. It refuses rows that no sequence of writes leaves behind: a row whose bucket has none,
-// a name that is both key and bucket, a key in the root.
+// walker tracks the position in the bucket tree while a namespace's rows are scanned in order. It rejects rows that valid
+// writes cannot produce: a row whose parent bucket has no row, a name used for both a key and a bucket, and a key in the root.
 type walker struct {
-	prefix []byte // row key of the bucket the walk is in
-	depths []int  // length of prefix for each bucket the walk is in, root first
-	name   []byte // of the latest element, valid until the next step but one
-	spare  []byte // what name was before
+	prefix []byte // row key of the current bucket
+	depths []int  // row key length of each bucket on the current path, root first
+	name   []byte // name of the latest element; it stays valid through the next step
+	spare  []byte // buffer of the previous name, which the next step reuses
 	kind   elementKind
 }
 
@@ -20,8 +19,8 @@ func newWalker(root []byte) *walker {
 	return &walker{prefix: bytes.Clone(root), depths: []int{len(root)}}
 }
 
-// step takes the next row's key. It returns how many buckets ended before it. A bucket that begins
-// is entered: the next element may be inside. So is one that has a key's name, beside the error.
+// step processes the next row key, and returns how many buckets ended before that row. If the row is a bucket, the walker
+// enters it. It does so even when it returns an error because a key has the same name.
 func (w *walker) step(key []byte) (ended int, err error) {
 	for !bytes.HasPrefix(key, w.prefix) {
 		if len(w.depths) == 1 {
@@ -58,8 +57,8 @@ func (w *walker) leave() {
 	w.prefix = w.prefix[:w.depths[len(w.depths)-1]]
 }
 
-// parent returns the row key of the bucket that holds the latest element, which is a bucket.
+// parent returns the row key of the bucket that contains the latest element. That element must be a bucket.
 func (w *walker) parent() []byte { return w.prefix[:w.depths[len(w.depths)-2]] }
 
-// open returns how many buckets below the root the walk is in.
+// open returns the current depth below the root.
 func (w *walker) open() int { return len(w.depths) - 1 }

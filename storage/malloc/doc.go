@@ -1,12 +1,12 @@
-// Package malloc keeps the C allocator from holding far more memory than was asked of it.
+// Package malloc keeps the C allocator from holding far more memory than the program has allocated.
 //
-// Pebble takes its block cache and its tables in memory from it. glibc gives each thread
-// an arena of its own, up to eight for each processor, and what is freed in one is not
-// used for another: with blocks of all sizes between 32 KB and a few hundred bytes coming
-// and going on all threads, arenas grew to three times a full cache. Importing the
-// package has all threads use one arena. It is locked for a fraction of a microsecond by
-// each block that comes into the cache or leaves it, which takes 20 to read.
+// Pebble allocates its block cache and memtables with malloc. glibc gives each thread its own arena, up to eight per core, and
+// memory freed in one arena is not reused by another. Cache blocks range from a few hundred bytes to 32 KB and are allocated
+// on all threads, so the arenas grew to three times the cache size. Importing this package makes all threads share one arena.
+// Each allocation or free locks it for under a microsecond, while reading a block takes about 20 µs.
 //
-// Whoever sets MALLOC_ARENA_MAX in the environment gets that number of arenas instead.
-// Without cgo, and with other C libraries, importing it does nothing.
+// Setting MALLOC_ARENA_MAX in the environment overrides the number of arenas. The package does nothing without cgo, or with
+// other C libraries.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package malloc

@@ -2,4 +2,4 @@
 
 package malloc
 
-import "C" // compiles the C file beside it
+import "C" // makes cgo compile glibc.c

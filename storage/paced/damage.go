@@ -12,27 +12,27 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// IsDamage reports whether a read failed because of what is on the disk: a wrong checksum, or a bad sector.
+// IsDamage reports whether err indicates corrupt data on disk: a checksum mismatch or a bad sector.
 func IsDamage(err error) bool {
 	return err != nil && (pebble.IsCorruptionError(err) || errors.Is(err, syscall.EIO))
 }
 
-// Damage remembers the last damaged file that Pebble has met. Its methods may be called concurrently; the zero value is ready.
+// Damage records the last corrupt file that Pebble found. It is safe for concurrent use, and the zero value is ready to use.
 type Damage struct {
 	mu   sync.Mutex
 	path string
-	// A compaction has failed on damage, and writes wait for compactions.
+	// compaction is set after a compaction failed on corrupt data. stalled is set while writes wait for compactions.
 	compaction, stalled bool
 }
 
-// Found takes Pebble's DataCorruption event. Without a listener for that event, Pebble ends the process.
+// Found handles Pebble's DataCorruption event. Without a listener for that event, Pebble terminates the process.
 func (d *Damage) Found(info pebble.DataCorruptionInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.path = info.Path
 }
 
-// CompactionEnded takes Pebble's CompactionEnd event.
+// CompactionEnded handles Pebble's CompactionEnd event.
 func (d *Damage) CompactionEnded(info pebble.CompactionInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -41,15 +41,15 @@ func (d *Damage) CompactionEnded(info pebble.CompactionInfo) {
 	}
 }
 
-// Stalled takes the reason of Pebble's WriteStallBegin event, and the empty string at the end of the stall.
+// Stalled handles write stalls. Pass the reason from Pebble's WriteStallBegin event, or "" when the stall ends.
 func (d *Damage) Stalled(reason string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stalled = strings.Contains(reason, "L0")
 }
 
-// Check returns an error that names the damaged file, for as long as the file exists. Pebble cannot compact such a file,
-// so new tables may pile up above it until all writes wait for ever: then blocksWrites is true.
+// Check returns an error that names the corrupt file, as long as that file exists. Pebble cannot compact a corrupt file, so
+// new tables may pile up above it until writes stall forever. In that case blocksWrites is true.
 func (d *Damage) Check(files vfs.FS) (blocksWrites bool, err error) {
 	d.mu.Lock()
 	path, blocksWrites := d.path, d.compaction && d.stalled

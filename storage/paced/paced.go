@@ -1,6 +1,8 @@
-// Package paced holds what both Pebbles of a node do about a failing disk. It keeps Pebble from hammering a full or broken
-// disk: Pebble repeats a failed flush or compaction at once, for ever. It also makes a start safe against a loss of power,
-// and remembers damaged files.
+// Package paced handles disk failures for both Pebble instances of a node. It adds a backoff to failed flushes and
+// compactions, which Pebble would otherwise retry immediately and forever. It also makes opening a store safe against power
+// loss, and records corrupt files.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package paced
 
 import (
@@ -12,24 +14,23 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Bounds of Pace.Delay.
+// DelayMin and DelayMax are the bounds of Pace.Delay.
 const (
 	DelayMin = 10 * time.Millisecond
 	DelayMax = time.Second
 )
 
-// Pace knows how often background work has failed in a row. Its methods may be called
-// concurrently; the zero value is ready.
+// Pace counts consecutive failures of background work. It is safe for concurrent use, and the zero value is ready to use.
 type Pace struct{ failures atomic.Int64 }
 
-// Failed notes that background work failed.
+// Failed records a failure of background work.
 func (p *Pace) Failed() { p.failures.Add(1) }
 
-// Succeeded notes that it did not.
+// Succeeded resets the failure count.
 func (p *Pace) Succeeded() { p.failures.Store(0) }
 
-// Delay is how long background work should wait before it is tried again: nothing, or
-// DelayMin, twice as long after each further failure, up to DelayMax.
+// Delay returns the backoff before background work is retried. It is zero without failures, DelayMin after the first one, and
+// doubles with each further failure up to DelayMax.
 func (p *Pace) Delay() time.Duration {
 	failures := p.failures.Load()
 	if failures == 0 {
@@ -38,26 +39,25 @@ func (p *Pace) Delay() time.Duration {
 	return min(DelayMin<<min(failures-1, 10), DelayMax)
 }
 
-// FS holds up the making of new tables as long as the pace says. Everything else goes on at
-// once.
+// FS is a file system that delays the creation of tables by Pace.Delay. Other operations are not delayed.
 type FS struct {
 	vfs.FS
 	pace   *Pace
 	closed chan struct{}
 }
 
-// New returns a file system over another one.
+// New returns an FS that wraps inner.
 func New(inner vfs.FS, pace *Pace) *FS {
 	return &FS{FS: inner, pace: pace, closed: make(chan struct{})}
 }
 
-// Hurry ends all holding up, so that the store can be closed. It must be called once.
+// Hurry cancels all current and future delays, so that the store can close. It must be called only once.
 func (f *FS) Hurry() { close(f.closed) }
 
-// Create makes a file, after a while if it is a table and background work fails.
+// Create creates a file. If the file is a table and background work is failing, Create first waits for the backoff.
 //
-// Before a marker file it syncs the directory. Pebble names its new MANIFEST in a marker without that sync, so after a loss
-// of power the marker could be there and the MANIFEST missing (cockroachdb/pebble issue 5825).
+// Create syncs the directory before it creates a marker file. Pebble points a marker at its new MANIFEST without that sync, so
+// a power loss could leave the marker but not the MANIFEST (cockroachdb/pebble issue 5825).
 func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasPrefix(f.PathBase(name), "marker.") {
 		if err := f.syncDir(f.PathDir(name)); err != nil {
@@ -83,5 +83,5 @@ func (f *FS) syncDir(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Unwrap returns the file system below.
+// Unwrap returns the underlying file system.
 func (f *FS) Unwrap() vfs.FS { return f.FS }

@@ -1,4 +1,6 @@
-// Package boltrows keeps the rows of package kv in bbolt: one file per namespace, with all rows in one bucket.
-// It is there to compare the engine of a node with the one that metastores use elsewhere, over the same state
-// machine, and to hold the tests of package kv against a second store. Nobody serves from it.
+// Package boltrows stores the rows of package kv in bbolt: one file per namespace, with all rows in one bucket. It exists to
+// compare Pebble with bbolt under the same state machine, and to run the tests of package kv against a second store. It is not
+// used in production.
+//
+// This package is a part of the Skerry benchmark, and is not meant for other programs; its released names keep working.
 package boltrows

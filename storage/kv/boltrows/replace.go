@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// Replace writes the rows to a file beside the namespace's and moves it there.
+// Replace writes the rows to a temporary file and renames it over the namespace's file.
 func (s *Store) Replace(n rowstore.Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error {
 	path := s.path(n.ID)
 	if err := os.Remove(path + suffixNew); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -31,7 +31,7 @@ func (s *Store) Replace(n rowstore.Namespace, fill func(add func(key, value []by
 	return swap(func() error { return s.move(n.ID, db) })
 }
 
-// move puts a file in the place of a namespace's. Its readers keep the one they have.
+// move replaces a namespace's file with the new file db. Open readers keep using the old file.
 func (s *Store) move(id uint64, db *bolt.DB) error {
 	path := s.path(id)
 	if err := os.Rename(path+suffixNew, path); err != nil {
@@ -57,7 +57,7 @@ func (s *Store) move(id uint64, db *bolt.DB) error {
 	return err
 }
 
-// filler writes rows that come in order, in transactions of about limit bytes.
+// filler writes sorted rows in transactions of about limit bytes each.
 type filler struct {
 	db     *bolt.DB
 	limit  int
@@ -89,7 +89,7 @@ func (w *filler) commit() error {
 	return tx.Commit()
 }
 
-// end commits the rest, also after an error: the file is then thrown away.
+// end commits the remaining rows. It is also called after an error, in which case the caller deletes the file.
 func (w *filler) end() error {
 	if w.tx == nil {
 		return nil
@@ -97,7 +97,7 @@ func (w *filler) end() error {
 	return w.commit()
 }
 
-// put copies the value: bbolt keeps it until the transaction ends.
+// put writes a row. It copies the value, because bbolt references it until the transaction ends.
 func put(b *bolt.Bucket, key, value []byte) error {
 	if err := b.Put(key, append(make([]byte, 0, len(value)), value...)); err != nil {
 		return fmt.Errorf("boltrows: a row key of %d bytes and a value of %d: %w", len(key), len(value), err)

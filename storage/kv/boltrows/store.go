@@ -17,12 +17,12 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// Options are a store's. The zero value works.
+// Options configures a Store. The zero value is valid.
 type Options struct {
-	// Address space reserved for each file. A file that outgrows it is mapped anew, for which the writer waits
-	// until no view is open. Zero: 32 GiB.
+	// MapBytes is the address space reserved for each file. A file that outgrows it is remapped, which blocks the writer until all
+	// views are closed. The default is 32 GiB.
 	MapBytes int
-	// Of rows that Replace writes in a transaction. Zero: 16 MiB.
+	// ReplaceBytes is how many bytes of rows Replace writes per transaction. The default is 16 MiB.
 	ReplaceBytes int
 }
 
@@ -32,7 +32,7 @@ const (
 	replaceBytes   = 16 << 20
 	mapBytes       = 32 << 30
 	lockTimeout    = time.Second
-	replaceFill    = 0.95 // rows come in order and stay as they are for a while
+	replaceFill    = 0.95 // fill pages almost fully: the rows arrive sorted and do not change soon
 	fileMode       = 0o600
 	directoryMode  = 0o755
 	namespaceDigit = 16
@@ -40,7 +40,7 @@ const (
 
 var rowsName = []byte("rows")
 
-// Store is a folder of bbolt's files. It is safe for concurrent use as rowstore.Store says.
+// Store is a directory of bbolt files. It follows the concurrency rules of rowstore.Store.
 type Store struct {
 	dir     string
 	options Options
@@ -49,17 +49,17 @@ type Store struct {
 	files map[uint64]*file
 }
 
-// file is a namespace's. A namespace that nobody wrote has none.
+// file is the bbolt file of one namespace. It is created on first use.
 type file struct {
 	db *bolt.DB
-	// Views and writers, and whether another has taken its place: then the last of them closes it.
+	// users counts the open views and writers. Once the file has been replaced, its last user closes it.
 	users    int
 	replaced bool
 }
 
 var _ rowstore.Store = (*Store)(nil)
 
-// Open opens the store in a folder, which it makes if it is missing.
+// Open opens the store in dir, and creates the directory if it is missing.
 func Open(dir string, options Options) (*Store, error) {
 	if options.MapBytes == 0 {
 		options.MapBytes = mapBytes
@@ -87,7 +87,7 @@ func (s *Store) path(id uint64) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%0*x%s", namespaceDigit, id, suffix))
 }
 
-// listed are the namespaces that have a file.
+// listed returns the IDs of the namespaces that have a file.
 func (s *Store) listed() ([]uint64, error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -105,14 +105,14 @@ func (s *Store) listed() ([]uint64, error) {
 	return ids, nil
 }
 
-// boltOptions are those of a metastore that lets its log be what makes commits durable: see bench/DESIGN.md.
+// boltOptions returns the options of a metastore that relies on its Raft log for durability. See bench/DESIGN.md.
 func (s *Store) boltOptions() *bolt.Options {
 	return &bolt.Options{
 		Timeout: lockTimeout, NoSync: true, NoGrowSync: true, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, InitialMmapSize: s.options.MapBytes,
 	}
 }
 
-// open opens a namespace's file, and makes it if it is missing. The lock is held, or nobody else knows the store.
+// open opens or creates a namespace's file. The caller must hold s.mu, unless the store is not shared yet.
 func (s *Store) open(id uint64) (*file, error) {
 	db, err := s.openAt(s.path(id))
 	if err != nil {
@@ -141,10 +141,10 @@ func (s *Store) openAt(path string) (*bolt.DB, error) {
 	return db, nil
 }
 
-// errNothing ends a transaction that has nothing to do.
+// errNothing rolls back a transaction that has nothing to write.
 var errNothing = errors.New("nothing to do")
 
-// use returns a namespace's file, for as long as it is not let go.
+// use returns a namespace's file and keeps it open until the caller releases it.
 func (s *Store) use(id uint64) (*file, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,7 +170,7 @@ func (s *Store) letGo(f *file) error {
 	return nil
 }
 
-// Namespaces lists those whose file has rows.
+// Namespaces lists the namespaces whose file has rows.
 func (s *Store) Namespaces() ([]uint64, error) {
 	s.mu.Lock()
 	var ids []uint64
@@ -195,7 +195,7 @@ func (s *Store) Namespaces() ([]uint64, error) {
 	return found, nil
 }
 
-// Drop empties a file.
+// Drop deletes all rows in the namespace's file.
 func (s *Store) Drop(n rowstore.Namespace) error {
 	f, err := s.use(n.ID)
 	if err != nil {
@@ -227,7 +227,7 @@ func (s *Store) Sync() error {
 	return errors.Join(faults...)
 }
 
-// Size is that of the file.
+// Size returns the size of the namespace's file.
 func (s *Store) Size(n rowstore.Namespace) (uint64, error) {
 	info, err := os.Stat(s.path(n.ID))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -239,7 +239,7 @@ func (s *Store) Size(n rowstore.Namespace) (uint64, error) {
 	return uint64(info.Size()), nil
 }
 
-// Close closes all files. What was not synced is left to the system.
+// Close closes all files without syncing them.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,13 +10,13 @@ import (
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// view is a transaction of bbolt.
+// view wraps a bbolt transaction.
 type view struct {
 	store  *Store
 	file   *file
 	tx     *bolt.Tx
 	bucket *bolt.Bucket
-	// Rises with each write: cursors do not bear any.
+	// writes counts the writes. Iterators check it, because any write invalidates a bbolt cursor.
 	writes uint64
 	bytes  int
 }
@@ -35,7 +35,7 @@ func (s *Store) begin(id uint64, writable bool) (*view, error) {
 	return &view{store: s, file: f, tx: tx, bucket: tx.Bucket(rowsName)}, nil
 }
 
-// View begins a reading transaction.
+// View starts a read transaction.
 func (s *Store) View(n rowstore.Namespace) (rowstore.View, error) {
 	v, err := s.view(n.ID)
 	if err != nil {
@@ -44,7 +44,7 @@ func (s *Store) View(n rowstore.Namespace) (rowstore.View, error) {
 	return v, nil
 }
 
-// Begin begins a writing transaction.
+// Begin starts a write transaction.
 func (s *Store) Begin(n rowstore.Namespace) (rowstore.Writer, error) {
 	v, err := s.begin(n.ID, true)
 	if err != nil {
@@ -88,7 +88,7 @@ func (v *view) Delete(key []byte) error {
 	return v.bucket.Delete(key)
 }
 
-// DeleteRange deletes rows, one by one: bbolt knows no other way.
+// DeleteRange deletes the rows one by one, because bbolt has no range deletion.
 func (v *view) DeleteRange(lower, upper []byte) error {
 	v.wrote(lower, upper)
 	var keys [][]byte
@@ -109,27 +109,27 @@ func (v *view) wrote(key, value []byte) {
 	v.bytes += len(key) + len(value)
 }
 
-// Bytes is what was written.
+// Bytes returns the number of bytes written so far.
 func (v *view) Bytes() int { return v.bytes }
 
-// Order does nothing: all writes can be read.
+// Order does nothing, because bbolt's cursors already see all writes.
 func (v *view) Order() (renewed bool, err error) { return false, nil }
 
-// Commit commits.
+// Commit commits the bbolt transaction.
 func (v *view) Commit(sync bool) error {
-	v.file.db.NoSync = !sync // only writers read it, and there is one
+	v.file.db.NoSync = !sync // no race: only the single writer reads NoSync
 	tx := v.tx
 	v.tx = nil
 	return tx.Commit()
 }
 
-// iterator is a cursor that bears writes: it then looks for its place again.
+// iterator wraps a bbolt cursor, and seeks back to its position after a write.
 type iterator struct {
 	*view
 	cursor       *bolt.Cursor
 	lower, upper []byte
 	key, value   []byte
-	seen         uint64 // the view's writes when the cursor was placed
+	seen         uint64 // value of view.writes when the cursor was last positioned
 }
 
 // First goes to the first row.
@@ -159,7 +159,7 @@ func (i *iterator) Prev() bool {
 	return i.SeekLT(i.key)
 }
 
-// SeekGE goes to a row, or behind where it would be.
+// SeekGE moves to the first row at or after key.
 func (i *iterator) SeekGE(key []byte) bool {
 	if bytes.Compare(key, i.lower) < 0 {
 		key = i.lower
@@ -168,7 +168,7 @@ func (i *iterator) SeekGE(key []byte) bool {
 	return i.take(i.cursor.Seek(key))
 }
 
-// SeekLT goes before a row.
+// SeekLT moves to the last row before key.
 func (i *iterator) SeekLT(key []byte) bool {
 	if bytes.Compare(key, i.upper) > 0 {
 		key = i.upper
@@ -182,21 +182,21 @@ func (i *iterator) SeekLT(key []byte) bool {
 	return i.take(i.before(key))
 }
 
-// before moves the cursor back from where key is or would be.
+// before moves the cursor to the last row before key.
 func (i *iterator) before(key []byte) (found, value []byte) {
 	for {
 		found, value = i.cursor.Prev()
 		if found != nil || i.writes == 0 {
 			return found, value
 		}
-		// It stops at pages that this transaction emptied, too.
+		// Prev also returns nil at a page that this transaction emptied, so check whether an earlier row exists.
 		if first, _ := i.bucket.Cursor().First(); first == nil || bytes.Compare(first, key) >= 0 {
 			return nil, nil
 		}
 	}
 }
 
-// take takes the cursor's row, if it is within bounds.
+// take makes the given row the current one, and reports false if it is out of bounds.
 func (i *iterator) take(key, value []byte) bool {
 	if key == nil || bytes.Compare(key, i.lower) < 0 || bytes.Compare(key, i.upper) >= 0 {
 		i.key, i.value = nil, nil
@@ -206,19 +206,19 @@ func (i *iterator) take(key, value []byte) bool {
 	return true
 }
 
-// Key is the row's.
+// Key returns the key of the current row.
 func (i *iterator) Key() []byte { return i.key }
 
-// ValueAndErr is the row's value.
+// ValueAndErr returns the value of the current row.
 func (i *iterator) ValueAndErr() ([]byte, error) { return i.value, nil }
 
-// Error returns nil: bbolt's reads of files that are damaged panic.
+// Error always returns nil, because bbolt panics when it reads a corrupt file.
 func (i *iterator) Error() error { return nil }
 
-// Reset sets other bounds.
+// Reset changes the iterator's bounds.
 func (i *iterator) Reset(lower, upper []byte) {
 	i.lower, i.upper, i.key, i.value = lower, upper, nil, nil
 }
 
-// Close does nothing: cursors hold nothing.
+// Close does nothing, because bbolt's cursors hold no resources.
 func (i *iterator) Close() error { return nil }

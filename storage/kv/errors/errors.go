@@ -1,19 +1,19 @@
-// Package errors holds the errors of the key-value store.
+// Package errors defines the errors of the key-value store. Other programs may import this package.
 //
-// They are returned bare by storage/kv, so that callers may compare with == as well as with
-// errors.Is. The few that describe a whole store directory (ErrInUse, ErrForeignDirectory,
-// ErrNewerFormat) are wrapped with the directory's name and what to do about it.
+// Package kv returns most of them unwrapped, so callers may compare with == as well as with errors.Is. The errors about a
+// whole store directory (ErrInUse, ErrForeignDirectory, ErrNewerFormat) are wrapped with the directory's name and a suggested
+// fix.
 package errors
 
 import "errors"
 
-// Opening a store.
+// Errors from opening a store.
 var (
 	// ErrDatabaseNotOpen is returned when a database is used before it is opened or after it
 	// is closed.
 	ErrDatabaseNotOpen = errors.New("database not open")
 
-	// ErrInvalid is returned when what is found at a path is no database of this store.
+	// ErrInvalid is returned when a path holds something other than a kv database.
 	ErrInvalid = errors.New("invalid database")
 
 	// ErrTimeout is returned when the lock of a database is not free within Options.Timeout.
@@ -32,14 +32,14 @@ var (
 	// directory open.
 	ErrInUse = errors.New("directory is in use by another process")
 
-	// ErrForeignDirectory is returned for a directory that holds files of something else.
+	// ErrForeignDirectory is returned for a directory that holds unrelated files.
 	ErrForeignDirectory = errors.New("directory is not empty and holds no store")
 
 	// ErrNewerFormat is returned for a directory written by a newer version of this program.
 	ErrNewerFormat = errors.New("store has a newer format than this binary can read")
 )
 
-// Transactions.
+// Errors from transactions.
 var (
 	// ErrTxNotWritable is returned when a read-only transaction is asked to write.
 	ErrTxNotWritable = errors.New("tx not writable")
@@ -50,15 +50,14 @@ var (
 	// ErrTxTooLarge is returned when one transaction would write more than about 4 GiB.
 	ErrTxTooLarge = errors.New("tx too large")
 
-	// ErrDatabaseReadOnly is returned when a writing transaction is begun on a read-only
-	// database.
+	// ErrDatabaseReadOnly is returned when a write transaction is started on a read-only database.
 	ErrDatabaseReadOnly = errors.New("database is in read-only mode")
 
 	// ErrFreePagesNotLoaded exists for programs written for bbolt. It is never returned.
 	ErrFreePagesNotLoaded = errors.New("free pages are not pre-loaded")
 )
 
-// Buckets and keys.
+// Errors from operations on buckets and keys.
 var (
 	// ErrBucketNotFound is returned when a bucket does not exist, or no longer does.
 	ErrBucketNotFound = errors.New("bucket not found")
@@ -88,16 +87,15 @@ var (
 	ErrDifferentDB = errors.New("the source and target buckets are in different databases")
 )
 
-// Streams.
+// Errors from restoring a stream.
 var (
-	// ErrCorruptStream is returned, wrapped, when a stream to restore is cut short, damaged
-	// or not such a stream at all.
+	// ErrCorruptStream is returned, wrapped, when the input of a restore is truncated, corrupt or in another format.
 	ErrCorruptStream = errors.New("corrupt stream")
 )
 
-// Reads.
+// Errors from reads.
 var (
-	// ErrRead is wrapped by what gets and cursors panic with when the store below cannot be
-	// read: bbolt's interface has no room for an error there.
+	// ErrRead is wrapped in the panic value when a get or a cursor cannot read the underlying store. These methods panic because
+	// bbolt's API gives them no error result.
 	ErrRead = errors.New("kv: read")
 )

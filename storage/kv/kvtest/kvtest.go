@@ -1,4 +1,6 @@
-// Package kvtest gives databases to tests of packages that keep tables in one.
+// Package kvtest opens temporary kv databases for tests.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package kvtest
 
 import (
@@ -7,7 +9,7 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// Engine opens an engine that closes with the test.
+// Engine opens an engine in a temporary directory, and closes it when the test ends.
 func Engine(t testing.TB, options kv.EngineOptions) *kv.Engine {
 	t.Helper()
 	engine, err := kv.OpenEngine(t.TempDir(), options)
@@ -22,13 +24,13 @@ func Engine(t testing.TB, options kv.EngineOptions) *kv.Engine {
 	return engine
 }
 
-// DB returns the database of a group, of an engine of its own.
+// DB returns a group's database in a new engine.
 func DB(t testing.TB, group uint64) *kv.DB {
 	t.Helper()
 	return Of(t, Engine(t, kv.EngineOptions{}), group)
 }
 
-// Of returns the database of a group.
+// Of returns a group's database in the given engine.
 func Of(t testing.TB, engine *kv.Engine, group uint64) *kv.DB {
 	t.Helper()
 	db, err := engine.DB(group)

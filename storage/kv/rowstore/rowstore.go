@@ -1,87 +1,88 @@
-// Package rowstore is what package kv needs of the store that holds its rows: sorted keys with values, one
-// writer per namespace, views that stand still. In production that store is Pebble; the seam is there so that
-// the same buckets can be measured over another one.
+// Package rowstore defines the interface between package kv and its underlying store: sorted keys with values, one writer per
+// namespace, and snapshot reads. Production uses Pebble. The interface exists so that the same code can be benchmarked on
+// another store.
+//
+// This package is a part of the Skerry server, and is not meant for other programs; its released names keep working.
 package rowstore
 
 import "io"
 
-// Namespace is a database: all its rows lie in [Lower, Upper). The slices never change.
+// Namespace identifies one database, whose rows all lie in [Lower, Upper). The slices never change.
 type Namespace struct {
 	ID           uint64
 	Lower, Upper []byte
 }
 
-// Store holds the rows of many namespaces. Its methods may be called from many goroutines, but those that
-// change a namespace only one at a time.
+// Store holds the rows of many namespaces. It is safe for concurrent use, but calls that modify the same namespace must be
+// serialized.
 type Store interface {
-	// View pins a namespace as its last commit left it.
+	// View returns a snapshot of a namespace as of its last commit.
 	View(Namespace) (View, error)
-	// Begin begins the only writer of a namespace.
+	// Begin starts the single writer of a namespace.
 	Begin(Namespace) (Writer, error)
-	// Namespaces lists those that hold rows, in ascending order.
+	// Namespaces lists the namespaces that have rows, in ascending order.
 	Namespaces() ([]uint64, error)
 	// Drop removes all rows of a namespace, atomically. Sync makes it durable.
 	Drop(Namespace) error
-	// Replace puts other rows in the place of all that a namespace has: those that fill adds in order. If
-	// fill fails nothing changes. Once all is ready it calls swap with what makes the change visible,
-	// which swap calls in turn. It is durable when Replace returns.
+	// Replace replaces all rows of a namespace with the rows that fill adds in key order. If fill fails, nothing changes. When the
+	// new rows are ready, Replace calls swap, and swap must call apply to make them visible. The change is durable when Replace
+	// returns.
 	Replace(n Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error
-	// Sync makes all commits before it durable. It is not called twice at the same time.
+	// Sync makes all earlier commits durable. It is never called concurrently with itself.
 	Sync() error
 	// Size estimates the bytes that a namespace takes on disk.
 	Size(Namespace) (uint64, error)
-	// Close frees everything. Whether what was not synced is kept is the store's choice.
+	// Close releases all resources. The store may discard commits that were not synced.
 	Close() error
 }
 
-// View reads one state of a namespace. It is for one goroutine, but Iterate of a view that is no writer may be
-// called from many.
+// View reads one state of a namespace. It is not safe for concurrent use, except for Iterate on a read-only view.
 type View interface {
 	// Get returns the value of a row, valid until the next read unless the view is Stable. If held is not nil
 	// it must be closed.
 	Get(key []byte) (value []byte, held io.Closer, found bool, err error)
-	// Iterate returns an iterator over the rows in [lower, upper), nowhere yet.
+	// Iterate returns an unpositioned iterator over the rows in [lower, upper).
 	Iterate(lower, upper []byte) (Iterator, error)
-	// Stable tells whether keys and values stay as they are until the view is closed.
+	// Stable reports whether returned keys and values stay valid until the view is closed.
 	Stable() bool
-	// Close ends the view. Its iterators must be closed.
+	// Close ends the view. All its iterators must be closed first.
 	Close() error
 }
 
-// Writer is a view that writes, and sees what it wrote.
+// Writer is a View that can also write, and that sees its own writes.
 type Writer interface {
 	View
 	Set(key, value []byte) error
 	Delete(key []byte) error
 	// DeleteRange deletes all rows in [lower, upper).
 	DeleteRange(lower, upper []byte) error
-	// Bytes is about the length of all writes so far.
+	// Bytes returns the approximate size of all writes so far.
 	Bytes() int
-	// Order makes all writes so far readable by Iterate and Reset. After true, iterators that were made before
-	// never see them and must be closed.
+	// Order makes all writes so far visible to Iterate and Reset. If it returns true, existing iterators will never see the writes
+	// and must be closed.
 	Order() (renewed bool, err error)
 	// Commit makes all writes visible at once, and durable if sync is set. Close must follow. After an error
 	// nothing was written.
 	Commit(sync bool) error
 }
 
-// Iterator walks rows. It may or may not see writes that were made after it was made or last reset. Methods
-// that move tell whether they found a row.
+// Iterator iterates over rows. It may or may not see writes made after it was created or last reset. The methods that move it
+// report whether they found a row.
 type Iterator interface {
 	First() bool
 	Last() bool
-	// Next and Prev are for iterators that stand on a row.
+	// Next and Prev require the iterator to be positioned on a row.
 	Next() bool
 	Prev() bool
-	// SeekGE goes to the first row that is not before a key, SeekLT to the last one before it.
+	// SeekGE moves to the first row at or after key. SeekLT moves to the last row before key.
 	SeekGE(key []byte) bool
 	SeekLT(key []byte) bool
-	// Key is that of the current row, valid until the next move unless the view is Stable. So is the value.
+	// Key and ValueAndErr return the current row. The slices are valid until the next move, unless the view is Stable.
 	Key() []byte
 	ValueAndErr() ([]byte, error)
-	// Error is what made a move fail.
+	// Error returns the error that made a move fail, if any.
 	Error() error
-	// Reset begins anew with other bounds, and sees all writes that Order made readable.
+	// Reset sets new bounds and clears the position. The iterator then sees all writes that Order has made visible.
 	Reset(lower, upper []byte)
 	Close() error
 }
