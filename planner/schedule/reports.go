@@ -122,9 +122,11 @@ func (p *poll) badResult(job Job, fault error) (planner.Reason, error) {
 		p.Fail = append(p.Fail, Failure{job.ref(), failures, reason})
 		return reason, nil
 	}
-	err := p.removeAndRetry(job, planner.BadResult)
+	if err := p.removeAndRetry(job, planner.BadResult); err != nil {
+		return planner.Reason{}, err
+	}
 	p.GiveUp[len(p.GiveUp)-1].Reason = reason
-	return reason, err
+	return reason, nil
 }
 
 // failed returns the job's failure count after one more failure.

@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"iter"
+	"slices"
 	"testing"
 	"time"
 
@@ -143,6 +144,36 @@ func TestPollReadErrors(t *testing.T) {
 		}
 	}
 	t.Fatal("never succeeded")
+}
+
+// TestReadErrorAfterBadResult makes each read fail in turn while a poll gives up a job whose result is invalid.
+func TestReadErrorAfterBadResult(t *testing.T) {
+	o := options(3)
+	f := newFleet(o)
+	for range o.Steps {
+		if err := f.step(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	jobs := f.tables.order.rows
+	job := jobs[slices.IndexFunc(jobs, func(j schedule.Job) bool { return j.Status == schedule.InProgress })]
+	o.Config.FailuresMax = 1
+	request := schedule.Request{Updates: []schedule.Update{{
+		Name: job.Name, Token: job.Token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
+		Result: &metastorev1.CompactedBlocks{NewBlocks: []*metastorev1.BlockMeta{{}}},
+	}}}
+	for n := 0; ; n++ {
+		d, err := schedule.Poll(&failing{f.tables, n}, o.Config, f.tables.Now, request)
+		if err == nil {
+			if len(d.GiveUp) == 0 || d.GiveUp[0].Reason.Code != planner.BadResult {
+				t.Fatalf("the poll did not give the job up: %+v", d)
+			}
+			return
+		}
+		if !errors.Is(err, errDisk) || !d.Empty() {
+			t.Fatalf("read %d failed: %v, %+v", n, err, d)
+		}
+	}
 }
 
 // failingShards is a retention view in which one read fails.
