@@ -19,10 +19,10 @@ const (
 // gathered holds non-urgent messages, which are delayed briefly so that several groups share a frame. They are sent before any
 // later message, so the order is preserved. Two kinds of message are not urgent:
 //
-// - Heartbeats and their responses, except those with a hint, which confirm leadership for a read.
-// - Commit notifications: Replicate messages without entries. A leader sends one after each entry, and the next entry carries
-// the same information. If that entry comes in time, the notification and its response are saved. A follower that reads
-// meanwhile learns the commit index from the heartbeat that confirms leadership.
+//   - Heartbeats and their responses, except those with a hint, which confirm leadership for a read.
+//   - Commit notifications: Replicate messages without entries. A leader sends one after each entry, and the next entry carries
+//     the same information. If that entry comes in time, the notification and its response are saved. A follower that reads
+//     meanwhile learns the commit index from the heartbeat that confirms leadership.
 type gathered struct {
 	waiting raftpb.MessageBatch
 	most    time.Duration // the delay with which the flush timer was last set

@@ -37,11 +37,11 @@ func (l raftLogger) Debugf(string, ...any) {}
 func (l raftLogger) Infof(format string, args ...any) { l.sugar().Debugf(format, args...) }
 
 // Warningf logs a warning, but demotes those that need no operator's attention to debug level:
-// - the steps of a normal election ("raft")
-// - outdated membership changes, which are replayed at each start ("rsm")
-// - the reminder at each start that traffic is not encrypted ("config")
-// - the use of stale reads, which is intended
-// - two ticks arriving together, half an election timeout; the disk watchdog reports such stalls better
+//   - the steps of a normal election ("raft")
+//   - outdated membership changes, which are replayed at each start ("rsm")
+//   - the reminder at each start that traffic is not encrypted ("config")
+//   - the use of stale reads, which is intended
+//   - two ticks arriving together, half an election timeout; the disk watchdog reports such stalls better
 func (l raftLogger) Warningf(format string, args ...any) {
 	if l == "config" || l == "raft" || strings.Contains(format, "rej out-of-order ConfChange") || strings.HasPrefix(format, "StaleRead called") || strings.Contains(format, "LocalTick msgs in one batch") {
 		l.sugar().Debugf(format, args...)

@@ -19,11 +19,11 @@ const redialAfter = 250 * time.Millisecond
 
 // mailbox sits between dragonboat and the transport. It
 //
-// - can deliver messages to the node's own replicas (see campaign);
-// - strips the group suffix from addresses (see registry);
-// - hides connection failures from dragonboat, which would otherwise redial once for each group;
-// - delays messages that announce commits which are not on disk yet (see durableIndexes);
-// - passes incoming traffic through the intake.
+//   - can deliver messages to the node's own replicas (see campaign);
+//   - strips the group suffix from addresses (see registry);
+//   - hides connection failures from dragonboat, which would otherwise redial once for each group;
+//   - delays messages that announce commits which are not on disk yet (see durableIndexes);
+//   - passes incoming traffic through the intake.
 type mailbox struct {
 	config.TransportFactory
 	intake  *intake

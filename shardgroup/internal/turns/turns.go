@@ -12,9 +12,9 @@
 // The cost of a read is not known in advance. So each read starts with a short turn, and continues in long turns if it needs
 // more. Short turns have priority: a long turn ends as soon as a short one needs its slot. Within each kind,
 //
-// - the tenant that has used the least time goes first;
-// - within a tenant, the read that has used the least time goes first, rounded to powers of two. So cheap reads do not wait for
-// expensive ones, and similar reads finish one after another instead of all at the end.
+//   - the tenant that has used the least time goes first;
+//   - within a tenant, the read that has used the least time goes first, rounded to powers of two. So cheap reads do not wait for
+//     expensive ones, and similar reads finish one after another instead of all at the end.
 //
 // Every eighth turn goes to the oldest read, so that no read starves.
 //
