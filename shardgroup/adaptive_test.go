@@ -20,7 +20,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// segmentNow is a segment of a shard, made just now, with one dataset.
+// segmentNow returns a segment with one dataset, created at the current time.
 func segmentNow(shard uint32, tenant, name string, bytes uint64) *metastorev1.BlockMeta {
 	now := time.Now().UnixMilli()
 	return &metastorev1.BlockMeta{
@@ -47,7 +47,7 @@ func (p placementObjects) stats() *adaptiveplacement.DistributionStats {
 	return stats
 }
 
-// read decodes what is there; nothing is empty.
+// read decodes an object of the bucket. A missing object counts as empty.
 func (p placementObjects) read(name string, decode func([]byte) error) {
 	content, err := p.bucket.Get(p.t.Context(), name, 1<<20)
 	if errors.Is(err, objects.ErrNotFound) {
@@ -61,11 +61,10 @@ func (p placementObjects) read(name string, decode func([]byte) error) {
 	}
 }
 
-// Three nodes add, and two objects appear. When the
-// directory's leader is lost another one goes on with them; created_at never falls, a repeat of
-// an add does not count.
+// Three nodes add blocks, and adaptive placement writes its two objects to the bucket. When the directory's leader is lost, the
+// next leader continues from these objects. created_at never decreases, and a retried add is not counted twice.
 func TestDatasetsAreSpread(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	names := []string{"a", "b", "c"}
 	f.found(names...)
@@ -93,7 +92,7 @@ func TestDatasetsAreSpread(t *testing.T) {
 		m := rangeMapSoon(t, node)
 		for shard := range uint32(2) {
 			request := addRequest(t, m, segmentNow(shard+1, "acme", "shop", 100_000))
-			for range 2 { // repeats
+			for range 2 { // the second add is a duplicate
 				if retried(t, func() (*nodev1.AddBlockResponse, error) { return node.Service().AddBlock(t.Context(), request) }).GetAdded() {
 					added.Add(100_000)
 				}
@@ -149,7 +148,7 @@ func TestDatasetsAreSpread(t *testing.T) {
 	if rules.GetTenants()[0].GetTenantId() != "acme" || rules.GetDatasets()[0].GetName() != "shop" || rules.GetDatasets()[0].GetDatasetShardLimit() < 1 {
 		t.Errorf("got %v", rules)
 	}
-	// What all nodes counted is what was added, once.
+	// Together, the nodes must have counted each added block exactly once.
 	var counted uint64
 	for _, name := range names {
 		samples, err := f.node(name).Service().PlacementSamples(t.Context(), &nodev1.PlacementSamplesRequest{})
@@ -175,7 +174,7 @@ func TestDatasetsAreSpread(t *testing.T) {
 		t.Fatal("the leader that was stopped leads")
 	}
 	until("rules of the next leader", func() bool { return found.rules().GetCreatedAt() > before && spreadOver(2)() })
-	// The first one comes back: it counts, and does not lead for that.
+	// The first leader restarts. It counts its adds again without having to lead.
 	spreads(f.start(first, nil))
 	before = last
 	until("rules of all", func() bool { return found.rules().GetCreatedAt() > before && spreadOver(2)() })

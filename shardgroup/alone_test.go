@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
-// A cluster of one node serves without waiting for elections, here of 15 s at least:
-// when it is new, and when it starts again with a log to replay.
+// A single-node cluster serves without waiting for the election timeout, which is at least 15 s here. That holds for a new
+// cluster, and for a restart with a log to replay.
 func TestAloneDoesNotWaitForElections(t *testing.T) {
 	slowtest.Skip(t)
 	dir := t.TempDir()
@@ -44,8 +44,8 @@ func TestAloneDoesNotWaitForElections(t *testing.T) {
 	}
 }
 
-// A node says that it is alive as soon as the cluster knows of its start, not at the
-// next regular report, here in an hour.
+// A node sends its first heartbeat as soon as its start is registered, and does not wait for the heartbeat interval (an hour
+// here).
 func TestAliveFromTheStart(t *testing.T) {
 	node, err := shardgroup.Open(t.Context(), shardgroup.Options{
 		DataDir: t.TempDir(), RaftAddress: freeAddress(t), Found: true, Groups: 1, RTT: 5 * time.Millisecond, HeartbeatInterval: time.Hour,

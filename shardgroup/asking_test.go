@@ -28,7 +28,7 @@ func approvalOf(q *nodev1.RetentionQuestion) *raftlogv1.RetentionApproval {
 	return &raftlogv1.RetentionApproval{Period: q.GetPeriod(), Until: q.GetUntil()}
 }
 
-// approveAsked says yes to all that retention asks.
+// approveAsked approves all deletions for which retention awaits approval.
 func approveAsked(t *testing.T, node *shardgroup.Node) {
 	t.Helper()
 	for _, q := range planRetention(t, node, 0).GetQuestions() {
@@ -38,8 +38,7 @@ func approveAsked(t *testing.T, node *shardgroup.Node) {
 	}
 }
 
-// A period that becomes shorter removes nothing before an operator has approved it, and
-// then what was shown.
+// A shortened retention period deletes nothing until an operator approves. Then it deletes what the preview showed.
 func TestShorterPeriodsAsk(t *testing.T) {
 	periods := make(chan retention.Periods, 1)
 	periods <- retention.Periods{Default: 31 * 24 * time.Hour}
@@ -50,7 +49,7 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	for serial, tenant := range []string{"anna", "bert", "carl"} {
 		add(t, node, m, testBlock(serial, tenant, 1, 3))
 	}
-	// Sweeps all the while.
+	// Let sweeps run while ten days pass.
 	for range 10 {
 		clock.advance(24 * time.Hour)
 		from := node.Sweeps()
@@ -100,7 +99,7 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	await(t, "the removal", func() bool { return blocksLeft(t, node) == "anna carl" })
 	await(t, "one question less", func() bool { return node.AwaitingApproval() == 1 })
 
-	// As it was: there is nothing to ask.
+	// Restoring the old period cancels the request for approval.
 	<-periods
 	periods <- retention.Periods{Default: 31 * 24 * time.Hour}
 	await(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
@@ -123,7 +122,7 @@ func awaitPasses(t *testing.T, node *shardgroup.Node) {
 	await(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
 }
 
-// wantQuestion checks that a tenant's block stays through several passes, and that retention gives the reason.
+// wantQuestion checks that a tenant's block survives several passes, and that retention asks for approval with the given reason.
 func wantQuestion(t *testing.T, node *shardgroup.Node, left, reason string) {
 	t.Helper()
 	awaitPasses(t, node)
@@ -169,7 +168,8 @@ func TestShortPeriodsAskOnce(t *testing.T) {
 	await(t, "the next removal", func() bool { return len(tombstones(t, node)) == 2 })
 }
 
-// The wall clock jumps by less than the day after which retention asks anyway.
+// Retention asks for approval after a jump of the wall clock, even if the jump is shorter than a day (longer gaps always need
+// approval).
 func TestJumpOfTheClockAsks(t *testing.T) {
 	var off atomic.Int64
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -185,7 +185,7 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 	off.Store(0)
 	await(t, "the end of the question", func() bool { return node.AwaitingApproval() == 0 })
 
-	// This time the new time is right. After the approval, data expires by it.
+	// After this second jump the operator approves, and data then expires according to the new time.
 	off.Store(int64(20 * time.Hour))
 	wantQuestion(t, node, "anna bert", "jumped ahead by 20h")
 	approveAsked(t, node)
@@ -195,7 +195,7 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 	await(t, "the next removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
-// What a sweep asks far behind the first one's budget is shown and can be approved.
+// Deletions that need approval are shown and can be approved, even if they lie far beyond the first sweep's budget.
 func TestApprovalsReachAll(t *testing.T) {
 	var shorter atomic.Bool
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -225,8 +225,8 @@ func TestApprovalsReachAll(t *testing.T) {
 	await(t, "the removal", func() bool { return !strings.Contains(blocksLeft(t, node), "bert") })
 }
 
-// In a cluster of the first format sweeps ask nobody, as older releases know no records.
-// Once the upgrade is finalized, they do.
+// In data format 1, sweeps need no approval, because older releases do not know approval records. Once the upgrade is finalized,
+// they do need it.
 func TestAskingWaitsForTheFormat(t *testing.T) {
 	f := newCrew(t)
 	clock, period := newClock(blockTime.Add(time.Second)), atomic.Int64{}

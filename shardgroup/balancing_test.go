@@ -16,7 +16,7 @@ func (s *site) set(settings *clusterv1.Settings) {
 	s.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings}}})
 }
 
-// streamGroups returns how many groups have streams; 0 while a rebalance runs.
+// streamGroups returns the number of groups that hold streams, or 0 while a rebalance runs.
 func (s *site) streamGroups() int {
 	state, groups := s.state(), map[uint64]bool{}
 	for _, r := range state.GetMap().GetRanges() {
@@ -27,10 +27,10 @@ func (s *site) streamGroups() int {
 	return len(groups)
 }
 
-// A cluster advises, then spreads its streams by itself, while clients add, query and compact: each query finds each
-// datum once. Another leader of the directory goes on with it.
+// The cluster first recommends a rebalance, and then spreads its streams automatically while clients add, query and compact.
+// Each query must find all data exactly once. A new leader of the directory continues the rebalance.
 func TestStreamsSpreadByThemselves(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 3, 3)
 	end, before := s.busy(), s.streamGroups()
 	settings := &clusterv1.Settings{RebalanceAfter: int64(2 * time.Second), GroupAdds: 1}
@@ -57,7 +57,7 @@ func TestStreamsSpreadByThemselves(t *testing.T) {
 	end()
 }
 
-// Each block counts once, however many replicas have it, and load goes along with its range.
+// Each block is counted once, however many replicas have it. When a range moves, its measured load moves with it.
 func TestLoadFollowsRanges(t *testing.T) {
 	t.Parallel()
 	s := newMoveSite(t, 3, 2)
@@ -84,7 +84,7 @@ func TestLoadFollowsRanges(t *testing.T) {
 	}
 }
 
-// Groups that would take no data are not made to be filled.
+// A request to create and fill groups creates none if the new groups would receive no data.
 func TestNoFillWithoutNodes(t *testing.T) {
 	t.Parallel()
 	f := newCrew(t)

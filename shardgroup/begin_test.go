@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// panicking fails as the log does on a disk that fails while it is opened.
+// panicking is a transport factory that panics, as dragonboat does when the disk fails while the log is opened.
 type panicking struct{ config.TransportFactory }
 
 func (panicking) Validate(string) bool { return true }
@@ -22,7 +22,7 @@ func (panicking) Create(config.NodeHostConfig, raftio.MessageHandler, raftio.Chu
 	panic(errors.New("close of closed channel"))
 }
 
-// A start over which dragonboat panics ends with an error that says what to do.
+// If dragonboat panics during startup, Open returns an error that says what to do.
 func TestPanicOfRaftIsAnError(t *testing.T) {
 	node, err := shardgroup.Open(t.Context(), shardgroup.Options{
 		DataDir: t.TempDir(), RaftAddress: freeAddress(t), Found: true, Groups: 1, Transport: panicking{},

@@ -12,10 +12,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A node comes back in 2036, and sweeps all the time: nothing expires by its clock,
-// whatever it is made to lead, and it is told of, until the clock is right.
+// A node restarts with its clock in 2036, and sweeps continuously. Nothing may expire by that clock, whichever groups the node
+// leads. The wrong clock is reported until it is corrected.
 func TestWrongClockDeletesNothing(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	m := f.found("a", "b", "c")
 	f.add(f.node("a"), 0, 30)
@@ -40,7 +40,7 @@ func TestWrongClockDeletesNothing(t *testing.T) {
 	}
 	await(t, "a wrong clock that leads and sweeps", func() bool {
 		for _, group := range groups {
-			for _, name := range []string{"a", "b"} { // one of them leads, if c does not
+			for _, name := range []string{"a", "b"} { // if c is not the leader, one of these two is
 				_ = f.node(name).TransferLeadership(group, c.Describe(group).GetReplicaId())
 			}
 		}
@@ -64,10 +64,9 @@ func TestWrongClockDeletesNothing(t *testing.T) {
 	}
 }
 
-// The clocks of all nodes go back an hour. A node that dies afterwards is noticed as soon
-// as ever.
+// The clocks of all nodes go back an hour. A node that dies afterwards is still detected within the normal time.
 func TestSilenceNeedsNoClock(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	var off atomic.Int64
@@ -79,7 +78,7 @@ func TestSilenceNeedsNoClock(t *testing.T) {
 		start(name)
 	}
 	for silent := false; !silent; {
-		// Who counts the silence must have heard of the node, and stay.
+		// The directory's leader measures the silence, so it must have heard from the victim and must not be the victim itself.
 		off.Store(0)
 		counts, victim := f.state().GetLeaderNodeId(), "b"
 		if f.node(victim).ID() == counts {

@@ -12,8 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 )
 
-// What is told of a clock that goes wrong and is set: the metrics, and the fault that
-// /readyz shows.
+// A wrong clock shows in the metrics and in the error for /readyz, until the clock is corrected.
 func TestClockIsToldOf(t *testing.T) {
 	var off time.Duration
 	n := &Node{clock: &clockWatch{Clock: clock.New(time.Now, func() time.Duration { return off }, func() bool { return false })}}

@@ -34,7 +34,7 @@ func found(t testing.TB, size, groups int, rtt time.Duration) *Cluster {
 	return foundWith(t, size, groups, rtt, func(*shardgroup.Options) {})
 }
 
-// foundWith is found with options changed on each node.
+// foundWith is like found, but applies change to the options of each node.
 func foundWith(t testing.TB, size, groups int, rtt time.Duration, change func(*shardgroup.Options)) *Cluster {
 	t.Helper()
 	slowtest.Skip(t)
@@ -84,7 +84,7 @@ func (c *Cluster) start(t testing.TB, i int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[i] = node
-	c.options[i].Founding, c.options[i].NodeID = nil, "" // needed once only
+	c.options[i].Founding, c.options[i].NodeID = nil, "" // only the first start needs these options
 }
 
 func (c *Cluster) stop(t testing.TB, i int) {
@@ -122,7 +122,7 @@ func (c *Cluster) leader(t testing.TB, group uint64) (leader, follower int) {
 	return leader, follower
 }
 
-// await waits until a condition holds that others bring about.
+// await polls a condition until it holds.
 func await(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -134,7 +134,7 @@ func await(t testing.TB, what string, condition func() bool) {
 	}
 }
 
-// retried repeats a call while the node says that this may help.
+// retried repeats a call for as long as it fails with a retryable error.
 func retried[A any](t testing.TB, call func() (A, error)) A {
 	t.Helper()
 	var answer A
@@ -148,7 +148,7 @@ func retried[A any](t testing.TB, call func() (A, error)) A {
 	return answer
 }
 
-// rangeMapSoon is rangeMap of a node that may be electing a leader.
+// rangeMapSoon is like rangeMap, but retries while the directory elects a leader.
 func rangeMapSoon(t testing.TB, node *shardgroup.Node) *clusterv1.Map {
 	t.Helper()
 	response := retried(t, func() (*nodev1.RangeMapResponse, error) {
@@ -168,7 +168,7 @@ func TestThreeNodes(t *testing.T) {
 		t.Fatalf("the map is %v", m.Proto())
 	}
 	blocks := segments(t)
-	// Written at any node, read at every other one at once.
+	// A block that is written at any node is immediately readable at all other nodes.
 	for i, block := range blocks {
 		retried(t, func() (*nodev1.AddBlockResponse, error) {
 			return c.node(i%3).Service().AddBlock(t.Context(), addRequest(t, m, block))
@@ -177,7 +177,7 @@ func TestThreeNodes(t *testing.T) {
 			wantBlocks(t, c.node(n), m, blocks[i:i+1])
 		}
 	}
-	// Without one of them the others go on, and it catches up.
+	// With one node stopped, the other two keep working. The stopped node catches up after its restart.
 	leader, _ := c.leader(t, 2)
 	c.stop(t, leader)
 	rest := c.node((leader + 1) % 3)
@@ -191,8 +191,7 @@ func TestThreeNodes(t *testing.T) {
 	wantBlocks(t, c.node(leader), m, blocks)
 }
 
-// Reads on a follower share read index rounds, and see what was acknowledged
-// while an earlier round was under way.
+// Reads on a follower share ReadIndex rounds, and still see writes that were acknowledged during an earlier round.
 func TestReadsShareRounds(t *testing.T) {
 	c := found(t, 3, 1, 50*time.Millisecond)
 	m := rangeMap(t, c.node(0))

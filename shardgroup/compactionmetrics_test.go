@@ -12,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// gathered returns the value of each series, or its count of observations, under its name and labels' values.
+// gathered returns the value of each series (for histograms, the sample count), keyed by metric name and label values.
 func gathered(t testing.TB, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
@@ -32,7 +32,7 @@ func gathered(t testing.TB, registry *prometheus.Registry) map[string]float64 {
 	return values
 }
 
-// The node that leads a group tells what waits in it, and what it decided.
+// A group's leader exports metrics on the pending compaction work and on its decisions.
 func TestCompactionMetrics(t *testing.T) {
 	registry, clock := prometheus.NewRegistry(), newClock(blockTime)
 	node, err := openReady(t.Context(), shardgroup.Options{
@@ -71,9 +71,9 @@ func TestCompactionMetrics(t *testing.T) {
 	first := poll(t, node, 1).GetPoll()
 	want(map[string]float64{scheduler + "jobs 0 assigned": 1, scheduler + "assigned_jobs_total 0": 1})
 	clock.advance(16 * time.Second)
-	want(map[string]float64{"skerry_compaction_overdue_seconds 2": 1}) // the lease is of 15 s
+	want(map[string]float64{"skerry_compaction_overdue_seconds 2": 1}) // the lease lasts 15 s
 
-	second := poll(t, node, 1).GetPoll() // the owner fell silent
+	second := poll(t, node, 1).GetPoll() // the job's worker has stopped reporting
 	want(map[string]float64{scheduler + "jobs 0 reassigned": 1, scheduler + "reassigned_jobs_total 0": 1, "skerry_compaction_failed_jobs_total 0": 1})
 	poll(t, node, 0, inProgress(first.GetAssignments()[0]))
 	sources, err := sourcesOf(t.Context(), t, node, m, second.GetCompactionJobs()[0])
@@ -87,7 +87,7 @@ func TestCompactionMetrics(t *testing.T) {
 		"skerry_compaction_reports_total completed": 1, "skerry_compaction_reports_total not_owner": 1, "skerry_compaction_reports_total bad_status": 1,
 		"skerry_compaction_decisions_total applied": 4, "skerry_compaction_decisions_total empty": 2, "skerry_compaction_polls_total OK": 6,
 	})
-	// The tombstone is due, and no block waits with it.
+	// The tombstone is now due, and no block is waiting for compaction.
 	clock.advance(time.Hour)
 	want(map[string]float64{"skerry_tombstones waiting": 1, "skerry_compaction_lag_seconds 2 2": 0})
 	wantControl(t, node, pause, "", true)

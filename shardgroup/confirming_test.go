@@ -19,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// unreadableBlocks is a bucket that can be made to fail when it is asked about an object.
+// unreadableBlocks is a bucket whose object lookups can be made to fail.
 type unreadableBlocks struct {
 	objects.Bucket
 	failing atomic.Bool
@@ -61,7 +61,7 @@ func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 	names := []string{store(first), store(second), store(testBlock(-24*hour, "anna", 2, 3))}
 	store(testBlock(hour, "anna", 2, 3)) // written after the deletion
 	store(testBlock(-24*hour, "bert", 2, 3))
-	for _, tenant := range []string{"anna", "bert"} { // as retention leaves them
+	for _, tenant := range []string{"anna", "bert"} { // tombstones like those that retention creates
 		owner := m.Lookup(clusterv1.BlockPoint(tenant, 2))
 		_, err := node.Service().ImportTombstones(t.Context(), &nodev1.ImportTombstonesRequest{
 			GroupId: dataGroup, Range: &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()},

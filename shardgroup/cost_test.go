@@ -8,7 +8,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// What queries cost is counted for each group, and told to the caller.
+// The cost of a query is counted in the group's metrics, and returned to the caller.
 func TestQueriesAreCounted(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	node, err := tryOpen(t, t.TempDir(), registry)

@@ -16,8 +16,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// BenchmarkDeadLetters recovers from a local folder what was left before the node
-// began to look: reads, adds with a synced log, and deletions.
+// BenchmarkDeadLetters measures the recovery of a backlog of dead letters from a local folder. That includes reading them,
+// adding them with a synced log, and deleting them.
 func BenchmarkDeadLetters(b *testing.B) {
 	clock, registry := newClock(blockTime.Add(time.Minute)), prometheus.NewRegistry()
 	node, err := openReady(b.Context(), shardgroup.Options{

@@ -34,7 +34,7 @@ func letterName(block *metastorev1.BlockMeta) string {
 	return blockobject.DeadLetterOf(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), ulid.MustParse(block.GetId())).Name()
 }
 
-// leave does what a writer does with what it could not add.
+// leave stores a block as a dead letter, as a writer does after a failed add.
 func leave(t testing.TB, bucket objects.Bucket, block *metastorev1.BlockMeta) string {
 	t.Helper()
 	content, err := block.MarshalVT()
@@ -83,10 +83,9 @@ func timesFound(t testing.TB, node *shardgroup.Node, m *clusterv1.Map, tenant st
 	return times
 }
 
-// What writers left is found, each exactly once, though leaders move and nodes stop
-// while it is recovered.
+// Each dead letter is recovered exactly once, although leaders change and nodes stop during the recovery.
 func TestDeadLettersAreRecovered(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	clock := newClock(blockTime.Add(time.Minute))
 	c := foundWith(t, 3, 3, 10*time.Millisecond, func(o *shardgroup.Options) { o.Now, o.StreamGroups = clock.now, 2 })
 	bucket := openBucket(t)
@@ -101,11 +100,11 @@ func TestDeadLettersAreRecovered(t *testing.T) {
 	var left []*metastorev1.BlockMeta
 	for serial := range count {
 		block := testBlock(serial, "", uint32(1+serial%8), 0, "anna")
-		if serial%10 == 0 { // of tenants, whose group may be another one
+		if serial%10 == 0 { // a tenant's block, which may belong to another group
 			block = testBlock(serial, "anna", uint32(1+serial%8), 1)
 		}
 		left = append(left, block)
-		if serial%4 == 0 { // it was added, but the writer did not hear of it
+		if serial%4 == 0 { // the add succeeded, but the writer got no response
 			retried(t, func() (*nodev1.AddBlockResponse, error) {
 				return c.node(0).Service().AddBlock(t.Context(), addRequest(t, m, block))
 			})

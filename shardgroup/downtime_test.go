@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A server is down for two days. Afterwards tombstones wait for their whole delay, a repeated add is left out although
-// the object is deleted, and what retention removed before the stop can be undone.
+// A server is down for two days, and that time must not count. Afterwards tombstones still wait for their full delay, a retried
+// add of a deleted object is still ignored, and retention's last deletions can still be undone.
 func TestDowntimeDoesNotCount(t *testing.T) {
 	f, clock := newCrew(t), newClock(blockTime.Add(time.Second))
 	start := func() *shardgroup.Node {
@@ -75,9 +75,9 @@ func TestDowntimeDoesNotCount(t *testing.T) {
 	}
 }
 
-// One node of three runs for two days without a majority. Its time must not reach the log.
+// One node of three runs for two days without a majority. That time must not be added to log time.
 func TestTimeWithoutMajorityDoesNotCount(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f, clock := newCrew(t), newClock(blockTime)
 	f.change = func(o *shardgroup.Options) { o.Now = clock.now }
 	f.found("a", "b", "c")

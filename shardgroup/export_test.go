@@ -25,11 +25,10 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// CompactLogs makes a snapshot record of each group now, and keeps little of the log
-// behind it.
+// CompactLogs makes a snapshot record for each group now, and keeps only 512 entries before it.
 func (n *Node) CompactLogs() error { return n.CompactLogsTo(512) }
 
-// CompactLogsTo is CompactLogs that keeps so many entries.
+// CompactLogsTo is like CompactLogs, but keeps the given number of entries.
 func (n *Node) CompactLogsTo(entries uint64) error {
 	var errs []error
 	for _, g := range n.host.Replicas() {
@@ -40,13 +39,13 @@ func (n *Node) CompactLogsTo(entries uint64) error {
 	return errors.Join(errs...)
 }
 
-// DiskReport is what others hear of the node's disk.
+// DiskReport returns the disk status that the node sends in its heartbeats.
 func (n *Node) DiskReport() *nodev1.DiskReport { return n.report(context.Background()).GetDisk() }
 
 // RecordRound makes a round of snapshot records now.
 func (n *Node) RecordRound(ctx context.Context) { n.host.RecordRound(ctx) }
 
-// Successors returns the replicas that a group would be handed to now.
+// Successors returns the replicas to which the node would now hand over a group's leadership.
 func (n *Node) Successors(ctx context.Context, groupID uint64) []uint64 {
 	var others []string
 	for _, node := range n.cluster.Map().Proto().GetNodes() {
@@ -57,8 +56,7 @@ func (n *Node) Successors(ctx context.Context, groupID uint64) []uint64 {
 	return n.member.Successors(ctx, n.host.Replica(groupID), others)
 }
 
-// Log returns where the node's replica of a group has its last snapshot record, and the
-// entries that its log holds.
+// Log returns the index of a replica's last snapshot record, and the first and last index of its log.
 func (n *Node) Log(groupID uint64) (record, first, last uint64) {
 	log, err := n.host.NodeHost().GetLogReader(groupID)
 	if err != nil {
@@ -68,7 +66,7 @@ func (n *Node) Log(groupID uint64) (record, first, last uint64) {
 	return log.Snapshot().Index, first, last
 }
 
-// Stores tells whether the node still has an entry of a group's log on its disk.
+// Stores reports whether an entry of a group's log is still on the node's disk.
 func (n *Node) Stores(groupID, index uint64) bool {
 	entries, _, err := n.host.Log().IterateEntries(nil, 0, groupID, n.host.Replica(groupID).ID, index, index+1, math.MaxInt64)
 	if err != nil {
@@ -83,13 +81,13 @@ func (n *Node) HoldRounds(groupID uint64) (release func(), stop func()) {
 	return n.host.Replica(groupID).HoldRounds()
 }
 
-// WaitingReads returns how many reads have joined a round that has not begun.
+// WaitingReads returns the number of reads that wait for the next ReadIndex round.
 func (n *Node) WaitingReads(groupID uint64) int {
 	_, waiting := n.host.Replica(groupID).Rounds()
 	return waiting
 }
 
-// RoundRuns tells whether a read index round of a group is in progress.
+// RoundRuns reports whether a ReadIndex round of a group is in progress.
 func (n *Node) RoundRuns(groupID uint64) bool {
 	runs, waiting := n.host.Replica(groupID).Rounds()
 	return runs && waiting == 0
@@ -100,23 +98,23 @@ func (n *Node) TransferLeadership(groupID, replicaID uint64) error {
 	return n.host.NodeHost().RequestLeaderTransfer(groupID, replicaID)
 }
 
-// ReadDirectly is Group.Read with a read index round for each read.
+// ReadDirectly is like Group.Read, but does not share its ReadIndex round with other reads.
 func (n *Node) ReadDirectly(ctx context.Context, groupID uint64, query statemachine.Query) (any, error) {
 	return n.host.NodeHost().SyncRead(ctx, groupID, query)
 }
 
-// Read is Group.Read.
+// Read calls Group.Read on the node's replica of a group.
 func (n *Node) Read(ctx context.Context, groupID uint64, query statemachine.Query) (any, error) {
 	return n.host.Replica(groupID).Read(ctx, query)
 }
 
-// ReadsInProgress returns how many reads of data have been let in.
+// ReadsInProgress returns the number of admitted reads.
 func (n *Node) ReadsInProgress() int {
 	admitted, _ := n.features.Reads.InProgress()
 	return admitted
 }
 
-// ReadsWorking returns how many of them read the store.
+// ReadsWorking returns the number of reads that are running in the store.
 func (n *Node) ReadsWorking() int {
 	_, working := n.features.Reads.InProgress()
 	return working
@@ -130,8 +128,7 @@ func (n *Node) WaitingPolls(groupID uint64) int {
 	return n.features.Compactor.WaitingPolls(groupID)
 }
 
-// Sweeps returns how many sweeps for expired data succeeded, FailedSweeps how many
-// did not.
+// Sweeps returns the number of successful sweeps for expired data.
 func (n *Node) Sweeps() float64 { return n.sweeps("complete") + n.sweeps("budget") }
 
 // FailedSweeps returns how many sweeps for expired data failed.
@@ -141,7 +138,7 @@ func (n *Node) sweeps(outcome string) float64 {
 	return n.gathered("skerry_retention_sweeps_total", outcome)
 }
 
-// gathered returns the value of a metric of the node, of the series with a label's value if that is not empty.
+// gathered returns the value of one of the node's metrics. If label is not empty, it selects the series with that label value.
 func (n *Node) gathered(name, label string) float64 {
 	families, err := n.metrics.registerer.(prometheus.Gatherer).Gather()
 	if err != nil {
@@ -177,7 +174,7 @@ func (n *Node) Recorded() map[uint64]uint64 {
 	return ids
 }
 
-// Decide decides a poll on one state, as a leader does, and words it for the log.
+// Decide plans the response to a poll on a given state, as a leader does, and encodes the decision for the log.
 func Decide(v statemachine.View, config schedule.Config, now planner.Time, poll *metastorev1.PollCompactionJobsRequest) (*raftlogv1.CompactionDecision, *metastorev1.PollCompactionJobsResponse, error) {
 	view, asked := planview.Of(v), schedule.FromPoll(poll)
 	if err := compactor.OwnsJobs(v, asked.Updates); err != nil {
@@ -191,12 +188,12 @@ func Decide(v statemachine.View, config schedule.Config, now planner.Time, poll 
 	return compactor.CompactionDecision(v.LeaderEpoch, d), answer, err
 }
 
-// Outboxes shows the outboxes of a state to the delivery loop.
+// Outboxes adapts the outboxes of a state for the delivery loop.
 func Outboxes(ctx context.Context, v statemachine.View) delivery.Outbox {
 	return relay.NewOutboxView(ctx, v)
 }
 
-// AckCommands words acks for the log: one command for each range of a state.
+// AckCommands encodes acks as log commands, one for each range of the state.
 func AckCommands(ctx context.Context, v statemachine.View, acks []*raftlogv1.TransferAck) ([]*raftlogv1.Command, error) {
 	var commands []*raftlogv1.Command
 	for _, group := range relay.NewOutboxView(ctx, v).ByRange(acks) {
@@ -209,24 +206,24 @@ func AckCommands(ctx context.Context, v statemachine.View, acks []*raftlogv1.Tra
 	return commands, nil
 }
 
-// JudgeHandover tells what the failure of a batch means to the delivery loop.
+// JudgeHandover translates the error of a failed batch for the delivery loop.
 func JudgeHandover(err error) error {
 	_, err = relay.JudgeHandover(err)
 	return err
 }
 
-// ToStatus turns an error into what callers of a node see.
+// ToStatus converts an error to the gRPC status that a node's callers see.
 func ToStatus(err error, group uint64) error { return fault.ToStatus(err, group) }
 
-// StepAnswer words what became of a step of a range's move, as a node does.
+// StepAnswer converts the result of a move step to a response, as a node does.
 func StepAnswer(group uint64, result *raftlogv1.Result) (*nodev1.StepMoveResponse, error) {
 	return moves.StepAnswer(group, result)
 }
 
-// Hint returns the ranges that a refusal tells of.
+// Hint returns the current ranges that a routing error carries.
 func Hint(err error) []*clusterv1.Range { return fault.RouteDetail(err).GetCurrent() }
 
-// Describe returns what reports tell of the node's replica of a group.
+// Describe returns the status of the node's replica of a group, as it appears in reports.
 func (n *Node) Describe(groupID uint64) *nodev1.GroupReplica {
 	return n.host.Replica(groupID).Describe()
 }
@@ -234,7 +231,7 @@ func (n *Node) Describe(groupID uint64) *nodev1.GroupReplica {
 // StopByRaft stops a replica as dragonboat does by itself, when it has left its group.
 func (n *Node) StopByRaft(groupID uint64) error { return n.host.NodeHost().StopShard(groupID) }
 
-// AwaitingApproval returns how many index shards go once an operator approves.
+// AwaitingApproval returns the number of index shards that will be deleted once an operator approves.
 func (n *Node) AwaitingApproval() float64 {
 	return n.gathered("skerry_retention_index_shards_awaiting_approval", "")
 }

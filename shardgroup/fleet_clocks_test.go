@@ -9,7 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// fleetClocks are what the clocks of the nodes are off by.
+// fleetClocks holds the offsets of the nodes' wall clocks.
 type fleetClocks struct {
 	off   [3]atomic.Int64
 	nodes int
@@ -21,8 +21,7 @@ func (c *fleetClocks) next() func() time.Duration {
 	return func() time.Duration { return time.Duration(off.Load()) }
 }
 
-// disturb has clocks step ahead and back, one or all, and drift, until the context ends.
-// Then they are right.
+// disturb makes single clocks or all clocks jump and drift, until the context ends. Then it resets them.
 func (c *fleetClocks) disturb(ctx context.Context, random *rand.Rand) {
 	for ctx.Err() == nil {
 		step := int64(time.Duration(random.IntN(2000)-1000) * time.Hour)
@@ -45,13 +44,12 @@ func (c *fleetClocks) disturb(ctx context.Context, random *rand.Rand) {
 	}
 }
 
-// fleetTimes are what real time has to pass for, whatever clocks say. Moments are those at
-// which a poll began: what it brought about is younger, so a slow machine makes nothing
-// look early.
+// fleetTimes records when leases and tombstone delays started in real time, to check that wrong clocks do not shorten them. Each
+// time is taken before the poll that caused it, so a slow machine cannot make anything look early.
 type fleetTimes struct {
-	// Jobs of which nothing but progress was reported, by when they were leased last.
+	// leases has the time of the last lease renewal, for jobs that have reported only progress.
 	leases map[string]time.Time
-	// Jobs by when their success was reported first: their tombstones are named alike.
+	// completed has the time of each job's first success report. A job's tombstones have the same name as the job.
 	completed map[string]time.Time
 }
 
@@ -69,11 +67,11 @@ func (f *fleet) reports(sent time.Time, updates []*metastorev1.CompactionJobStat
 	}
 }
 
-// roughly is the part of a short time that has to pass. Leaders' log times differ by what the
-// round trip of a heartbeat hides, which a busy machine makes long; clocks step by hours.
+// roughly returns the part of a short duration that must really have passed. The slack is needed because leaders' log times
+// differ by up to a heartbeat's round trip, which is long on a busy machine. The injected clock jumps are hours.
 func roughly(d time.Duration) time.Duration { return d / 2 }
 
-// answered is called with the lock held.
+// answered checks a poll response against real time. The caller must hold the lock.
 func (f *fleet) answered(sent time.Time, answer *metastorev1.PollCompactionJobsResponse) {
 	now, config := time.Now(), quick()
 	for _, job := range answer.GetCompactionJobs() {

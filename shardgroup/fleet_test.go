@@ -32,8 +32,8 @@ var (
 
 var fleetTenants = []string{"anna", "bert", "carl"}
 
-// fleet is workers that crash, are late and repeat themselves, writers, and
-// readers who check what they see, over three nodes whose leaders change.
+// fleet simulates compaction workers that crash, report late and report twice. It also runs writers, and readers that verify
+// their results, on three nodes with changing leaders.
 type fleet struct {
 	*testing.T
 	c *Cluster
@@ -45,11 +45,11 @@ type fleet struct {
 	real   fleetTimes
 	stats  struct{ jobs, lost, crashed, late, repeated, bad, reads int }
 
-	// Everything was added; workers behave from now on.
+	// calm is set once all blocks are added. Workers then stop injecting faults.
 	calm atomic.Bool
 }
 
-// quick is the planner's configuration at another speed.
+// quick returns a planner configuration with shortened durations.
 func quick() schedule.Config {
 	config := schedule.Defaults()
 	config.Compaction.Levels = []compaction.Level{{BlocksMax: 20, AgeMax: 100 * time.Millisecond}, {BlocksMax: 10, AgeMax: 200 * time.Millisecond}, {BlocksMax: 10, AgeMax: 300 * time.Millisecond}}
@@ -61,12 +61,11 @@ func quick() schedule.Config {
 	return config
 }
 
-// A fleet of workers compacts everything, whatever happens to them and to the
-// leaders: each source is replaced once, queries find it once at any moment, no
-// token is handed out twice, and all replicas end in the same state.
+// A fleet of workers compacts everything, despite failures of workers and leaders. Each source is replaced once, queries always
+// find it exactly once, no token is issued twice, and all replicas end in the same state.
 func TestFleet(t *testing.T) {
 	slowtest.Skip(t)
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	seed := *fleetSeed
 	if seed == 0 {
 		seed = rand.Uint64()
@@ -95,7 +94,7 @@ func TestFleet(t *testing.T) {
 	others.Go(func() { transfers = f.transfer(disturbing) })
 	others.Go(func() { clocks.disturb(disturbing, rand.New(rand.NewPCG(seed, 300))) })
 	writers.Wait()
-	pace(ctx, 2*time.Second) // of troubles with nothing but old blocks
+	pace(ctx, 2*time.Second) // keep injecting faults for a while without new blocks
 	calm()
 	f.calm.Store(true)
 	await(t, "the end of compaction", func() bool {
@@ -106,7 +105,7 @@ func TestFleet(t *testing.T) {
 	others.Wait()
 	f.finish()
 	t.Logf("%d transfers of leadership, %+v, %d tokens", transfers, f.stats, len(f.tokens))
-	// Which faults a short run meets is up to the scheduler; some it must meet.
+	// The faults in a short run depend on goroutine scheduling, so require only a minimum number.
 	if s := f.stats; transfers == 0 || s.crashed+s.late+s.repeated+s.bad+s.lost < 5 || s.reads < 5 {
 		t.Error("too little happened to tell anything")
 	}
@@ -139,7 +138,7 @@ func (f *fleet) write(ctx context.Context, id int, random *rand.Rand) {
 	}
 }
 
-// transient demands that an error is one that passes.
+// transient fails the test unless the error is retryable.
 func (f *fleet) transient(what string, err error) {
 	switch status.Code(err) {
 	case codes.OK, codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
@@ -148,8 +147,7 @@ func (f *fleet) transient(what string, err error) {
 	}
 }
 
-// read demands that each source that was acknowledged before is found once, and
-// no other more than once.
+// read checks that a query finds each previously acknowledged source exactly once, and any other source at most once.
 func (f *fleet) read(ctx context.Context, random *rand.Rand) {
 	for ctx.Err() == nil {
 		f.mu.Lock()
@@ -199,18 +197,18 @@ func (f *fleet) transfer(ctx context.Context) (transfers int) {
 	return transfers
 }
 
-// held is a job that a worker has.
+// held is a job that is assigned to a worker.
 type held struct {
 	*metastorev1.CompactionJob
 	assignment *metastorev1.CompactionJobAssignment
 	result     *metastorev1.CompactedBlocks // set when the work is done
-	polls      int                          // that it still takes
+	polls      int                          // number of polls until the job is done
 }
 
-// work is one worker, and those that take its place after it crashed.
+// work runs one worker, and its replacements after simulated crashes.
 func (f *fleet) work(ctx context.Context, random *rand.Rand) {
 	jobs := map[string]*held{}
-	var old []*metastorev1.CompactionJobStatusUpdate // reported before
+	var old []*metastorev1.CompactionJobStatusUpdate // updates that were already reported
 	for ctx.Err() == nil {
 		pace(ctx, time.Duration(10+random.IntN(40))*time.Millisecond)
 		trouble := random.IntN(30)
@@ -242,10 +240,10 @@ func (f *fleet) work(ctx context.Context, random *rand.Rand) {
 		}
 		answer := f.poll(ctx, random, uint32(max(0, 4-len(jobs))), updates...)
 		if answer == nil {
-			continue // everything is sent again
+			continue // the next poll resends all updates
 		}
 		if trouble == 3 {
-			f.count(&f.stats.lost) // as if it had not come
+			f.count(&f.stats.lost) // pretend that the response was lost
 			continue
 		}
 		next := map[string]*held{}
@@ -278,7 +276,7 @@ func (f *fleet) count(what *int) {
 	*what++
 }
 
-// done is the report of a job whose work is done, nil if it cannot be done now.
+// done returns the report for a finished job, or nil if the job cannot be finished now.
 func (f *fleet) done(ctx context.Context, random *rand.Rand, job *held, trouble int) *metastorev1.CompactionJobStatusUpdate {
 	if job.result == nil {
 		sources, err := sourcesOf(ctx, f, f.c.node(random.IntN(3)), f.m, job.CompactionJob)
@@ -297,7 +295,7 @@ func (f *fleet) done(ctx context.Context, random *rand.Rand, job *held, trouble 
 	return success(job.assignment, job.result)
 }
 
-// poll asks one node after the other, as the router does; nil if none answers.
+// poll tries one node after another, as the router does. It returns nil if no node responds.
 func (f *fleet) poll(ctx context.Context, random *rand.Rand, capacity uint32, updates ...*metastorev1.CompactionJobStatusUpdate) *metastorev1.PollCompactionJobsResponse {
 	first := random.IntN(3)
 	sent := time.Now()
@@ -329,7 +327,7 @@ func (f *fleet) poll(ctx context.Context, random *rand.Rand, capacity uint32, up
 	return nil
 }
 
-// finish checks what is left in the end.
+// finish checks the final state.
 func (f *fleet) finish() {
 	for node := range 3 {
 		counts := retried(f, func() (map[string]int, error) { return sourcesFound(f.Context(), f.c.node(node), f.m, fleetTenants...) })
@@ -342,7 +340,7 @@ func (f *fleet) finish() {
 			}
 		}
 	}
-	// Nothing of what was added is left as it came: all of it was replaced.
+	// Compaction must have replaced every block that was added.
 	query := everything(f.m)
 	query.Tenants = fleetTenants
 	answer := retried(f, func() (*nodev1.QueryBlocksResponse, error) {

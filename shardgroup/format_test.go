@@ -28,8 +28,8 @@ func directoryFormat(t *testing.T, dir string) int {
 	return identity.Format
 }
 
-// A directory can be given back to the release that wrote it until the cluster's format
-// is raised; then that release refuses it. New clusters begin with the newest format.
+// The previous release can reopen a data directory until the cluster's data format is raised, and refuses it afterwards. New
+// clusters start with the newest format.
 func TestDirectoriesFollowTheFormat(t *testing.T) {
 	f := newCrew(t)
 	dir := filepath.Join(f.dir, "a")
@@ -57,7 +57,7 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 	}
 	const indexed, packed, remembering = "decide_compaction", "decide_packed_compaction", "decide_remembering_compaction"
 	const bundling = "decide_bundling_compaction"
-	// decides has the node hand out jobs, by decisions of a kind.
+	// decides makes the node assign jobs, and checks that it proposes the given kind of command for that.
 	decides := func(kind string) {
 		t.Helper()
 		before := node.Proposed(kind)

@@ -70,8 +70,8 @@ func TestFoundingFaults(t *testing.T) {
 	}
 }
 
-// A directory that began to found a cluster must not become one of its own, and
-// one that has a cluster must not found another.
+// A data directory that has started to bootstrap a multi-node cluster must not become a single-node cluster. A directory that
+// already has a cluster must not bootstrap another.
 func TestFoundingIsNotMistaken(t *testing.T) {
 	o := Options{DataDir: t.TempDir(), Founding: foundingOf(t, 3), Groups: 2, CacheBytes: 1 << 20, MemTableBytes: 1 << 20}
 	o.NodeID = o.Founding.GetNodes()[0].GetNodeId()

@@ -25,10 +25,10 @@ import (
 
 var historyTime = flag.Duration("history", 5*time.Second, "how long TestReadsAreLinearizable records")
 
-// blockOp is one call about one block, as a history knows it.
+// blockOp is one recorded add or read of a block.
 type blockOp struct {
 	block uint64
-	add   bool // else a read
+	add   bool // false for a read
 }
 
 // blockModel is a register for each block, from absent to present. A read whose
@@ -78,7 +78,7 @@ func (h *history) record(op porcupine.Operation) {
 	h.ops = append(h.ops, op)
 }
 
-// count returns the numbers of acknowledged adds, and of reads that did and did not find their block.
+// count returns the number of acknowledged adds, of reads that found their block, and of reads that did not.
 func (h *history) count() (adds, present, absent int) {
 	for _, op := range h.ops {
 		switch {
@@ -98,7 +98,7 @@ func (h *history) check(t *testing.T) {
 	t.Helper()
 	for i, op := range h.ops {
 		if op.Return == unknown {
-			// Concurrent with all that follows.
+			// A call with an unknown outcome is treated as concurrent with all later calls.
 			h.ops[i].Return = h.now()
 		}
 	}
@@ -107,19 +107,19 @@ func (h *history) check(t *testing.T) {
 	}
 }
 
-// unknown is the return time of a call that nobody knows the outcome of.
+// unknown is the placeholder return time of a call whose outcome is unknown.
 const unknown = -1
 
-// A read on any replica sees every write that was acknowledged before it began,
-// while leadership moves and nodes stop and come back.
+// A read on any replica sees every write that was acknowledged before the read started, while leaders change and nodes restart.
+// Porcupine checks each block as a register. The test fails if reads skip the ReadIndex round, or join a running one.
 func TestReadsAreLinearizable(t *testing.T) {
 	slowtest.Skip(t)
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	c := found(t, 3, 1, 10*time.Millisecond)
 	m := rangeMapSoon(t, c.node(0))
 	h := &history{start: time.Now()}
 	transfers, restarts, enough := 0, 0, false
-	// A busy machine needs more than one round to record enough.
+	// A busy machine may need several rounds to record enough calls.
 	for round := 0; round < 10 && !enough; round++ {
 		ctx, cancel := context.WithTimeout(t.Context(), *historyTime)
 		var clients sync.WaitGroup
@@ -169,7 +169,7 @@ func disturb(ctx context.Context, t *testing.T, c *Cluster) (transfers, restarts
 	return transfers, restarts
 }
 
-// pace lets the clients work between two disturbances; nothing depends on it.
+// pace sleeps, to let the clients work between two faults. Correctness does not depend on the duration.
 func pace(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -192,8 +192,7 @@ func rangeMapReplica(t *testing.T, c *Cluster, group uint64, node int) uint64 {
 	return 0
 }
 
-// historyBlocks is the number of blocks, the newest ones, that readers look for:
-// few, so that reads are close to the adds.
+// historyBlocks is the number of newest blocks that readers look for. It is small, so that reads race with the adds.
 const historyBlocks = 8
 
 // historyClient adds or reads blocks, each time at another node.
@@ -261,7 +260,7 @@ func (hc *historyClient) get(ctx context.Context, node *shardgroup.Node, serial 
 	return len(answer.GetBlocks()) == 1, err
 }
 
-// query looks for the block's own millisecond: no other block has it.
+// query searches for a block by its timestamp, which no other block has.
 func (hc *historyClient) query(ctx context.Context, node *shardgroup.Node, serial uint64) (bool, error) {
 	block := historyBlock(serial)
 	add := addRequest(hc.t, hc.m, block)

@@ -9,9 +9,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// Segments of which a deletion left nothing cost one job, not one after the other, and
-// their objects go. Those that others have data in stay, and so do those whose entry never
-// told of any.
+// Segments that a tenant's deletion left empty are handled by a single job, and their objects are deleted. A segment stays if it
+// has data of other tenants, or if its metadata never listed any data.
 func TestSegmentsOfDeletedTenants(t *testing.T) {
 	node, m, _ := openAt(t, nil)
 	var hollow []string
@@ -43,7 +42,7 @@ func TestSegmentsOfDeletedTenants(t *testing.T) {
 	if err != nil || len(sources) != 20 || len(sources[0].GetDatasets()) != 0 {
 		t.Fatalf("sources %v, %v", sources, err)
 	}
-	// As a worker reports that does not find one of the objects.
+	// Report the job as a worker does when one of the source objects is missing.
 	after := poll(t, node, 0, success(answer.GetAssignments()[0], &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}))
 	if left, err := sourcesOf(t.Context(), t, node, m, job); err != nil || len(left) != 2 || left[0].GetId() != shared.GetId() || left[1].GetId() != bare.GetId() {
 		t.Errorf("left are %v, %v", left, err)

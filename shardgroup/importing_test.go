@@ -16,8 +16,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// Tombstones of another metastore are held under names of ours, whatever partitions
-// it had; what is no tombstone is refused before it is replicated.
+// Tombstones that are imported from another metastore get Skerry's names, whatever partition size that metastore used. Invalid
+// tombstones are refused before they are replicated.
 func TestImportTombstones(t *testing.T) {
 	node := openWith(t, func(*shardgroup.Options) {})
 	whole := rangeMap(t, node).Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
@@ -29,7 +29,7 @@ func TestImportTombstones(t *testing.T) {
 		return &nodev1.ImportTombstonesRequest{GroupId: dataGroup, Range: proto.CloneOf(whole), Tombstones: []*metastorev1.Tombstones{
 			of(day, 24*time.Hour),
 			{Blocks: &metastorev1.BlockTombstones{Name: "job", Tenant: "anna", Shard: 3, CompactionLevel: 1, Blocks: []string{testBlock(1, "anna", 3, 1).Id}}},
-			of(day.Add(18*time.Hour), 7*time.Hour), // the same, by the last partition that is whole
+			of(day.Add(18*time.Hour), 7*time.Hour), // gets the same name, because only complete partitions count
 		}}
 	}
 	for name, spoil := range map[string]func(*nodev1.ImportTombstonesRequest){
@@ -85,8 +85,8 @@ func TestImportTombstones(t *testing.T) {
 	}
 }
 
-// A block that a tombstone of another metastore names is still on its way when that comes: it
-// is found once it arrives, and its object is not deleted.
+// An imported tombstone names a block whose transfer is still in flight. The block must be found once it arrives, and its object
+// must not be deleted.
 func TestImportedTombstonesYield(t *testing.T) {
 	node := openWith(t, func(*shardgroup.Options) {})
 	m := rangeMap(t, node)

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// tombstoned returns the blocks of a tenant that a group has to delete.
+// tombstoned returns the ids of a tenant's blocks that have tombstones in a group.
 func (s *site) tombstoned(group uint64, tenant string) (ids []string) {
 	s.Helper()
 	answer := ask(s, func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ListTombstonesResponse, error) {
@@ -29,10 +29,10 @@ func (s *site) tombstoned(group uint64, tenant string) (ids []string) {
 	return ids
 }
 
-// A job of a stream reports a block of a tenant that was deleted meanwhile. Its object has to go, although the stream's
-// group is removed.
+// A stream's compaction job produces a block for a tenant that was deleted meanwhile. The block's object must be deleted, even
+// though the stream's group is removed.
 func TestStraysOutliveTheirGroup(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newSiteWith(t, 3, 3, func(o *shardgroup.Options) { o.HeartbeatInterval, o.Compaction.Lease = 50*time.Millisecond, time.Hour })
 	m := s.ranges()
 	stream := m.Lookup(clusterv1.BlockPoint("", 1))
@@ -70,7 +70,7 @@ func TestStraysOutliveTheirGroup(t *testing.T) {
 
 // A RECEIVE that arrives after its move has ended does not keep the target waiting for ever.
 func TestLateReceiveIsCleared(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 2)
 	r := s.ranges().Lookup(clusterv1.BlockPoint("", 1))
 	to := next(s.ranges(), r.GetGroupId())

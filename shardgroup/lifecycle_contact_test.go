@@ -27,10 +27,10 @@ func (drops lossyLink) Outgoing(_ context.Context, target string, _ transport.Tr
 	return nil
 }
 
-// A node goes on reporting while Raft's messages do not reach it, or while its answers are lost. It counts as missing in
-// both cases, and counts again when the messages get through.
+// A node keeps sending heartbeats to the directory while its incoming or outgoing Raft messages are lost. It counts as missing
+// in both cases, and as present again when the messages get through.
 func TestNodeOutsideOfRaft(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	var toC, fromC atomic.Bool
 	f, addressOfC := newCrew(t), freeAddress(t)
 	f.change = func(o *shardgroup.Options) {
@@ -70,7 +70,7 @@ func TestNodeOutsideOfRaft(t *testing.T) {
 			if err == nil {
 				t.Fatal("another node may be drained")
 			}
-			return refusedForC(err) // an election gives other reasons
+			return refusedForC(err) // during an election the request fails for other reasons
 		})
 		await(t, "the refusal to let the node lead", func() bool {
 			_, err := f.operate(&nodev1.OperateRequest{DryRun: true, Action: &nodev1.OperateRequest_TransferLeader{

@@ -10,16 +10,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// at gives a node a data directory and other addresses.
+// at returns an option that gives a node the given API address.
 func at(api string) func(*shardgroup.Options) {
 	return func(o *shardgroup.Options) { o.APIAddress = api }
 }
 
-// Of two processes on copies of a data directory one is refused before it starts a
-// replica: the later one while the other answers, the older one always, however often
-// it tries.
+// If two processes run on copies of a data directory, one is refused before it starts a replica. The process that starts later
+// is refused while the other one responds. An outdated copy is always refused, however often it tries.
 func TestCopiesAreRefused(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	f.stop("b")
@@ -31,11 +30,11 @@ func TestCopiesAreRefused(t *testing.T) {
 	for range 3 {
 		_, err = f.open("old", at("old"))
 		wantRefusal(t, "an old copy", err, "has started 2 times, this data directory knows of 1")
-		// In place of the original, as if a machine had been set back.
+		// Start the old copy at the original's address, as if a machine had been rolled back.
 		_, err = f.open("old", at("b"))
 		wantRefusal(t, "an old copy at the same address", err, "has started 2 times, this data directory knows of 1")
 	}
-	// A copy is as good as the original that is gone, and from then on the only one.
+	// An up-to-date copy can replace the stopped original. From then on, only the copy may start.
 	f.copy("b", "moved")
 	f.start("moved", at("moved"))
 	for range 2 {
@@ -46,9 +45,9 @@ func TestCopiesAreRefused(t *testing.T) {
 	f.start("moved", at("moved"))
 }
 
-// A process learns that its node was started elsewhere since, and ends.
+// A process exits when it learns that its node has since been started elsewhere.
 func TestProcessThatWasReplacedEnds(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	b := f.node("b")
@@ -68,9 +67,9 @@ func TestProcessThatWasReplacedEnds(t *testing.T) {
 	}
 }
 
-// An address that belongs to another cluster by now says nothing about the node.
+// A node is not harmed when a peer's address now belongs to a node of another cluster.
 func TestOtherClusterAtAnAddress(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	for _, name := range []string{"a", "b", "c"} {

@@ -15,12 +15,12 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-// fakeDisk has as much space as a test says.
+// fakeDisk reports the free space that the test sets.
 type fakeDisk struct {
 	mu    sync.Mutex
 	free  uint64
 	fault error
-	// Before it tells its space.
+	// takes is the delay before the free space is reported.
 	takes time.Duration
 }
 
@@ -45,8 +45,8 @@ func (d *fakeDisk) Space(string) (uint64, uint64, error) {
 
 func (d *fakeDisk) Clean(string) error { return nil }
 
-// A disk with little space takes no new blocks, one without stops its replicas until
-// there is some, and one that fails ends the node.
+// A node with little disk space refuses new blocks. A node with a full disk stops its replicas until there is space again. A
+// failed disk makes the node exit.
 func TestDiskRunsFull(t *testing.T) {
 	f := newCrew(t)
 	space := &fakeDisk{free: 1 << 29}
@@ -72,7 +72,7 @@ func TestDiskRunsFull(t *testing.T) {
 	if err := a.Ready(); err == nil || !strings.Contains(err.Error(), "the disk is full") {
 		t.Errorf("a node without space says %v", err)
 	}
-	// A start does not change that, even if the disk takes its time.
+	// The replicas stay stopped after a restart, even if the disk check is slow.
 	f.stop("a")
 	space.takes = 200 * time.Millisecond
 	a, err := f.open("a", options)
@@ -90,14 +90,14 @@ func TestDiskRunsFull(t *testing.T) {
 	wantFault(t, a, "check the disk and start the node again")
 }
 
-// A removal that takes its time does not keep replicas running on a full disk.
+// A slow replica removal does not keep the other replicas running on a full disk.
 func TestDiskRunsFullDuringRemoval(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	a := f.start("a", func(o *shardgroup.Options) { o.Found = true })
 	space := &fakeDisk{free: 1 << 29}
 	marked, release := make(chan struct{}), make(chan struct{})
-	t.Cleanup(sync.OnceFunc(func() { close(release) })) // before the nodes stop
+	t.Cleanup(sync.OnceFunc(func() { close(release) })) // runs before the nodes are stopped
 	once := sync.OnceFunc(func() { close(marked) })
 	b := f.start("b", func(o *shardgroup.Options) {
 		o.Disk = disk.Options{Interval: 10 * time.Millisecond, SoftBytes: 1 << 20, HardBytes: 1 << 10, FS: space}

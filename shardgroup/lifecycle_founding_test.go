@@ -16,10 +16,10 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A founding that is interrupted after each of its calls, and each time by a restart
-// of all nodes, is completed by the same calls; it is found again at any founded node.
+// The bootstrap is interrupted after each of its calls by a restart of all nodes. Repeating the same calls completes it, and any
+// bootstrapped node can supply the first map again.
 func TestFoundingIsInterrupted(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	names := []string{"a", "b", "c"}
 	alone := func(name string) func(*shardgroup.Options) {
@@ -71,7 +71,7 @@ func TestFoundingIsInterrupted(t *testing.T) {
 	blocks := f.add(f.node("a"), 0, 6)
 	wantBlocks(t, f.node("c"), rangeMapSoon(t, f.node("c")), blocks)
 
-	// Another founding is refused, of members and of a node that lost its directory.
+	// A second bootstrap is refused, both by members and by a node that lost its data directory.
 	layout.ClusterID = uuid.NewString()
 	other, err := shardgroup.NewFounding(layout)
 	if err != nil {
@@ -98,10 +98,10 @@ func TestFoundingIsInterrupted(t *testing.T) {
 	}
 }
 
-// A node that waits may join the cluster that two thirds of the founders made before
-// its own turn comes; the founding goes on.
+// A waiting node may join the new cluster before its own Found call arrives, once two of the three initial nodes have
+// bootstrapped it. The bootstrap still completes.
 func TestFounderJoinsFirst(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 2}
 	for _, name := range []string{"a", "b", "c"} {
@@ -129,9 +129,9 @@ func TestFounderJoinsFirst(t *testing.T) {
 	}
 }
 
-// All nodes get other addresses at the same time, and find each other.
+// All nodes change their addresses at the same time, and still find each other.
 func TestAllAddressesChange(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	blocks := f.add(f.node("a"), 0, 6)
@@ -157,7 +157,7 @@ func TestAllAddressesChange(t *testing.T) {
 	}
 }
 
-// Builds that do not work with the format in use are not let in.
+// A node whose build does not support the cluster's data format cannot join.
 func TestBuildsOutOfRangeAreRefused(t *testing.T) {
 	f := newCrew(t)
 	a := f.start("a", func(o *shardgroup.Options) { o.Found = true })
@@ -173,7 +173,7 @@ func TestBuildsOutOfRangeAreRefused(t *testing.T) {
 	if err := join(clusterv1.MinFormat, clusterv1.MaxFormat); err != nil {
 		t.Errorf("a build of today: %v", err)
 	}
-	// Its address is taken, but may be given up: the node tries again.
+	// The address belongs to another node, which may release it, so the error must be retryable.
 	if err := join(clusterv1.MinFormat, clusterv1.MaxFormat); status.Code(err) != codes.Unavailable {
 		t.Errorf("an address of another node: %v", err)
 	}

@@ -16,15 +16,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// closedDoor lets nobody in.
+// closedDoor is a node client that refuses every Join.
 type closedDoor struct{ nodev1.NodeServiceClient }
 
 func (closedDoor) Join(context.Context, *nodev1.JoinRequest, ...grpc.CallOption) (*nodev1.JoinResponse, error) {
 	return nil, status.Error(codes.Unavailable, "come back later")
 }
 
-// A node whose settings lead to a cluster is never founded with another one, also while
-// that one does not let it in. Addresses that are silent do not count.
+// A node whose -join addresses lead to a cluster refuses to bootstrap another one, even while that cluster does not admit it.
+// Addresses that do not respond are ignored.
 func TestNothingIsFoundedBesideACluster(t *testing.T) {
 	f := newCrew(t)
 	a := f.start("a", func(o *shardgroup.Options) { o.Found = true })
@@ -57,8 +57,8 @@ func TestNothingIsFoundedBesideACluster(t *testing.T) {
 	f.ready(d)
 }
 
-// One name for all nodes, the new one among them: it is looked up until one of them
-// belongs to a cluster.
+// One DNS name resolves to all nodes, including the new one. The new node keeps resolving it until one of the nodes belongs to a
+// cluster.
 func TestJoinThroughOneName(t *testing.T) {
 	f := newCrew(t)
 	waits, err := f.open("b", func(o *shardgroup.Options) { o.Join = nil })
@@ -93,10 +93,10 @@ func TestJoinThroughOneName(t *testing.T) {
 	}
 }
 
-// Where -join leads to two clusters, as when a pod of one got the address of another's,
-// a new node enters neither until it leads to one.
+// If -join leads to two clusters, for example because a pod got the address of another cluster's pod, a new node joins neither
+// until only one is left.
 func TestNodeChoosesNoCluster(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	a := f.start("a", func(o *shardgroup.Options) { o.Found, o.Join = true, nil })
 	b := f.start("b", func(o *shardgroup.Options) { o.Found, o.Join = true, nil })

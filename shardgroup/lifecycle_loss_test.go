@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
-// ownTransport gives a node the transport of real processes.
+// ownTransport gives a node Skerry's Raft transport, as in production.
 func ownTransport(t *testing.T, o *shardgroup.Options) {
 	t.Helper()
 	factory, err := transport.NewFactory(transport.Options{}, zap.NewNop(), prometheus.NewRegistry())
@@ -23,10 +23,9 @@ func ownTransport(t *testing.T, o *shardgroup.Options) {
 	o.Transport = factory
 }
 
-// A disk forgot what it had synced: the node is refused, with what to do, and neither it nor its
-// next start votes.
+// A disk has lost synced writes. The node fails with an error that says what to do, and does not vote, even after a restart.
 func TestLogLosesItsEnd(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.change = func(o *shardgroup.Options) { ownTransport(t, o) }
 	f.found("a", "b", "c")
@@ -40,7 +39,7 @@ func TestLogLosesItsEnd(t *testing.T) {
 		}
 	}
 	c := f.start("c", nil)
-	// Only who leads remembers what others acknowledged, so c must not lead.
+	// Only a leader remembers what its followers acknowledged, so node c must not be the leader.
 	if err := c.Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 // Machines with local disks are upgraded one after the other, each as soon as the last one is ready. No repair timer may
 // run, and no node may be ready before its groups can lose the next one.
 func TestEmptyNodesTakeOverOneAfterTheOther(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	blocks := f.add(f.node("a"), 0, 6)
@@ -40,9 +40,9 @@ func TestEmptyNodesTakeOverOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// The directory gets a new leader more often than repair-after, and the repair starts all the same.
+// The directory's leader changes at intervals shorter than repair-after. The repair of a dead node must still start.
 func TestSilenceOutlastsLeaders(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	f.settings(&clusterv1.Settings{RepairAfter: int64(10 * time.Second)})
@@ -69,7 +69,7 @@ func TestSilenceOutlastsLeaders(t *testing.T) {
 	}
 }
 
-// awaitStop tells a node to stop, and sends its name once it may.
+// awaitStop calls AwaitStop on a node, and sends the node's name to the channel once it may stop.
 func (f *crew) awaitStop(name string, may chan<- string) {
 	node := f.node(name)
 	go func() {
@@ -80,7 +80,7 @@ func (f *crew) awaitStop(name string, may chan<- string) {
 }
 
 func TestStopsWaitForTheQuorum(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	// A node gives up after 15 heartbeats without a leader, which must not happen on a busy machine.
 	f.change = func(o *shardgroup.Options) { o.HeartbeatInterval = time.Second }
@@ -97,7 +97,7 @@ func TestStopsWaitForTheQuorum(t *testing.T) {
 		}
 	}
 
-	// Of two nodes that ask together, the second waits until the first is back.
+	// If two nodes want to stop at the same time, the second waits until the first is back.
 	f.awaitStop("b", may)
 	f.awaitStop("c", may)
 	first := next()
@@ -119,14 +119,14 @@ func TestStopsWaitForTheQuorum(t *testing.T) {
 	second := next()
 	f.stop(second)
 
-	// A node that runs out of time says what it waited for.
+	// If AwaitStop times out, its error says what it was waiting for.
 	limited, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
 	err := f.node("a").AwaitStop(limited)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("a may stop while %s is down: %v", second, err)
 	}
-	// That node still wants to stop. Now all do, so nobody waits.
+	// Node a still wants to stop. When all nodes want to stop, none of them waits.
 	f.awaitStop(first, may)
 	next()
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// do has an operator's change made.
+// do runs an operator's request, and expects it to succeed.
 func (f *crew) do(request *nodev1.OperateRequest) *nodev1.OperateResponse {
 	f.t.Helper()
 	answer, err := f.operate(request)
@@ -27,7 +27,7 @@ func (f *crew) do(request *nodev1.OperateRequest) *nodev1.OperateResponse {
 	return answer
 }
 
-// awaitRanges waits until the directory has so many ranges, and no operation runs.
+// awaitRanges waits until the directory has the given number of ranges, and no operation is running.
 func (f *crew) awaitRanges(want int) *clusterv1.Map {
 	f.t.Helper()
 	var m *clusterv1.Map
@@ -47,10 +47,9 @@ func (f *crew) awaitRanges(want int) *clusterv1.Map {
 	return m
 }
 
-// Ranges are split and merged while blocks are written; who comes with an old epoch
-// is told the new ones.
+// Ranges are split and merged while blocks are written. A request with a stale epoch gets the current ranges in its error.
 func TestSplitAndMergeUnderWrites(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	a := f.node("a")
@@ -86,9 +85,9 @@ func TestSplitAndMergeUnderWrites(t *testing.T) {
 	}
 }
 
-// New groups get replicas, their identity and nothing else, once for each request.
+// New groups get replicas and an identity, but no ranges. Repeating a request creates no further groups.
 func TestGroupsAreCreated(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	request := func() *nodev1.OperateRequest {
@@ -124,10 +123,10 @@ func leads(node *shardgroup.Node) (count int) {
 	return count
 }
 
-// Leaders spread over the nodes, and then nothing happens any more. They leave a node
-// that drains or stops, and return to one that is up again.
+// Leaders spread evenly over the nodes, and then stay put. They move away from a node that drains or stops, and return when it
+// is up again.
 func TestLeadersSpreadAndDrain(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	// With the usual short election timeout, a pause of a busy machine makes a leader step down.
 	f.change = func(o *shardgroup.Options) { o.RTT = 100 * time.Millisecond }
@@ -185,13 +184,12 @@ func TestLeadersSpreadAndDrain(t *testing.T) {
 	}
 }
 
-// Who watches the map gets it as a whole, and then what changes, also from a node
-// without a replica of the directory.
+// A watcher gets the whole map first and then its changes, even from a node without a replica of the directory.
 func TestMapIsWatched(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
-	// One voter is enough of the directory, so two nodes have none.
+	// With a single directory replica, two of the nodes have none.
 	f.settings(&clusterv1.Settings{DirectoryReplicas: 1})
 	name := ""
 	await(t, "a node without a replica of the directory", func() bool {

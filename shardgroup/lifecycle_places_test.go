@@ -24,14 +24,13 @@ var (
 	placesRounds = flag.Int("places.rounds", 4, "rounds of TestNodesChangePlaces")
 )
 
-// pods are three data directories and three places, addresses of their own, as a
-// scheduler brings them together.
+// pods simulates a scheduler that assigns three data directories to three slots with fixed addresses.
 type pods struct {
 	*crew
 	places []string
-	raft   map[string]string // of each place
-	disks  []string          // at each place; a new name is an empty disk
-	ids    map[string]string // of the node on each disk
+	raft   map[string]string // the Raft address of each slot
+	disks  []string          // the data directory in each slot; a new name is an empty disk
+	ids    map[string]string // the node id on each disk
 	made   int
 }
 
@@ -40,7 +39,7 @@ func (p *pods) disk() string {
 	return fmt.Sprint("disk-", p.made)
 }
 
-// up starts the node of each disk that is not at work, all at the same time.
+// up starts all stopped nodes at the same time.
 func (p *pods) up() {
 	p.t.Helper()
 	for i, place := range p.places {
@@ -57,7 +56,7 @@ func (p *pods) up() {
 	}
 }
 
-// replace does what skerry replace does, without force, once nobody objects.
+// replace does what skerry replace does without force, and retries until the checks pass.
 func (p *pods) replace(nodeID string) {
 	p.t.Helper()
 	await(p.t, "skerry replace to be accepted", func() bool {
@@ -70,11 +69,10 @@ func (p *pods) replace(nodeID string) {
 	})
 }
 
-// Nodes come back with each other's addresses, some or all at once, and now and then
-// one of them with an empty disk. All get ready by themselves, the empty one takes the
-// lost one's place in time, or after skerry replace, and what was acknowledged is there.
+// Some or all nodes restart with each other's addresses, and sometimes one of them has an empty disk. All nodes become ready
+// without help. The empty node replaces the lost one, automatically or after skerry replace, and no acknowledged write is lost.
 func TestNodesChangePlaces(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	p := &pods{crew: newCrew(t), places: []string{"a", "b", "c"}, raft: map[string]string{}, ids: map[string]string{}}
 	for _, place := range p.places {
 		p.raft[place] = freeAddress(t)
@@ -119,7 +117,7 @@ func TestNodesChangePlaces(t *testing.T) {
 			p.ready(p.node(place))
 		}
 		if lost != "" {
-			if round%4 == 1 { // nobody says anything
+			if round%4 == 1 { // in these rounds the operator does nothing
 				p.settings(&clusterv1.Settings{RepairAfter: int64(10 * time.Second)})
 				p.awaitOn(p.node("a").ID(), p.node("b").ID(), p.node("c").ID())
 				p.settings(&clusterv1.Settings{})
@@ -133,10 +131,10 @@ func TestNodesChangePlaces(t *testing.T) {
 	}
 }
 
-// A node whose address was given to another one, since that one answers there, lives on,
-// takes nothing back, and is known again from its next start on.
+// A node's address is reassigned to another node that now responds there. The displaced node keeps running, does not reclaim the
+// address, and is registered again at its next start.
 func TestDisplacedNodeLivesOn(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	c := f.node("c")
@@ -146,7 +144,7 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	// The new node stays unready, because the replicas of a node that lives are not made anew.
+	// The new node stays unready, because the replicas of a live node are not rebuilt elsewhere.
 	x, err := f.open("x", at("c"))
 	if err != nil {
 		t.Fatal(err)
@@ -159,7 +157,7 @@ func TestDisplacedNodeLivesOn(t *testing.T) {
 		}
 		return "unknown"
 	}
-	// The directory gives no state while its leader changes.
+	// The cluster state is unavailable while the directory's leader changes, so retry.
 	directoryMap := func() (m *clusterv1.RangeMap) {
 		await(t, "the directory's map", func() bool {
 			m = f.state().GetMap()

@@ -29,7 +29,7 @@ func (f *crew) settings(settings *clusterv1.Settings) {
 	}
 }
 
-// awaitOn waits until each group has just three voters, on these nodes.
+// awaitOn waits until each group has exactly three voters, on the given nodes.
 func (f *crew) awaitOn(ids ...string) {
 	f.t.Helper()
 	await(f.t, "the replicas to be on other nodes", func() bool {
@@ -50,7 +50,7 @@ func (f *crew) awaitOn(ids ...string) {
 
 // A node that is declared lost is replaced, and refused when it returns.
 func TestLostNodeIsReplaced(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	blocks := f.add(f.node("a"), 0, 6)
@@ -61,7 +61,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "fewer nodes to be on") || strings.Contains(err.Error(), "it is alive") {
 		t.Errorf("got %v; want to hear of missing nodes, not that the one that has ended lives", err)
 	}
-	// Only now: while all live, replicas would move to it for balance.
+	// Start node d only now. While all nodes were alive, the balancer would have moved replicas to it.
 	f.start("d", nil)
 	f.setState(lost, clusterv1.NodeState_NODE_STATE_LOST)
 	f.awaitOn(f.node("a").ID(), f.node("b").ID(), f.node("d").ID())
@@ -73,7 +73,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 	wantRefusal(t, "a lost node", err, "was removed from the cluster")
 }
 
-// asked counts the questions for the map that a node asks others.
+// asked counts a node's RangeMap calls to other nodes.
 type asked struct {
 	nodev1.NodeServiceClient
 	count *atomic.Int64
@@ -84,18 +84,17 @@ func (a asked) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest, op
 	return a.NodeServiceClient.RangeMap(ctx, request, options...)
 }
 
-// A node whose replicas were made anew elsewhere removes its old ones when it
-// returns, though not before the directory confirms it, and whatever step a crash
-// falls between; then the groups come back to it as new replicas.
+// A node returns after its replicas were rebuilt elsewhere. It removes its old replicas, but only after the directory confirms
+// that, and despite a crash between any two steps. Then it gets new replicas of the same groups.
 func TestReplicasLeaveAndComeBack(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.found("a", "b", "c")
 	blocks := f.add(f.node("a"), 0, 6)
 	f.settings(&clusterv1.Settings{RepairAfter: int64(10 * time.Second)})
 	old := f.node("c").Recorded()
 	f.stop("c")
-	// Only now: while all live, replicas would move to it for balance.
+	// Start node d only now. While all nodes were alive, the balancer would have moved replicas to it.
 	f.start("d", nil)
 	f.awaitOn(f.node("a").ID(), f.node("b").ID(), f.node("d").ID())
 	f.settings(&clusterv1.Settings{})
@@ -111,8 +110,7 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	})
 	f.stop("a")
 	f.stop("b")
-	// Only d is left: nobody can confirm that replicas may go. The node knows that
-	// they ought to.
+	// Only node d is left, so no quorum can confirm the removals. Node c gets a map which says that its replicas should go.
 	writeFile(t, filepath.Join(f.dir, "c", "map.pb"), string(content))
 	var questions atomic.Int64
 	c, err := f.open("c", func(o *shardgroup.Options) {
@@ -150,7 +148,7 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 				return crash
 			})
 		})
-		if err != nil { // whatever cannot be removed, the node starts
+		if err != nil { // the node must start even if a removal fails
 			t.Fatal(err)
 		}
 		<-reached
@@ -159,7 +157,7 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	c = f.start("c", nil)
 	await(t, "the old replicas to be gone", func() bool {
 		for group, replica := range c.Recorded() {
-			if old[group] == replica { // others may have come already, for balance
+			if old[group] == replica { // the balancer may already have placed a new replica here
 				return false
 			}
 		}
@@ -178,10 +176,9 @@ func TestReplicasLeaveAndComeBack(t *testing.T) {
 	}
 }
 
-// A replica that joined and was promoted starts again, before and after its log was
-// compacted, and votes.
+// A replica that joined as a learner and was promoted still votes after a restart, before and after its log is compacted.
 func TestPromotedReplicasRestart(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.start("a", func(o *shardgroup.Options) { o.Found = true })
 	f.start("b", nil)
@@ -201,7 +198,7 @@ func TestPromotedReplicasRestart(t *testing.T) {
 	}
 	blocks = append(blocks, f.add(f.node("b"), 3, 6)...)
 	f.stop("a")
-	// Both vote, or nothing could be acknowledged.
+	// These writes need a quorum, so they prove that both nodes vote.
 	blocks = append(blocks, f.add(f.node("b"), 6, 9)...)
 	wantBlocks(t, f.node("c"), rangeMapSoon(t, f.node("c")), blocks)
 }

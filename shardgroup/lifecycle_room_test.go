@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-// tightDisk has room, by what it says, as often as a test allows; else as good as none for more data.
+// tightDisk reports plenty of space for a set number of checks, and almost none afterwards.
 type tightDisk struct {
 	fakeDisk
 	roomy atomic.Int64
@@ -24,13 +24,13 @@ func (d *tightDisk) Space(string) (uint64, uint64, error) {
 	return 2 << 10, 1 << 31, nil
 }
 
-// A group's data does not fit on a node, when it is received or when it is restored: the node lives, says
-// so, and takes it in once there is room, whatever starts come between.
+// A group's snapshot does not fit on a node's disk, while it is received or while it is restored. The node stays alive and
+// reports the problem. It loads the snapshot once there is room, even after restarts.
 func TestDataDoesNotFit(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	for name, node := range map[string]struct {
 		roomy  int64
-		stops  bool // its replicas stop
+		stops  bool // whether the node's replicas stop
 		joined bool
 	}{"received": {}, "restored": {roomy: 2, stops: true}, "restored by one that joined": {roomy: 2, stops: true, joined: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestDataDoesNotFit(t *testing.T) {
 			space.roomy.Store(node.roomy)
 			options := func(o *shardgroup.Options) {
 				ownTransport(t, o)
-				// One look for the watchdog: all others are for data.
+				// With an interval of an hour, the watchdog checks the space only once. All later checks are for snapshots.
 				o.Disk = disk.Options{Interval: time.Hour, SoftBytes: 1 << 10, HardBytes: 1 << 10, FS: space}
 			}
 			failed := func() (failed, running int) {

@@ -29,17 +29,16 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// crew is nodes that come and go, in one process. Their API is reached by names
-// that stand for addresses.
+// crew is a set of nodes in one process that tests start and stop. Each node's name serves as its API address.
 type crew struct {
 	t   testing.TB
 	dir string
-	// Options of nodes that are opened without a change of their own; may be nil.
+	// change adjusts the options of nodes that are opened without a change function of their own. It may be nil.
 	change func(*shardgroup.Options)
 
 	mu    sync.Mutex
 	nodes map[string]*shardgroup.Node // by API address; nil while down
-	// Nodes whose API cannot be reached by others.
+	// hidden marks the nodes whose API the other nodes cannot reach.
 	hidden map[string]bool
 }
 
@@ -73,7 +72,7 @@ func (f *crew) node(name string) *shardgroup.Node {
 	return f.nodes[name]
 }
 
-// open starts a node, by default one that joins through all names.
+// open starts a node. By default, its Join option lists all node names.
 func (f *crew) open(name string, change func(*shardgroup.Options)) (*shardgroup.Node, error) {
 	options := shardgroup.Options{
 		DataDir: filepath.Join(f.dir, name), RaftAddress: freeAddress(f.t), APIAddress: name, Groups: 2,
@@ -200,7 +199,7 @@ func (f *crew) add(node *shardgroup.Node, from, to int) []*metastorev1.BlockMeta
 	return blocks
 }
 
-// state asks the directory's leader, whoever it is.
+// state returns the cluster state from the directory's current leader.
 func (f *crew) state() *nodev1.ClusterStateResponse {
 	f.mu.Lock()
 	nodes := slices.Collect(maps.Values(f.nodes))
@@ -219,7 +218,7 @@ func (f *crew) state() *nodev1.ClusterStateResponse {
 	return nil
 }
 
-// operate has the directory's leader do something.
+// operate sends an operator's request to the directory's leader.
 func (f *crew) operate(request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
 	f.t.Helper()
 	if request.RequestId == nil {
@@ -253,7 +252,7 @@ func (f *crew) setState(nodeID string, state clusterv1.NodeState) {
 	}
 }
 
-// awaitVoters waits until each group has just these voters and nobody else.
+// awaitVoters waits until each group has the given number of voters and no other members.
 func (f *crew) awaitVoters(want int) *clusterv1.RangeMap {
 	f.t.Helper()
 	var m *clusterv1.RangeMap
@@ -269,8 +268,7 @@ func (f *crew) awaitVoters(want int) *clusterv1.RangeMap {
 	return m
 }
 
-// writer adds blocks at any node without a pause; what was acknowledged must be
-// found later.
+// writer continuously adds blocks at any node. All acknowledged blocks must be found later.
 type writer struct {
 	f       *crew
 	stop    chan struct{}
@@ -318,11 +316,10 @@ func (w *writer) end() []*metastorev1.BlockMeta {
 	return w.written
 }
 
-// A cluster grows from one node to three and shrinks back to one while blocks are
-// written; each block is found at the end. The node that is left is not the one
-// that began.
+// A cluster grows from one node to three and shrinks back to one while blocks are written. Every block is found at the end. The
+// remaining node is not the one that the cluster started with.
 func TestGrowAndShrink(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	a := f.start("a", func(o *shardgroup.Options) { o.Found = true })
 	w := f.write("a", "b", "c")
@@ -334,7 +331,7 @@ func TestGrowAndShrink(t *testing.T) {
 	f.awaitVoters(3)
 	f.setState(a.ID(), clusterv1.NodeState_NODE_STATE_DECOMMISSIONING)
 	f.awaitVoters(2)
-	// It may be told so before it has removed its last replicas.
+	// The node may learn of its removal before it has deleted its last replicas.
 	wantRemoved(t, a)
 	f.stop("a")
 	f.setState(b.ID(), clusterv1.NodeState_NODE_STATE_DECOMMISSIONING)
@@ -348,7 +345,7 @@ func TestGrowAndShrink(t *testing.T) {
 	c := f.node("c")
 	wantBlocks(t, c, rangeMapSoon(t, c), written)
 	t.Logf("%d blocks", len(written))
-	// The removed node is refused for good.
+	// The removed node is refused permanently.
 	_, err := f.open("a", nil)
 	wantRefusal(t, "a removed node", err, "was removed from the cluster")
 	if !errors.Is(err, fault.ErrRemoved) {
@@ -378,7 +375,7 @@ func stateOf(m *clusterv1.RangeMap, nodeID string) clusterv1.NodeState {
 	return 0
 }
 
-// wantRefusal wants an error that says why a data directory must not be used.
+// wantRefusal checks that an error refuses a data directory for the given reason.
 func wantRefusal(t testing.TB, what string, err error, why string) {
 	t.Helper()
 	if !errors.Is(err, shardgroup.ErrDataDir) || !strings.Contains(err.Error(), why) {
@@ -386,7 +383,7 @@ func wantRefusal(t testing.TB, what string, err error, why string) {
 	}
 }
 
-// wantFault wants a node to end, and to say why.
+// wantFault checks that a node fails with the given reason.
 func wantFault(t testing.TB, node *shardgroup.Node, why string) {
 	t.Helper()
 	select {

@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// TestMain lets more tests run at once than there are processors: those that call
-// Parallel wait for elections, disks and pauses, most of their time.
+// TestMain allows more parallel tests than there are CPUs, because these tests mostly wait for elections, disks and timers.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	chosen := false

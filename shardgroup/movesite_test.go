@@ -22,13 +22,13 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// newMoveSite is newSite whose directory notices at once what happens.
+// newMoveSite is like newSite, but with frequent heartbeats, so that the controller reacts quickly.
 func newMoveSite(t testing.TB, nodes, groups int) *site {
 	t.Helper()
 	return newSiteWith(t, nodes, groups, func(o *shardgroup.Options) { o.HeartbeatInterval = 50 * time.Millisecond })
 }
 
-// steps is told of each step of a move, at the node that proposes it.
+// steps is called for each step of a move, on the node that proposes it.
 func (s *site) steps(group uint64, step *raftlogv1.MoveStep) error {
 	if s.away.Load() == group {
 		return fmt.Errorf("%w: group %d has no majority", fault.ErrNotReady, group)
@@ -38,7 +38,7 @@ func (s *site) steps(group uint64, step *raftlogv1.MoveStep) error {
 	return nil
 }
 
-// ask has any node answer that can.
+// ask sends a call to the running nodes until one of them succeeds.
 func ask[A any](s *site, call func(context.Context, nodev1.NodeServiceClient) (A, error)) A {
 	s.Helper()
 	var answer A
@@ -53,7 +53,7 @@ func ask[A any](s *site, call func(context.Context, nodev1.NodeServiceClient) (A
 				return true
 			case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 			default:
-				// With heartbeats this quick, nodes of a busy machine seem dead now and then.
+				// With such frequent heartbeats, nodes on a busy machine sometimes appear dead.
 				if !strings.Contains(err.Error(), "voters alive") {
 					s.Fatal(err)
 				}
@@ -89,7 +89,7 @@ func (s *site) operate(request *nodev1.OperateRequest) *nodev1.OperateResponse {
 	})
 }
 
-// move begins to move a range, and returns the operation.
+// move starts to move a range, and returns the operation's id.
 func (s *site) move(r *clusterv1.Range, group uint64) uint64 {
 	s.Helper()
 	return s.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: r.GetRangeId(), GroupId: group}}}).GetOperationId()
@@ -101,7 +101,7 @@ func (s *site) control(operation uint64, action nodev1.ControlOperationAction_Ac
 		ControlOperation: &nodev1.ControlOperationAction{OperationId: operation, Action: action}}})
 }
 
-// operation returns what the directory knows of one.
+// operation returns the directory's record of an operation.
 func (s *site) operation(id uint64) *clusterv1.Operation {
 	s.Helper()
 	operations := s.state().GetOperations()
@@ -112,7 +112,7 @@ func (s *site) operation(id uint64) *clusterv1.Operation {
 	return operations[i]
 }
 
-// ended waits for the end of an operation, which must be this one.
+// ended waits for an operation to end, and checks its final state.
 func (s *site) ended(id uint64, want clusterv1.Operation_State) {
 	s.Helper()
 	var op *clusterv1.Operation
@@ -125,8 +125,8 @@ func (s *site) ended(id uint64, want clusterv1.Operation_State) {
 	}
 }
 
-// busy has clients add, query and compact until end is called. Then all that was added must be
-// found, and nothing is under way.
+// busy runs clients that add, query and compact until end is called. end checks that all added data is found, and that no work
+// is pending.
 func (s *site) busy() (end func()) {
 	ctx, stop := context.WithCancel(s.Context())
 	var others sync.WaitGroup
@@ -166,7 +166,7 @@ func (s *site) busy() (end func()) {
 	}
 }
 
-// next returns the group behind another one, of those that hold data.
+// next returns the data group that follows the given one.
 func next(m *clusterv1.Map, group uint64) uint64 {
 	groups := m.Proto().GetGroups()
 	i := slices.IndexFunc(groups, func(g *clusterv1.Group) bool { return g.GetGroupId() == group })
@@ -176,10 +176,9 @@ func next(m *clusterv1.Map, group uint64) uint64 {
 	return groups[(i+2)%len(groups)].GetGroupId()
 }
 
-// Ranges of streams and of tenants move between groups, while clients add, query and compact: each
-// query finds each datum once.
+// Stream and tenant ranges move between groups while clients add, query and compact. Each query must find all data exactly once.
 func TestRangesMove(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 3, 3)
 	end := s.busy()
 	for turn := range 6 {
@@ -201,7 +200,7 @@ func TestRangesMove(t *testing.T) {
 	}
 }
 
-// cut splits the ranges of tenants so that one of them is just this span, and returns it.
+// cut splits the tenant ranges so that one range is exactly the given span, and returns that range.
 func (s *site) cut(lo, hi uint64) *clusterv1.Range {
 	s.Helper()
 	for _, at := range []uint64{lo, hi} {
@@ -217,9 +216,9 @@ func (s *site) cut(lo, hi uint64) *clusterv1.Range {
 	return r
 }
 
-// Ranges without data move, and so do those with one tenant, or with a part of one.
+// Small ranges can move: empty ones, and ones with a single tenant or part of a tenant.
 func TestSmallRangesMove(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 3)
 	end := s.busy()
 	await(t, "data of a tenant", func() bool { return s.held(siteTenants[0]) > 10 })
@@ -251,7 +250,7 @@ func TestSmallRangesMove(t *testing.T) {
 	end()
 }
 
-// held returns how many blocks the tenants' groups have of a tenant.
+// held returns the number of a tenant's blocks in the tenant groups.
 func (s *site) held(tenant string) (blocks int) {
 	s.Helper()
 	lo, hi := clusterv1.TenantSpan(tenant)
@@ -266,10 +265,10 @@ func (s *site) held(tenant string) (blocks int) {
 	return blocks
 }
 
-// While the target of a move has no majority, the range takes writes. It does so when the move is
-// paused, and when it is cancelled, which needs no target.
+// A range accepts writes while the target of its move has no majority. It also does while the move is paused, and after the move
+// is cancelled, which works without the target.
 func TestMovesWaitForTheirTarget(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 2)
 	end := s.busy()
 	stream := func() *clusterv1.Range {
@@ -279,7 +278,7 @@ func TestMovesWaitForTheirTarget(t *testing.T) {
 	writable := func(when string) {
 		t.Helper()
 		for range 3 {
-			serial += 3 // all of one stream
+			serial += 3 // a step of 3 keeps all blocks in one stream
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			block := testBlock(serial, "", 1, 0, siteTenants...)
 			if _, err := s.index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block}); err != nil {
@@ -328,9 +327,9 @@ func TestMovesWaitForTheirTarget(t *testing.T) {
 	end()
 }
 
-// A move is cancelled at each step of its copy: the range stays, with all that was written.
+// A move is cancelled at each step of its copy. The range must stay in its group, with all its data.
 func TestMovesAreCancelled(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	s := newMoveSite(t, 1, 2)
 	end := s.busy()
 	for _, at := range []raftlogv1.MoveStep_Step{
@@ -362,10 +361,10 @@ func TestMovesAreCancelled(t *testing.T) {
 
 var everyCrash = flag.Bool("moves.crashes", false, "TestMovesSurviveCrashes has every leader stop at every step")
 
-// At each step of a move a node that leads the source, the target or the directory stops, and starts
-// again: the range arrives, and nothing is lost, twice or under way.
+// At each step of a move, the leader of the source, the target or the directory restarts. The range must still arrive, with
+// nothing lost, duplicated or left in flight.
 func TestMovesSurviveCrashes(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	all := []raftlogv1.MoveStep_Step{
 		raftlogv1.MoveStep_STEP_OPEN, raftlogv1.MoveStep_STEP_RECEIVE, raftlogv1.MoveStep_STEP_ROWS, raftlogv1.MoveStep_STEP_FENCE, raftlogv1.MoveStep_STEP_COMPLETE,
 		raftlogv1.MoveStep_STEP_SEAL, raftlogv1.MoveStep_STEP_OWN, raftlogv1.MoveStep_STEP_LEAVE, raftlogv1.MoveStep_STEP_PURGE,

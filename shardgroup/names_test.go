@@ -38,8 +38,8 @@ func serveNode(t *testing.T, node *shardgroup.Node, options ...grpc.ServerOption
 	return channel
 }
 
-// A node serves only who means it. Routers of the first release do not say whom they
-// mean: they are served until the format is raised, and keep it from being raised.
+// A node serves only calls that are addressed to it. Routers of the first release do not name their target. They are served
+// until the data format is raised, and their calls block that raise.
 func TestCallsSayWhomTheyMean(t *testing.T) {
 	f := newCrew(t)
 	node, err := f.open("a", nil)
@@ -74,7 +74,7 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 		}
 	}
 
-	// A router that knows no node yet is not one of the first release.
+	// A current router that knows no node yet must not be mistaken for a router of the first release.
 	if _, err := nodev1.NamedClient(channel, nodev1.Names{}, false).Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
 		t.Error(err)
 	}
@@ -87,7 +87,7 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 		}
 		return live.GetReport() != nil && time.Duration(live.GetSilentFor()) < asked.Sub(greeted)
 	})
-	// One that nobody uses only greets.
+	// An idle router of the first release sends only Hello.
 	nameless := nodev1.NewNodeServiceClient(channel)
 	if _, err := nameless.Hello(t.Context(), &nodev1.HelloRequest{}); err != nil {
 		t.Errorf("a router of the first release is refused in format 1: %v", err)
@@ -107,7 +107,7 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 	if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
 		t.Errorf("who is meant refuses: %v", err)
 	}
-	// Whoever knows no node yet must be able to ask.
+	// A caller that knows no node yet must still be able to fetch the map.
 	if _, err := nameless.RangeMap(t.Context(), &nodev1.RangeMapRequest{}); err != nil {
 		t.Errorf("the first question of a router: %v", err)
 	}
@@ -116,8 +116,8 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 	}
 }
 
-// Programs that were written for the first release serve a node without its options. It is
-// found, by name, in clusters of the newest format.
+// Programs that were written for the first release serve a node without ServerOptions. Callers can still identify such a node in
+// clusters of the newest format.
 func TestNodesAreServedWithoutOptions(t *testing.T) {
 	f := newCrew(t)
 	f.found("a")

@@ -32,7 +32,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// freeAddress is on an IP address of this process: while its node is away, nobody else gets the port.
+// freeAddress returns a free port on an IP address that only this process uses, so that the port stays free while its node is
+// down.
 func freeAddress(t testing.TB) string {
 	t.Helper()
 	return addresstest.Free(t, addresstest.OwnIP())
@@ -48,7 +49,7 @@ func tryOpen(t *testing.T, dir string, registry prometheus.Registerer) (*shardgr
 	}, zaptest.NewLogger(t), registry)
 }
 
-// openReady opens a node and waits until it serves; one that does not is closed.
+// openReady opens a node and waits until it is ready. If the node does not become ready, it is closed.
 func openReady(ctx context.Context, options shardgroup.Options, log *zap.Logger, registry prometheus.Registerer) (*shardgroup.Node, error) {
 	node, err := shardgroup.OpenObserved(ctx, options, log, registry)
 	if err != nil {
@@ -90,7 +91,7 @@ func rangeMap(t testing.TB, node *shardgroup.Node) *clusterv1.Map {
 	return m
 }
 
-// addRequest is what a router makes of a client's block.
+// addRequest builds the request that a router would send for a client's block.
 func addRequest(t testing.TB, m *clusterv1.Map, block *metastorev1.BlockMeta) *nodev1.AddBlockRequest {
 	t.Helper()
 	encoded, err := block.MarshalVT()
@@ -102,13 +103,13 @@ func addRequest(t testing.TB, m *clusterv1.Map, block *metastorev1.BlockMeta) *n
 	return &nodev1.AddBlockRequest{GroupId: piece.GroupID, Range: piece.Ref, RequestId: make([]byte, 16), Block: encoded, FromClient: true}
 }
 
-// wantBlocks demands that each block comes back with the same content.
+// wantBlocks checks that each block can be read back with the same content.
 func wantBlocks(t testing.TB, node *shardgroup.Node, m *clusterv1.Map, blocks []*metastorev1.BlockMeta) {
 	t.Helper()
 	for _, block := range blocks {
 		keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
 		piece := m.Cover(keyspace, point, point+1)[0]
-		// An election may be under way, where there are several nodes.
+		// In a multi-node cluster an election may be in progress, so retry.
 		response := retried(t, func() (*nodev1.GetBlocksResponse, error) {
 			return node.Service().GetBlocks(t.Context(), &nodev1.GetBlocksRequest{
 				GroupId: piece.GroupID, Range: piece.Ref, Tenant: block.TenantName(), Shard: block.GetShard(), Ids: []string{block.GetId()},
@@ -186,7 +187,7 @@ func TestNodeKeepsWhatItAcknowledged(t *testing.T) {
 		t.Errorf("after Close: %v", err)
 	}
 
-	again, err := tryOpen(t, dir, registry) // also: Close gave its metrics back
+	again, err := tryOpen(t, dir, registry) // reusing the registry also checks that Close unregistered the metrics
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,8 +207,7 @@ func TestNodeKeepsWhatItAcknowledged(t *testing.T) {
 	}
 }
 
-// wantCoalescing demands that all commands went through the log in fewer
-// entries than commands.
+// wantCoalescing checks that the commands were batched into fewer Raft entries than commands.
 func wantCoalescing(t *testing.T, registry *prometheus.Registry, commands int) {
 	t.Helper()
 	families, err := registry.Gather()
@@ -339,7 +339,7 @@ func TestNodeRefusesForeignData(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(ours, "identity.json"), ourIdentity, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	// Half a node: the Raft log or the store is lost.
+	// The node must refuse to start if either its Raft log or its store is missing.
 	for _, half := range []string{"raft", "store"} {
 		whole, aside := filepath.Join(ours, half), filepath.Join(ours, "aside")
 		if err := os.Rename(whole, aside); err != nil {
@@ -352,9 +352,9 @@ func TestNodeRefusesForeignData(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	closeNode(t, open(t, ours)) // nothing was harmed
+	closeNode(t, open(t, ours)) // the refused starts did no damage
 	wantHalvesOfOneTime(t, ours)
-	// Another cluster's store under our identity and Raft log.
+	// Combine another cluster's store with this node's identity and Raft log.
 	if err := os.Rename(filepath.Join(ours, "store"), filepath.Join(ours, "aside")); err != nil {
 		t.Fatal(err)
 	}
@@ -364,7 +364,7 @@ func TestNodeRefusesForeignData(t *testing.T) {
 	if _, err := tryOpen(t, ours, prometheus.NewRegistry()); !errors.Is(err, shardgroup.ErrDataDir) {
 		t.Errorf("another cluster's store: %v", err)
 	}
-	// Data without an identity.
+	// A directory with data but without an identity file must be refused.
 	mixed := t.TempDir()
 	for from, name := range map[string]string{filepath.Join(theirs, "store"): "store", filepath.Join(theirs, "raft"): "raft"} {
 		if err := os.CopyFS(filepath.Join(mixed, name), os.DirFS(from)); err != nil {
@@ -376,7 +376,7 @@ func TestNodeRefusesForeignData(t *testing.T) {
 	}
 }
 
-// wantHalvesOfOneTime puts an older copy of one half under a newer other half.
+// wantHalvesOfOneTime checks that a node refuses to start if its log or its store is replaced by an older copy.
 func wantHalvesOfOneTime(t *testing.T, dir string) {
 	t.Helper()
 	before := t.TempDir()
@@ -414,8 +414,7 @@ func wantHalvesOfOneTime(t *testing.T, dir string) {
 	closeNode(t, again)
 }
 
-// TestUnreadableState: a read that the disk fails goes to another replica, and any other
-// panic stays one.
+// A read that fails on the disk returns an error that sends the caller to another replica. Other panics are not caught.
 func TestUnreadableState(t *testing.T) {
 	node := open(t, t.TempDir())
 	failing := func(fault any) statemachine.Query {

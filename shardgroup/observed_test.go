@@ -60,26 +60,25 @@ func (o *Options) observe(change func(*observer)) {
 	o.Tracing = changed
 }
 
-// OnTransfer has a function called at each step of a transfer that the node takes.
+// OnTransfer sets a function that is called at each step of the node's transfers.
 func (o *Options) OnTransfer(fn func(step string)) { o.observe(func(o *observer) { o.transfer = fn }) }
 
-// OnMove has a function called before the node proposes a step of a range's move. An error is the
-// answer: the group does not hear of the step.
+// OnMove sets a function that is called before the node proposes a step of a move. If it returns an error, the step is not
+// proposed and fails with that error.
 func (o *Options) OnMove(fn func(group uint64, step *raftlogv1.MoveStep) error) {
 	o.observe(func(o *observer) { o.move = fn })
 }
 
-// OnRemoval has a function called between the steps of the removal of a replica; an
-// error ends it there.
+// OnRemoval sets a function that is called between the steps of a replica's removal. An error aborts the removal at that point.
 func (o *Options) OnRemoval(fn func(step string) error) {
 	o.observe(func(o *observer) { o.removal = fn })
 }
 
-// RecordEvery has the node make a round of snapshot records after so much work.
+// RecordEvery sets the amount of applied work after which the node makes a round of snapshot records.
 func (o *Options) RecordEvery(work int64) { o.observe(func(o *observer) { o.recordWork = work }) }
 
-// OnDecision has a function called after each decision of a group about a poll, before the decision is proposed or, if it
-// is empty, before the leader is confirmed.
+// OnDecision sets a function that is called after a group has decided on a poll. It runs before the decision is proposed or, for
+// an empty decision, before leadership is confirmed.
 func (n *Node) OnDecision(groupID uint64, fn func()) {
 	n.groups.(observedGroups).decided.Store(groupID, fn)
 }
@@ -87,7 +86,7 @@ func (n *Node) OnDecision(groupID uint64, fn func()) {
 type observedGroups struct {
 	groups.Groups
 	observer
-	// By group id, a func().
+	// decided maps group ids to the func() that OnDecision has set.
 	decided *sync.Map
 }
 

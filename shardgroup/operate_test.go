@@ -52,7 +52,7 @@ func TestOperatorsControlCompaction(t *testing.T) {
 	if len(got.GetJobs()) != 1 || got.GetJobs()[0].GetSources() != 20 || got.GetJobs()[0].GetToken() != held.GetToken() || !strings.Contains(got.GetJobs()[0].GetReason(), "leased until") {
 		t.Errorf("got %v", got)
 	}
-	// Its owner loses the job, and another gets it.
+	// A retry takes the job away from its worker, and another worker gets it.
 	wantControl(t, node, retry, held.GetName(), true)
 	wantControl(t, node, retry, held.GetName(), false)
 	answer := poll(t, node, 0, inProgress(held)) // fills the slot that is free now

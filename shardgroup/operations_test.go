@@ -11,8 +11,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// The middle of a range is in it, of the whole space, too, whose bounds are both 0.
-// What the directory refuses is refused to the operator, and no fault of the node.
+// A range can be split in the middle, even the full keyspace, whose bounds are both 0. If the directory refuses a split, the
+// operator gets a refusal and not an internal error.
 func TestSplitsInTheMiddle(t *testing.T) {
 	f := newCrew(t)
 	f.start("a", func(o *shardgroup.Options) { o.Found, o.Groups, o.Join = true, 1, nil })

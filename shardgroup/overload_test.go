@@ -71,7 +71,7 @@ func TestOverloadIsRefusedAtOnce(t *testing.T) {
 	if details := status.Convert(err).Details(); len(details) != 1 || details[0].(*clusterv1.RouteError).GetReason() != clusterv1.RouteError_REASON_OVERLOADED {
 		t.Errorf("got details %v", details)
 	}
-	// The way is still shown, and writes go on.
+	// The overloaded node still serves the map and accepts writes.
 	rangeMap(t, node)
 	if _, err := node.Service().AddBlock(t.Context(), addRequest(t, m, historyBlock(1))); err != nil {
 		t.Error(err)
@@ -144,8 +144,8 @@ func (d directNodes) NodeClient(node *clusterv1.Node) (nodev1.NodeServiceClient,
 	return nil, fmt.Errorf("no node %s", node.GetNodeId())
 }
 
-// A client that leaves ends the work of its queries on every replica, wherever
-// they are: waiting for a round, waiting for a place, reading the store.
+// When a client disconnects, its queries stop on every replica, whether they are waiting for a ReadIndex round, waiting for a
+// slot, or reading the store.
 func TestCancellationEndsTheWork(t *testing.T) {
 	node := openWith(t, func(o *shardgroup.Options) { o.MaxReads = 1 })
 	m := rangeMap(t, node)
@@ -195,7 +195,7 @@ func TestCancellationEndsTheWork(t *testing.T) {
 		}
 		await(t, "the end of the work", func() bool { return node.ReadsInProgress() == 0 })
 	}
-	// Replicas that wait for their leader.
+	// Now cancel queries on replicas that are waiting for their leader.
 	c := found(t, 3, 1, 50*time.Millisecond)
 	nodes := map[string]*shardgroup.Node{}
 	for _, node := range c.nodes {

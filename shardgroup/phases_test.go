@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A leader of the directory that has just begun calls nobody dead, and refuses nothing for
-// what it has not heard yet.
+// A new leader of the directory neither declares nodes dead nor refuses requests just because it has not received their
+// heartbeats yet.
 func TestNewLeaderKnowsWhoLives(t *testing.T) {
 	f := newCrew(t)
 	f.change = func(o *shardgroup.Options) { o.HeartbeatInterval = time.Second }
@@ -40,7 +40,7 @@ func TestNewLeaderKnowsWhoLives(t *testing.T) {
 	}
 }
 
-// What an operator asks for while groups elect leaders is not refused since nobody has told their members yet.
+// An operator's request during elections is not refused just because the groups have not reported their members yet.
 func TestChangesAwaitMembers(t *testing.T) {
 	f := newCrew(t)
 	f.change = func(o *shardgroup.Options) { o.HeartbeatInterval = time.Second }
@@ -60,7 +60,7 @@ func TestChangesAwaitMembers(t *testing.T) {
 	}
 }
 
-// Leaders are not handed to a node that stops or is gone, while there is another one.
+// Leadership is not handed to a stopping or stopped node while another node is available.
 func TestLeadersGoToNodesThatServe(t *testing.T) {
 	f := newCrew(t)
 	m := f.found("a", "b", "c")
@@ -70,7 +70,7 @@ func TestLeadersGoToNodesThatServe(t *testing.T) {
 	for _, group := range m.GetGroups() {
 		id := group.GetGroupId()
 		want := group.ReplicaOn(f.node("c").ID()).GetReplicaId()
-		for range 10 { // they are in random order
+		for range 10 { // repeat, because the candidates are in random order
 			if got := f.node("b").Successors(t.Context(), id); len(got) != 1 || got[0] != want {
 				t.Fatalf("group %d goes to replicas %d while one node stops, want %d", id, got, want)
 			}

@@ -18,8 +18,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// openAt opens a node with one data group and a clock that stands still, 1 s after
-// the made-up blocks were created.
+// openAt opens a node with one data group and a stopped clock, set to 1 s after the creation time of the test blocks.
 func openAt(t *testing.T, change func(*shardgroup.Options)) (*shardgroup.Node, *clusterv1.Map, *testClock) {
 	t.Helper()
 	clock := newClock(blockTime.Add(time.Second))
@@ -33,12 +32,11 @@ func openAt(t *testing.T, change func(*shardgroup.Options)) (*shardgroup.Node, *
 	return node, rangeMap(t, node), clock
 }
 
-// From the blocks that come to those that replace them, and to the deletion of
-// their objects.
+// The whole compaction cycle: blocks are added and replaced by compacted blocks, and then their objects are deleted.
 func TestPollCycle(t *testing.T) {
 	held := newGate()
 	node, m, clock := openAt(t, held.install)
-	holdTransfers(t, held) // they would make entries of their own
+	holdTransfers(t, held) // transfers would add Raft entries of their own
 	var ids []string
 	for serial := range 20 {
 		block := testBlock(serial, "", 1, 0, "anna", "bert")
@@ -92,7 +90,7 @@ func TestPollCycle(t *testing.T) {
 	if left, err := sourcesOf(t.Context(), t, node, m, job); err != nil || len(left) != 0 {
 		t.Errorf("%d sources are left, %v", len(left), err)
 	}
-	// The answer may have been lost: the same again is nothing new, and no slot.
+	// A worker may repeat its report if the response was lost. The repeat changes nothing and frees no slot.
 	wantEntries(t, node, 0, func() { answer = poll(t, node, 0, done) })
 	if answer.GetFreed() != 0 {
 		t.Errorf("got %v", answer)
@@ -101,15 +99,15 @@ func TestPollCycle(t *testing.T) {
 		t.Error("a block that was compacted came back")
 	}
 	wantDeletion(t, node, clock, ids)
-	// Nothing is left to do: no entry.
+	// With no work left, a poll writes no Raft entry.
 	wantEntries(t, node, 0, func() { answer = poll(t, node, 3) })
 	if len(answer.GetBacklog()) != 0 {
 		t.Errorf("backlog %v", answer.GetBacklog())
 	}
 }
 
-// wantDeletion demands that objects are handed out for deletion after the delay, and the time
-// in which another job may take them along, and not before.
+// wantDeletion checks that objects are handed out for deletion only after the tombstone delay, plus the time during which they
+// wait to be attached to another job.
 func wantDeletion(t *testing.T, node *shardgroup.Node, clock *testClock, ids []string) {
 	t.Helper()
 	clock.advance(44 * time.Minute)
@@ -118,7 +116,7 @@ func wantDeletion(t *testing.T, node *shardgroup.Node, clock *testClock, ids []s
 		t.Fatalf("tombstones %v", listed)
 	}
 	clock.advance(2 * time.Minute)
-	poll(t, node, 3) // creates
+	poll(t, node, 3) // this poll creates the job
 	if listed := tombstones(t, node); len(listed) != 1 || listed[0].GetJob() == "" {
 		t.Errorf("tombstones %v", listed)
 	}
@@ -144,15 +142,14 @@ func tombstones(t *testing.T, node *shardgroup.Node) []*nodev1.TombstoneInfo {
 	return response.GetTombstones()
 }
 
-// Workers that poll at the same time never get the same job, and each poll that
-// does something is one entry.
+// Concurrent polls never get the same job, and each poll that changes anything writes one Raft entry.
 func TestConcurrentPolls(t *testing.T) {
 	node, m, clock := openAt(t, nil)
 	const keys, workers = 60, 16
 	for serial := range keys {
 		add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
 	}
-	clock.advance(time.Minute) // all are due
+	clock.advance(time.Minute) // now all blocks are due for compaction
 	var mu sync.Mutex
 	got, tokens := map[string]bool{}, map[uint64]bool{}
 	before := applied(t, node)
@@ -182,7 +179,7 @@ func TestConcurrentPolls(t *testing.T) {
 	if len(got) != keys {
 		t.Errorf("%d jobs were handed out, want %d", len(got), keys)
 	}
-	// 30 polls create two jobs each; those that hand jobs out are among them, but the last.
+	// 30 polls create two jobs each. The same polls also assign jobs, so only the last assignments need further entries.
 	useful = applied(t, node) - before
 	if useful < keys/2 || useful > keys/2+2 {
 		t.Errorf("%d Raft entries", useful)
@@ -205,7 +202,7 @@ func TestReportsNeverFailPolls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// What concerns no job of the worker frees its slot and changes nothing.
+	// An update that matches none of the worker's jobs frees its slot and changes nothing.
 	other := inProgress(assignment)
 	other.Token++
 	unspecified := inProgress(assignment)
@@ -226,7 +223,7 @@ func TestReportsNeverFailPolls(t *testing.T) {
 			})
 		})
 	}
-	// A result that is wrong takes the job from the worker; what else it reports counts.
+	// An invalid result takes the job away from the worker. The other updates in the same poll still count.
 	bad := merge(job, sources)
 	bad.NewBlocks[0].Datasets[0].Name = 99
 	wantEntries(t, node, 1, func() {
@@ -238,14 +235,14 @@ func TestReportsNeverFailPolls(t *testing.T) {
 	if len(answer.GetAssignments()) != 1 || answer.GetAssignments()[0].GetToken() <= assignment.GetToken() {
 		t.Fatalf("got %v", answer)
 	}
-	// Refused once more, the job is taken apart; its blocks wait in halves.
+	// After a second invalid result, the job is dissolved, and its blocks are queued again in two halves.
 	bad = merge(job, sources)
 	bad.NewBlocks[0].Shard++
 	poll(t, node, 0, success(answer.GetAssignments()[0], bad))
 	if got := compactionStatus(t, node); len(got.GetJobs()) != 0 || got.GetLevels()[0].GetBlocksReturned() != 3 || len(got.GetKeys()) != 2 || !strings.Contains(got.GetKeys()[0].GetReason(), "failed") {
 		t.Errorf("got %v", got)
 	}
-	// Then they are compacted after all, with a result for a part of them only.
+	// The blocks are then compacted after all, with a result that covers only some of them.
 	clock.advance(time.Hour)
 	poll(t, node, 2)
 	answer = poll(t, node, 2).GetPoll()
@@ -267,7 +264,7 @@ func TestReportsNeverFailPolls(t *testing.T) {
 	}
 }
 
-// With reports_only slots are left to other groups.
+// A poll with reports_only gets no jobs, so that its slots can go to other groups.
 func TestReportsOnly(t *testing.T) {
 	node, m, clock := openAt(t, nil)
 	for serial := range 2 {
@@ -370,13 +367,13 @@ func TestPollsAreBounded(t *testing.T) {
 	}
 }
 
-// A poll that waits for its turn ends with its caller; many are refused.
+// A queued poll ends when its caller gives up. If too many polls are queued, further ones are refused.
 func TestPollsWaitForTheirTurn(t *testing.T) {
 	node, _, _ := openAt(t, nil)
 	begun, gate := make(chan struct{}), make(chan struct{})
 	node.OnDecision(dataGroup, func() { begun <- struct{}{}; <-gate })
 	var first sync.WaitGroup
-	// The report makes the poll confirm its leader, and that is where it is held.
+	// The status update forces the poll to confirm leadership, and the test blocks it at that point.
 	unknown := &metastorev1.CompactionJobStatusUpdate{Name: "unknown", Token: 7, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS}
 	first.Go(func() { poll(t, node, 1, unknown) })
 	<-begun
@@ -399,8 +396,8 @@ func TestPollsWaitForTheirTurn(t *testing.T) {
 	first.Wait()
 }
 
-// What a leader decides is worth nothing once another one has claimed the group:
-// neither changes, nor the word that there is nothing to change.
+// A leader's decision is void once another leader has claimed the group. That also holds for the decision that nothing needs to
+// change.
 func TestLeaderChangesDuringPoll(t *testing.T) {
 	c := found(t, 3, 1, 10*time.Millisecond)
 	m := rangeMapSoon(t, c.node(0))
@@ -410,22 +407,22 @@ func TestLeaderChangesDuringPoll(t *testing.T) {
 		})
 	}
 	noChange := pollRequest(0, &metastorev1.CompactionJobStatusUpdate{Name: "unknown", Token: 7, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS})
-	noChange.ReportsOnly = true // or the slot that it frees would be filled
+	noChange.ReportsOnly = true // otherwise the freed slot would be filled with a new job
 	for _, test := range []struct {
 		name    string
 		request *nodev1.PollCompactionRequest
 	}{{"a decision", pollRequest(1)}, {"no change", noChange}} {
 		t.Run(test.name, func(t *testing.T) {
 			leader, follower := c.leader(t, dataGroup)
-			compactionStatus(t, c.node(leader)) // what was added at another node is applied here, too
+			compactionStatus(t, c.node(leader)) // this read makes the leader apply the blocks that were added at another node
 			if _, err := c.node(follower).Service().PollCompaction(t.Context(), test.request); !notReady(err) {
 				t.Errorf("the follower says %v", err)
 			}
 			var once sync.Once
 			c.node(leader).OnDecision(dataGroup, func() {
 				once.Do(func() {
-					// A transfer to a replica that lags is given up without a word, and
-					// one that is under way makes others fail: it is asked for until it was done.
+					// A leadership transfer to a lagging replica is dropped silently, and a transfer in progress makes others fail. So repeat the
+					// request until it succeeds.
 					await(t, "the other leader", func() bool {
 						_ = c.node(leader).TransferLeadership(dataGroup, rangeMapReplica(t, c, dataGroup, follower))
 						return c.node(follower).LeaderEpoch(dataGroup) > 0
@@ -453,7 +450,7 @@ func notReady(err error) bool {
 	return false
 }
 
-// Jobs that no worker takes, or whose worker fell silent, are told with the time since when.
+// The backlog reports unassigned jobs and jobs whose worker has stopped reporting, with the time since when they wait.
 func TestBacklogOfJobs(t *testing.T) {
 	node, m, clock := openAt(t, nil)
 	for serial := range 20 {

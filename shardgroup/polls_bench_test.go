@@ -17,9 +17,8 @@ import (
 
 var pollsQueued = flag.Int("polls.queued", 20_000, "blocks queued before BenchmarkPolls begins")
 
-// BenchmarkPolls runs workers that take 8 jobs in each poll and report those of
-// the poll before as done, each with one new block for 10, on one group with its
-// Raft log synced to disk. One operation is one job.
+// BenchmarkPolls measures compaction jobs on one group whose Raft log is synced to disk. In each poll a worker takes 8 jobs and
+// reports the previous ones as done, each merging 10 blocks into one. One operation is one job.
 func BenchmarkPolls(b *testing.B) {
 	node, err := openReady(b.Context(), shardgroup.Options{
 		Found:   true,
@@ -51,7 +50,7 @@ func BenchmarkPolls(b *testing.B) {
 	queue(*pollsQueued)
 	for _, workers := range []int{1, 16} {
 		b.Run(fmt.Sprintf("queued=%d/workers=%d", *pollsQueued, workers), func(b *testing.B) {
-			// What is taken is added, so that as many wait in the end.
+			// Also queue the blocks that the benchmark will consume, so that the queue still has its target size at the end.
 			queue(max(0, 10*(b.N+16*workers)+*pollsQueued-queuedBlocks(b, node)))
 			polls := &atomic.Int64{}
 			entries, bytes := applied(b, node), node.AppliedBytes(dataGroup)
@@ -109,7 +108,7 @@ func drain(b *testing.B, node *shardgroup.Node, workers int, polls *atomic.Int64
 	return completed.Load()
 }
 
-// queuedBlock is one of so many tenants' that each has jobs to do.
+// queuedBlock returns the nth block to queue. The blocks are spread over tenants so that each tenant gets jobs.
 func queuedBlock(n int) *metastorev1.BlockMeta {
 	return testBlock(n, fmt.Sprintf("tenant-%d", n%max(1, *pollsQueued/100)), 1, 1)
 }
@@ -120,7 +119,7 @@ func quickMerge(b *testing.B, job *metastorev1.CompactionJob) *metastorev1.Compa
 	if err != nil {
 		b.Fatal(err)
 	}
-	id[7]++ // not the source's
+	id[7]++ // make the id differ from the source's
 	block := makeBlock(id, job.GetTenant(), job.GetShard(), job.GetCompactionLevel()+1, []part{{job.GetTenant(), "cart", "merged", int64(id.Time())}})
 	return &metastorev1.CompactedBlocks{
 		SourceBlocks: &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()},

@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// BenchmarkReads measures linearizable reads of three replicas on loopback, with
-// a read index round asked for each read and with rounds that reads share.
+// BenchmarkReads measures linearizable reads on three replicas over loopback, with one ReadIndex round per read and with shared
+// rounds.
 func BenchmarkReads(b *testing.B) {
 	const group = clusterv1.DirectoryGroup + 1
 	c := found(b, 3, 1, 50*time.Millisecond)

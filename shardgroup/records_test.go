@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// recorded is a node whose rounds of records are short.
+// recorded is a node that makes rounds of snapshot records after little work.
 type recorded struct {
 	t     *testing.T
 	dir   string
@@ -23,7 +23,7 @@ type recorded struct {
 	node  *shardgroup.Node
 	m     *clusterv1.Map
 	block *metastorev1.BlockMeta
-	// Of the blocks that it adds.
+	// group is the group to which the test's blocks are added.
 	group uint64
 }
 
@@ -66,8 +66,8 @@ func (r *recorded) add() uint64 {
 	return request.GetGroupId()
 }
 
-// The log's part that a start reads, and the part behind it that it keeps for others, are
-// bounded by bytes.
+// Two parts of the log are bounded in bytes: the entries that a restart reads, and the older entries that are kept for
+// followers.
 func TestRecordsAreMadeInRounds(t *testing.T) {
 	slowtest.Skip(t)
 	const every, rounds = 64 << 10, 12
@@ -93,10 +93,10 @@ func TestRecordsAreMadeInRounds(t *testing.T) {
 	}
 }
 
-// A round that fails is made up for by the next one.
+// If a round of snapshot records fails, the next round makes the missing record.
 func TestFailedRoundIsRepeated(t *testing.T) {
 	slowtest.Skip(t)
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	const every = 64 << 20
 	r := newRecorded(t, every)
 	for r.node.AppliedBytes(r.group) < every/64+1 {
@@ -121,13 +121,13 @@ func TestFailedRoundIsRepeated(t *testing.T) {
 	}
 }
 
-// However short a node lives each time, what a start reads and what it stores of the log stay bounded.
+// Even if a node restarts before each round is due, the log that it stores and reads at startup stays bounded.
 func TestRestartsLeaveNoLogBehind(t *testing.T) {
 	slowtest.Skip(t)
 	const every, lives = 64 << 10, 8
 	r := newRecorded(t, every)
 	for range lives {
-		for range 6 { // less than a round
+		for range 6 { // less work than triggers a round
 			r.add()
 		}
 		closeNode(t, r.node)
@@ -144,11 +144,11 @@ func TestRestartsLeaveNoLogBehind(t *testing.T) {
 	}
 }
 
-// After a stop of all nodes, one after the other, the log is there for the one that stopped
-// first, whatever was applied without it.
+// All nodes stop one after another. After the restart, the node that stopped first catches up from the log and needs no
+// snapshot.
 func TestOrderlyStopNeedsNoSnapshots(t *testing.T) {
 	f := newCrew(t)
-	f.change = func(o *shardgroup.Options) { o.RecordEvery(2 << 20) } // no rounds but those below
+	f.change = func(o *shardgroup.Options) { o.RecordEvery(2 << 20) } // so large that only the explicit rounds below happen
 	m := f.found("a", "b", "c")
 	blocks := f.add(f.node("a"), 0, 20)
 	ends := map[uint64]uint64{}
@@ -174,13 +174,13 @@ func TestOrderlyStopNeedsNoSnapshots(t *testing.T) {
 	}
 	wantBlocks(t, f.node("a"), rangeMap(t, f.node("a")), blocks)
 	for group, end := range ends {
-		if record, _, _ := f.node("a").Log(group); record > end+1 { // its own stop may have made an entry
+		if record, _, _ := f.node("a").Log(group); record > end+1 { // the node's shutdown may have added one entry
 			t.Errorf("group %d: the node that stopped at entry %d was sent a snapshot of entry %d", group, end, record)
 		}
 	}
 }
 
-// A member that is away for long holds no records up.
+// A member that is unavailable for a long time does not block snapshot records forever.
 func TestRecordsDoNotWaitForEver(t *testing.T) {
 	f := newCrew(t)
 	f.change = func(o *shardgroup.Options) { o.RecordEvery(64 << 10) }

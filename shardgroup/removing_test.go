@@ -15,8 +15,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// A block that is removed is gone for queries, and its object is to be deleted; what is no
-// removal is refused before it is replicated.
+// A removed block disappears from queries, and its object is scheduled for deletion. An invalid removal is refused before it is
+// replicated.
 func TestRemoveBlocks(t *testing.T) {
 	node := openWith(t, func(*shardgroup.Options) {})
 	whole := rangeMap(t, node).Cover(clusterv1.Keyspace_KEYSPACE_TENANT, 0, 0)[0].Ref
@@ -63,8 +63,8 @@ func TestRemoveBlocks(t *testing.T) {
 	}
 }
 
-// Nodes of the first release may belong to a cluster of the first format. They would stop
-// at the command: it is not proposed.
+// In data format 1 the removal command is not proposed, because the cluster may have nodes of the first release, which would
+// stop on it.
 func TestRemovalsWaitForTheFormat(t *testing.T) {
 	f := newCrew(t)
 	node, err := f.open("a", nil)

@@ -10,8 +10,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// Reports keep what they read of a replica until it changes, and no longer than it
-// runs.
+// Reports cache a replica's status only until its state changes or it stops.
 func TestReportsAreOfNow(t *testing.T) {
 	node, err := openReady(t.Context(), shardgroup.Options{
 		Found: true, DataDir: t.TempDir(), RaftAddress: freeAddress(t), Groups: 1, RTT: 5 * time.Millisecond,
@@ -20,7 +19,7 @@ func TestReportsAreOfNow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = node.Close() }) // what was stopped behind its back may complain
+	t.Cleanup(func() { _ = node.Close() }) // Close may fail, because the test stops a replica directly in Raft
 	await(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
 	before := node.Describe(dataGroup)
 	if before.GetError() != "" || before.GetBlocks() != 0 || before.GetLeaderReplicaId() != before.GetReplicaId() {

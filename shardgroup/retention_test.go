@@ -40,8 +40,8 @@ func blocksLeft(t *testing.T, node *shardgroup.Node) string {
 	return strings.Join(left, " ")
 }
 
-// Data goes when its tenant's period is over, as the overrides say now; while nobody
-// can tell what they say, or what they say of a tenant, it stays.
+// Data is deleted when its tenant's period in the current overrides is over. Data is kept while the overrides file, or the
+// tenant's entry in it, is invalid.
 func TestRetentionFollowsOverrides(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	writeFile(t, path, "overrides:\n  anna: {retention_period: 0}\n  bert: {retention_period: 60d, ingestion_rate_mb: 4}\n")
@@ -103,7 +103,7 @@ func TestRetentionFollowsOverrides(t *testing.T) {
 			t.Errorf("%s stays: %s", kept.GetTenant(), kept.GetReason())
 		}
 	}
-	// Right again, and shorter.
+	// Fix the file, with a shorter period than before.
 	writeFile(t, path, "overrides: {anna: {retention_period: 4w}}\n")
 	node.ReloadOverrides()
 	approveAsked(t, node)
@@ -113,7 +113,7 @@ func TestRetentionFollowsOverrides(t *testing.T) {
 	}
 }
 
-// As long as the file cannot be read, nobody knows what may go.
+// While the overrides file cannot be read, the periods are unknown and nothing expires.
 func TestNothingExpiresWithoutPeriods(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
@@ -136,8 +136,8 @@ func TestNothingExpiresWithoutPeriods(t *testing.T) {
 	await(t, "the removal", func() bool { return blocksLeft(t, node) == "" })
 }
 
-// Whoever asks the directory learns what is wrong in a node's copy of the file; text that a
-// message cannot carry must not keep the node from reporting.
+// The cluster state reports errors in a node's overrides file. Error text that a protobuf message cannot carry must not block
+// the node's heartbeats.
 func TestFaultsOfOverridesAreReported(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "over\xffrides.yaml")
 	writeFile(t, path, "overrides:\n  anna:\n    retention-period: 90d\n")
@@ -162,7 +162,7 @@ func TestFaultsOfOverridesAreReported(t *testing.T) {
 	await(t, "word of the missing file", func() bool { return strings.Contains(finding("overrides-unusable"), "no such file") })
 }
 
-// The budget of a sweep is small here: the next one goes on where it ended.
+// With a small budget per sweep, each sweep continues where the previous one ended.
 func TestSweepsGoOn(t *testing.T) {
 	unknown := errors.New("ask later")
 	known := make(chan struct{})

@@ -22,7 +22,8 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Node a runs when its successor appears, node b starts afterwards, and node d has no cluster.
+// The nodes of a replaced cluster must stop. Node a is running when the new cluster appears, node b starts afterwards, and node
+// d has no cluster yet.
 func TestSupersededNodesStop(t *testing.T) {
 	t.Parallel()
 	f := newCrew(t)
@@ -42,7 +43,7 @@ func TestSupersededNodesStop(t *testing.T) {
 	if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
 		t.Fatalf("no successor: %v", err)
 	}
-	// The old cluster has no majority, so it lets nobody in, but its node answers at an address of -join.
+	// The old cluster has no majority and cannot admit nodes, but node a still responds at one of the -join addresses.
 	f.hide("a", false)
 	if err := foundNode(t, successor, first); err != nil {
 		t.Fatal(err)
@@ -132,7 +133,8 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 			return f.GetCode() == "bucket-not-owned" && strings.Contains(f.GetCause(), other)
 		})
 	})
-	// Sweeps for dead letters come as often as reads of the record. One may have started before the owner changed.
+	// Dead letter sweeps run as often as the owner record is read, so count those reads. One sweep may have started before the owner
+	// changed.
 	awaitSweeps := func() {
 		reads := bucket.count.Load()
 		await(t, "some sweeps", func() bool { return bucket.count.Load() > reads+10 })

@@ -29,7 +29,7 @@ func (f *crew) recoverLetters(bucket objects.Bucket, names ...string) {
 	}
 }
 
-// takeOver has the cluster take over its bucket: its nodes do not report to each other.
+// takeOver makes the cluster take over its bucket explicitly, because the nodes of this test cluster exchange no heartbeats.
 func (c *Cluster) takeOver(t testing.TB) {
 	t.Helper()
 	request := &nodev1.OperateRequest{RequestId: make([]byte, 16), Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}}
@@ -39,7 +39,7 @@ func (c *Cluster) takeOver(t testing.TB) {
 	})
 }
 
-// freshSegment is a segment made just now, as it comes back.
+// freshSegment returns a segment created at the current time, in the form in which queries return it.
 func freshSegment(shard uint32) *metastorev1.BlockMeta {
 	block := segmentNow(shard, "anna", "shop", 100)
 	block.StringTable = []string{"", block.StringTable[3], "anna", "shop"}
@@ -47,7 +47,7 @@ func freshSegment(shard uint32) *metastorev1.BlockMeta {
 	return block
 }
 
-// leaveLetters leaves new segments in a bucket.
+// leaveLetters stores new segments in a bucket as dead letters.
 func leaveLetters(t *testing.T, bucket objects.Bucket) (left []*metastorev1.BlockMeta) {
 	for shard := range uint32(6) {
 		left = append(left, freshSegment(shard))
@@ -56,8 +56,7 @@ func leaveLetters(t *testing.T, bucket objects.Bucket) (left []*metastorev1.Bloc
 	return left
 }
 
-// reported waits until the directory's leader has heard of all groups, and returns whether
-// there are blocks.
+// reported waits until the directory's leader has reports of all groups, and these show blocks or no blocks, as requested.
 func (f *crew) reported(blocks bool) {
 	f.t.Helper()
 	await(f.t, "reports", func() bool {
@@ -74,11 +73,10 @@ func (f *crew) reported(blocks bool) {
 	})
 }
 
-// A new cluster shares the bucket of a metastore that lives. What writers leave there is
-// that one's, whatever is imported here, until a client adds a block; then, and for
-// ever, it is the cluster's, on all nodes.
+// A new cluster shares the bucket of a running metastore. Dead letters belong to that metastore, even after imports, until a
+// client adds a block to the new cluster. From then on they permanently belong to the new cluster, on all nodes.
 func TestBucketIsTakenOverByTheFirstAdd(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	names := []string{"a", "b", "c"}
 	f.found(names...)
@@ -135,7 +133,7 @@ func TestBucketIsTakenOverByTheFirstAdd(t *testing.T) {
 	}
 }
 
-// An operator need not wait for a client.
+// An operator can take over the bucket without waiting for a client's first add.
 func TestBucketIsTakenOverByAnOperator(t *testing.T) {
 	f := newCrew(t)
 	f.found("a")
@@ -152,8 +150,8 @@ func TestBucketIsTakenOverByAnOperator(t *testing.T) {
 	wantBlocks(t, f.node("a"), rangeMapSoon(t, f.node("a")), left)
 }
 
-// A cluster of the first format takes what it finds. When it gets the second one, it has
-// taken over its bucket if it holds blocks; else it waits for a client like a new one.
+// A cluster in data format 1 recovers all dead letters that it finds. After the upgrade to format 2, it has taken over its
+// bucket if it holds blocks. Otherwise it waits for a client's first add, like a new cluster.
 func TestUpgradedClustersHaveTakenOver(t *testing.T) {
 	for name, blocks := range map[string]bool{"with blocks": true, "empty": false} {
 		t.Run(name, func(t *testing.T) {

@@ -25,7 +25,7 @@ func TestSpansOfReadsAndWrites(t *testing.T) {
 	var names, events []string
 	for _, span := range recorder.Ended() {
 		if span.Parent().SpanID() != root.SpanContext().SpanID() {
-			continue // of the start
+			continue // skip the spans from the node's startup
 		}
 		names = append(names, span.Name())
 		for _, event := range span.Events() {

@@ -32,7 +32,7 @@ func waitingTransfers(t testing.TB, node *shardgroup.Node, group uint64) uint64 
 	return transferStatus(t, node, group).GetTransfers()
 }
 
-// What cannot be accepted is refused before it is replicated.
+// An invalid transfer is refused before it is replicated.
 func TestAcceptTransfersValidates(t *testing.T) {
 	node := openWith(t, func(*shardgroup.Options) {})
 	m := rangeMap(t, node)
@@ -73,7 +73,7 @@ func TestAcceptTransfersValidates(t *testing.T) {
 	if _, err := node.Service().AcceptTransfers(t.Context(), stale); err == nil || status.Code(err) == codes.InvalidArgument {
 		t.Errorf("a range of another epoch: %v", err)
 	}
-	for range 2 { // again is as good
+	for range 2 { // repeating the call gives the same result
 		answer, err := node.Service().AcceptTransfers(t.Context(), good())
 		if err != nil || len(answer.GetOutcomes().GetOutcomes()) != 1 || answer.GetOutcomes().GetOutcomes()[0].GetAccepted() != 1 {
 			t.Errorf("%v, %v", answer, err)
@@ -82,8 +82,7 @@ func TestAcceptTransfersValidates(t *testing.T) {
 	wantBlocks(t, node, m, []*metastorev1.BlockMeta{testBlock(1, "anna", 3, 1)})
 }
 
-// A full outbox holds up the compaction of its stream, and nothing else; what waits
-// is told, and why.
+// A full outbox blocks only the compaction of its own stream. The waiting transfers are reported, with the reason.
 func TestTransfersWaitForSickGroups(t *testing.T) {
 	clock, registry := newClock(blockTime), prometheus.NewRegistry()
 	held := newGate()
@@ -124,8 +123,8 @@ func TestTransfersWaitForSickGroups(t *testing.T) {
 	}
 }
 
-// What a job makes of many tenants is accepted and forgotten by several commands, between which adds
-// have their turn.
+// When a job produces blocks for many tenants, their transfers are accepted and acknowledged in several commands, so that adds
+// can run in between.
 func TestManyTransfersGoInParts(t *testing.T) {
 	var acks atomic.Int32
 	options := shardgroup.Options{
@@ -158,7 +157,7 @@ func TestManyTransfersGoInParts(t *testing.T) {
 	}
 	poll(t, node, 0, success(answer.GetAssignments()[0], merge(answer.GetCompactionJobs()[0], sources)))
 	await(t, "deliveries", func() bool { return waitingTransfers(t, node, dataGroup) == 0 })
-	// Three, or two if the first took so long that the rest went at once.
+	// Expect three commands, or two if the first was so slow that the remaining acks were sent together.
 	await(t, "several commands with acks", func() bool { return acks.Load() >= 2 })
 	found, err := sourcesFound(t.Context(), node, m, tenants...)
 	if err != nil || len(found) != len(tenants) {
@@ -171,7 +170,7 @@ func TestManyTransfersGoInParts(t *testing.T) {
 	}
 }
 
-// Who wants to know why transfers wait is sent to the leader.
+// Only the leader knows why transfers wait, so a follower redirects the caller to it.
 func TestLeaderKnowsWhyTransfersWait(t *testing.T) {
 	c := found(t, 3, 1, 10*time.Millisecond)
 	leader, follower := c.leader(t, dataGroup)

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 )
 
-// simClocks are the clocks of three nodes, which are set off, step and drift. Real time is
-// the simulation's, and nobody's clock.
+// simClocks simulates the clocks of three nodes, with offsets, jumps and drift. Real time is the simulation's own time, which no
+// node can see.
 type simClocks struct {
 	random    *rand.Rand
 	now       func() time.Time
@@ -29,7 +29,7 @@ func newSimClocks(random *rand.Rand, now func() time.Time) *simClocks {
 	c := &simClocks{random: random, now: now, nodes: make([]*simClock, 3)}
 	for i := range c.nodes {
 		c.start(i)
-		c.nodes[i].off = time.Duration(random.IntN(2)) * c.near() // all agree, and may yet differ
+		c.nodes[i].off = time.Duration(random.IntN(2)) * c.near() // the clocks differ slightly, within the tolerance
 	}
 	c.lead()
 	c.beat()
@@ -37,7 +37,7 @@ func newSimClocks(random *rand.Rand, now func() time.Time) *simClocks {
 	return c
 }
 
-// start forgets what a node knew of time.
+// start simulates a restart, in which a node loses its clock state.
 func (c *simClocks) start(node int) {
 	n := &simClock{}
 	if before := c.nodes[node]; before != nil {
@@ -47,10 +47,10 @@ func (c *simClocks) start(node int) {
 	c.nodes[node] = n
 }
 
-// lead has some node lead the directory.
+// lead makes a random node the leader of the directory.
 func (c *simClocks) lead() { c.reference = c.nodes[c.random.IntN(len(c.nodes))].Reference() }
 
-// beat has all nodes report.
+// beat simulates one heartbeat of every node.
 func (c *simClocks) beat() {
 	for _, node := range c.nodes {
 		node.report = node.Report()
@@ -64,12 +64,12 @@ func (c *simClocks) beat() {
 	}
 }
 
-// near is an error with which two clocks still agree.
+// near returns a clock offset that is within the tolerance.
 func (c *simClocks) near() time.Duration {
 	return time.Duration(c.random.Int64N(int64(clock.Tolerance))) - clock.Tolerance/2
 }
 
-// disturb changes what clocks say, and tells how.
+// disturb injects a clock fault, and returns its description.
 func (c *simClocks) disturb() string {
 	i := c.random.IntN(len(c.nodes))
 	node, far := c.nodes[i], time.Duration(c.random.IntN(20_000)-10_000)*time.Hour
@@ -95,7 +95,7 @@ func (c *simClocks) disturb() string {
 		i, node.off, node.drift, c.nodes[(i+1)%3].off, c.nodes[(i+2)%3].off)
 }
 
-// pass has clocks go on, wrong as they are.
+// pass advances the clocks, with their current drift.
 func (c *simClocks) pass() {
 	for _, node := range c.nodes {
 		node.off += node.drift
@@ -105,16 +105,16 @@ func (c *simClocks) pass() {
 	}
 }
 
-// simDurations are what real time has to pass for, whatever clocks say.
+// simDurations holds the real times before which leases and tombstone delays must not end, even with wrong clocks.
 type simDurations struct {
-	// Until when a worker has a job at least.
+	// leases has the earliest time at which each job's lease may expire.
 	leases map[string]time.Time
-	// When a tombstone may be handed out.
+	// tombstones has the earliest time at which each tombstone may be handed out.
 	tombstones map[string]time.Time
 }
 
-// early returns how much too early something happens. It tells nothing once ranges have moved: a group
-// that gets a range from another goes by the later log time of both.
+// early returns how much earlier than due an event happens. It checks nothing once ranges have moved, because a group that
+// receives a range adopts the later log time of the two groups.
 func (s *transferSim) early(due time.Time) time.Duration {
 	if s.stats.copies > 0 {
 		return 0
@@ -122,14 +122,14 @@ func (s *transferSim) early(due time.Time) time.Duration {
 	return due.Sub(s.now)
 }
 
-// Log time may pass faster by as much, while it follows clocks that agree.
+// hurry is the factor by which log time may run fast while it catches up with the majority's clock.
 const hurry = 1 + 1.5/float64(clock.Slew)
 
 func atLeast(d time.Duration) time.Duration {
 	return time.Duration(float64(d)/hurry) - time.Millisecond
 }
 
-// decided holds what was decided in a group against real time.
+// decided checks a group's compaction decision against real time.
 func (s *transferSim) decided(decision *raftlogv1.CompactionDecision) {
 	after := func(d time.Duration) time.Time { return s.now.Add(atLeast(d)) }
 	for _, lease := range decision.GetRenew() {

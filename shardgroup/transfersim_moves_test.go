@@ -17,17 +17,17 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// simMoves is the directory, as far as it moves ranges: one at a time.
+// simMoves simulates the part of the directory that moves ranges, one at a time.
 type simMoves struct {
-	// The operation under way; nil for none.
+	// operation is the move in progress, or nil.
 	operation *clusterv1.Operation
 	last      uint64
-	// The range's group follows the decision.
+	// settled is true once the group that owns the range has applied the directory's decision.
 	settled bool
 	drivers []*simDriver
-	// Steps that were sent, and may arrive yet, or again.
+	// late holds steps that were sent and may still arrive, possibly twice.
 	late []simStep
-	// Nothing is lost or late any more.
+	// calm is true once no more messages are lost or delayed.
 	calm bool
 }
 
@@ -36,8 +36,8 @@ type simStep struct {
 	step  *raftlogv1.MoveStep
 }
 
-// simDriver copies a range, as a leader of its group does, or one that does not know that it was
-// replaced. It is a coroutine: between two of its steps anything may happen.
+// simDriver copies a range, acting as the leader of its group or as a deposed leader that does not know it. It is a coroutine,
+// so other events can happen between any two of its steps.
 type simDriver struct {
 	*transferSim
 	operation *clusterv1.Operation
@@ -46,7 +46,7 @@ type simDriver struct {
 	copier    *moves.Copier
 	life, ctx context.Context
 	end       context.CancelFunc
-	// Of the call under way; nil for none.
+	// These functions control the coroutine of the current call. They are nil between calls.
 	next       func() (struct{}, bool)
 	stop, late func()
 	yield      func(struct{}) bool
@@ -54,7 +54,7 @@ type simDriver struct {
 	err        error
 }
 
-// moveOn has something happen to moves.
+// moveOn simulates one random event of a move.
 func (s *transferSim) moveOn() {
 	m := &s.moves
 	if len(m.late) > 0 && s.chance(6) && !m.calm {
@@ -107,7 +107,7 @@ func (s *transferSim) beginMove() {
 	s.note("operation %d moves %v to group %d", s.moves.last, before, target)
 }
 
-// moving tells whether a range is in an operation: it is not split meanwhile, nor merged.
+// moving reports whether a range is being moved. Such a range is neither split nor merged.
 func (s *transferSim) moving(r *clusterv1.Range) bool {
 	op := s.moves.operation
 	return slices.ContainsFunc(slices.Concat(op.GetBefore(), op.GetAfter(), op.GetKept()), func(o *clusterv1.Range) bool { return o.GetRangeId() == r.GetRangeId() })
@@ -130,7 +130,7 @@ func (s *transferSim) newDriver(op *clusterv1.Operation, g *simGroup, leader *si
 	return d
 }
 
-// drive lets a driver go on for a while, or has something happen to it.
+// drive runs a driver for a while, or injects a fault into it.
 func (s *transferSim) drive(d *simDriver) {
 	current := s.moves.operation != nil && s.moves.operation.GetOperationId() == d.operation.GetOperationId() &&
 		s.moves.operation.GetState() == clusterv1.Operation_STATE_RUNNING && d.replica == d.group.replicas[d.group.leader]
@@ -141,7 +141,7 @@ func (s *transferSim) drive(d *simDriver) {
 	case d.next == nil:
 		d.call()
 	case s.chance(30) && !s.moves.calm:
-		d.late() // the call takes too long
+		d.late() // the call times out
 	}
 	for range 1 + s.random.IntN(6) {
 		if _, goesOn := d.next(); goesOn {
@@ -154,7 +154,7 @@ func (s *transferSim) drive(d *simDriver) {
 	}
 }
 
-// call has the driver copy the range, or hold it, as for a move that is paused.
+// call starts a driver call that copies the range, or that holds it as for a paused move.
 func (d *simDriver) call() {
 	work := d.copier.Run
 	if d.chance(10) && !d.moves.calm {
@@ -179,7 +179,7 @@ func (s *transferSim) endDriver(d *simDriver) {
 	d.copier.Close()
 }
 
-// endDrivers ends those of a replica, or all.
+// endDrivers stops the drivers of a replica, or all drivers if the replica is nil.
 func (s *transferSim) endDrivers(of *simReplica) {
 	for _, d := range slices.Clone(s.moves.drivers) {
 		if of == nil || d.replica == of {
@@ -188,7 +188,7 @@ func (s *transferSim) endDrivers(of *simReplica) {
 	}
 }
 
-// heard is told of the end of a call, unless the answer is lost.
+// heard passes the result of a driver's call to the directory, unless the response is lost.
 func (s *transferSim) heard(d *simDriver) {
 	op := s.moves.operation
 	s.note("a driver of operation %d ends: %+v, %v", d.operation.GetOperationId(), d.outcome, d.err)
@@ -211,7 +211,7 @@ func (s *transferSim) heard(d *simDriver) {
 	}
 }
 
-// decideMove publishes what becomes of the move.
+// decideMove publishes the outcome of the move.
 func (s *transferSim) decideMove(state clusterv1.Operation_State) {
 	op := proto.CloneOf(s.moves.operation)
 	op.State = state
@@ -229,7 +229,7 @@ func (s *transferSim) decideMove(state clusterv1.Operation_State) {
 	}
 }
 
-// endMove has the groups follow the decision: first the one that has the range.
+// endMove makes both groups apply the outcome of the move, starting with the group that owns the range.
 func (s *transferSim) endMove(op *clusterv1.Operation) {
 	owner, other := s.groups[op.GetAfter()[0].GetGroupId()], s.groups[op.GetGroupId()]
 	step := &raftlogv1.MoveStep{Step: raftlogv1.MoveStep_STEP_OWN, OperationId: op.GetOperationId(), Before: op.GetBefore()[0], After: op.GetAfter()[0], Kept: op.GetKept()[0]}
@@ -255,7 +255,7 @@ func (s *transferSim) endMove(op *clusterv1.Operation) {
 	}
 }
 
-// leave removes what a group has of a range. It reports whether nothing is left.
+// leave deletes a group's data of a range, and reports whether all of it is gone.
 func (s *transferSim) leave(g *simGroup, of *raftlogv1.MoveStep) bool {
 	for _, kind := range []raftlogv1.MoveStep_Step{raftlogv1.MoveStep_STEP_LEAVE, raftlogv1.MoveStep_STEP_PURGE} {
 		step := proto.CloneOf(of)
@@ -271,7 +271,7 @@ func (s *transferSim) leave(g *simGroup, of *raftlogv1.MoveStep) bool {
 	return true
 }
 
-// send has a step taken, unless it or its answer is lost.
+// send proposes a move step to a group. The request or its response may be lost.
 func (s *transferSim) send(g *simGroup, step *raftlogv1.MoveStep) (*nodev1.StepMoveResponse, error) {
 	lost := s.chance(12) && !s.moves.calm
 	if !s.moves.calm && (lost || s.chance(8)) {
@@ -293,7 +293,7 @@ func (s *transferSim) take(step simStep) (*nodev1.StepMoveResponse, error) {
 	return shardgroup.StepAnswer(step.group.id, s.propose(step.group, &raftlogv1.Command{Kind: raftlogv1.Kind_KIND_MOVE_RANGE, Payload: payload}))
 }
 
-// simSide is a group, as a driver sees it.
+// simSide is a driver's view of the source or target group.
 type simSide struct {
 	driver *simDriver
 	group  *simGroup
@@ -310,7 +310,7 @@ func (g simSide) Step(ctx context.Context, step *raftlogv1.MoveStep) (*nodev1.St
 	if g.driver.ablation == "read before the fence" {
 		switch step.GetStep() {
 		case raftlogv1.MoveStep_STEP_FENCE:
-			return &nodev1.StepMoveResponse{}, nil // it comes late
+			return &nodev1.StepMoveResponse{}, nil // the step will arrive late
 		case raftlogv1.MoveStep_STEP_SEAL:
 			fence := proto.CloneOf(step)
 			fence.Step = raftlogv1.MoveStep_STEP_FENCE
@@ -318,7 +318,7 @@ func (g simSide) Step(ctx context.Context, step *raftlogv1.MoveStep) (*nodev1.St
 		}
 	}
 	answer, err := g.driver.send(g.group, step)
-	if err == nil && g.group == g.driver.group { // it is told when its replica has applied the step
+	if err == nil && g.group == g.driver.group { // the driver gets the response only after its replica has applied the step
 		_, err = g.group.apply(g.driver.replica, len(g.group.log))
 	}
 	return answer, err
@@ -345,7 +345,7 @@ func (g simSide) Watch(of *clusterv1.Range, operation uint64) (*statemachine.Wat
 	return g.driver.replica.machine.Watch(of, operation), nil
 }
 
-// settleMoves brings the move under way to its end.
+// settleMoves runs the current move to completion.
 func (s *transferSim) settleMoves() {
 	s.moves.calm = true
 	for range math.MaxInt16 {

@@ -58,8 +58,8 @@ func simulate(t testing.TB, store *simStore, seed uint64, ablation string) (stat
 	return
 }
 
-// Whatever is lost, late, repeated, crashed or split: each query finds each datum
-// once, and in the end all that was issued is accepted and finished.
+// Despite lost, late and duplicate messages, crashes and splits, each query finds all data exactly once. In the end, every
+// issued transfer is accepted and finished.
 func TestTransfersSimulated(t *testing.T) {
 	slowtest.Skip(t)
 	t.Parallel()
@@ -130,7 +130,7 @@ func (s *simStats) add(o simStats) {
 	s.lateSteps += o.lateSteps
 }
 
-// Seeds that once failed, whatever for.
+// Replays the seeds that have failed in the past.
 func TestTransfersRegressions(t *testing.T) {
 	store := newSimStore(t)
 	for _, seed := range []uint64{10153} {
@@ -140,7 +140,7 @@ func TestTransfersRegressions(t *testing.T) {
 	}
 }
 
-// Each rule is needed: without it some seed fails, and says so.
+// Each rule of the protocol is necessary: with that rule disabled, the simulation fails for some seed.
 func TestTransfersNeedEachRule(t *testing.T) {
 	slowtest.Skip(t)
 	for _, rule := range []struct{ ablation, want string }{

@@ -26,9 +26,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// transferSim is a cluster in one goroutine: real state machines, the real planner
-// and delivery loops; logs, network, clocks and workers are made up. A seed decides
-// all that happens.
+// transferSim simulates a cluster in one goroutine. The state machines, the planner and the delivery loops are real; logs,
+// network, clocks and workers are simulated. A seed determines everything that happens.
 type transferSim struct {
 	ctx    context.Context
 	random *rand.Rand
@@ -37,16 +36,16 @@ type transferSim struct {
 	clocks *simClocks
 	real   simDurations
 	groups map[uint64]*simGroup
-	ids    []uint64 // of the groups, sorted
-	// What the directory has published, each version; relays may be late.
+	ids    []uint64 // sorted ids of the groups
+	// maps holds every version that the directory has published, because relays may use an old one.
 	maps    []*clusterv1.Map
 	rangeID uint64
 	config  schedule.Config
-	// Completed jobs after which the cluster uses data format 3.
+	// upgradeAfter is the number of completed jobs after which the cluster uses data format 3.
 	upgradeAfter int
 	// The number of completed jobs after which data format 9 is in use.
 	bundleAfter int
-	// Breaks one rule on purpose, empty for none.
+	// ablation names a rule of the protocol to disable on purpose. It is empty in normal runs.
 	ablation string
 
 	shards  []uint32
@@ -58,12 +57,12 @@ type transferSim struct {
 	relays  []*simRelay
 	jobs    []simJob
 	readers []*simReader
-	// Maps that are changed in a group and not yet published.
+	// unpublished holds the range changes that a group has applied but the directory has not published yet.
 	unpublished []func(*clusterv1.RangeMap)
 	// Ranges move to other groups in some seeds.
 	moves simMoves
 	stats simStats
-	steps []string // of what happened, for failures
+	steps []string // log of events, printed on failure
 }
 
 type simStats struct {
@@ -99,11 +98,11 @@ type simGroup struct {
 type simReplica struct {
 	machine *statemachine.Machine
 	applied int
-	node    int // of the clocks
+	node    int // index of the node whose clock the replica uses
 	time    *clock.Group
 }
 
-// apply brings a replica up to a length of the log, and returns the last result.
+// apply makes a replica apply the log up to the given length, and returns the last result.
 func (g *simGroup) apply(r *simReplica, upTo int) (*raftlogv1.Result, error) {
 	if r.applied >= upTo {
 		return nil, nil
@@ -124,7 +123,7 @@ func (g *simGroup) apply(r *simReplica, upTo int) (*raftlogv1.Result, error) {
 	return results.GetResults()[0], nil
 }
 
-// must ends the simulation of a seed: something is wrong with it, or with the code.
+// must aborts the simulation of the current seed if err is not nil.
 func must(err error) {
 	if err != nil {
 		panic(simFailure{err})
@@ -161,7 +160,7 @@ func newTransferSim(ctx context.Context, store *simStore, seed uint64, ablation 
 	s.clocks = newSimClocks(rand.New(rand.NewPCG(seed, 1)), func() time.Time { return s.now })
 	s.real = simDurations{leases: map[string]time.Time{}, tombstones: map[string]time.Time{}}
 	groups := 1 + s.random.IntN(3)
-	// Streams and tenants share groups, or do not.
+	// Depending on the seed, streams and tenants share groups or have separate ones.
 	streams := 1 + s.random.IntN(groups)
 	source, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{
 		ClusterID: "sim", Node: &clusterv1.Node{NodeId: "n"}, Groups: groups, StreamGroups: streams,
@@ -199,7 +198,7 @@ func (s *transferSim) found(id uint64, source *clusterv1.RangeMap) {
 	s.lead(g, 0)
 }
 
-// replica makes an empty one on a node.
+// replica creates an empty replica on a node.
 func (s *transferSim) replica(node int) *simReplica {
 	machine, err := s.store.machine()
 	must(err)
@@ -209,7 +208,7 @@ func (s *transferSim) replica(node int) *simReplica {
 	return replica
 }
 
-// logTime is what a leader stamps entries with, and plans by.
+// logTime returns the time that a leader stamps on entries and uses for planning.
 func (s *transferSim) logTime(leader *simReplica) int64 {
 	if s.ablation == "follow each clock" {
 		return s.now.Add(s.clocks.nodes[leader.node].off).UnixNano()
@@ -242,7 +241,7 @@ func (s *transferSim) expect(result *raftlogv1.Result) {
 	}
 }
 
-// lead makes a replica the leader; the relays of the one before go on for a while.
+// lead makes a replica the leader. The relays of the previous leader keep running for a while.
 func (s *transferSim) lead(g *simGroup, replica int) {
 	g.leader = replica
 	g.term++
@@ -255,7 +254,7 @@ func (s *transferSim) lead(g *simGroup, replica int) {
 	s.relays = append(s.relays, &simRelay{group: g, replica: g.replicas[replica], loop: delivery.New(config), version: s.random.IntN(len(s.maps))})
 }
 
-// crash loses what a replica had in memory, and on its disk what was not synced.
+// crash discards a replica's memory and its unsynced writes.
 func (s *transferSim) crash(g *simGroup, replica int) {
 	s.stats.crashes++
 	lost := g.replicas[replica]
@@ -274,7 +273,7 @@ func (s *transferSim) crash(g *simGroup, replica int) {
 	}
 }
 
-// read answers a query from any replica, as of now.
+// read runs a linearizable query on a random replica.
 func (s *transferSim) read(g *simGroup, query statemachine.Query) (any, error) {
 	replica := pick(s, g.replicas)
 	_, err := g.apply(replica, len(g.log))
@@ -290,7 +289,7 @@ func (s *transferSim) inspect(r *simReplica, fn func(statemachine.View)) {
 	must(err)
 }
 
-// current is the map as the groups know it: published, or about to be.
+// current returns the newest version of the map.
 func (s *transferSim) current() *clusterv1.Map { return s.maps[len(s.maps)-1] }
 
 func (s *transferSim) publish() {
@@ -350,7 +349,7 @@ func (s *transferSim) resize() {
 	})
 }
 
-// border is a place in a range, close to what it holds.
+// border returns a split point in a range, close to the range's data.
 func (s *transferSim) border(r *clusterv1.Range) uint64 {
 	if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
 		return clusterv1.StreamPoint(pick(s, s.shards)) + uint64(s.random.IntN(2))
@@ -396,13 +395,13 @@ func (s *transferSim) piece(tenant string, shard uint32) clusterv1.Piece {
 	return clusterv1.Piece{GroupID: r.GetGroupId(), Ref: &clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()}}
 }
 
-// simJob is a job that a worker has.
+// simJob is a job that is assigned to a worker.
 type simJob struct {
 	job        *metastorev1.CompactionJob
 	assignment *metastorev1.CompactionJobAssignment
 }
 
-// work polls a group, with the results of what a worker has of it.
+// work simulates a worker's poll of a group, which reports the results of the worker's jobs in that group.
 func (s *transferSim) work() {
 	g := s.groups[pick(s, s.ids)]
 	poll, held := &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}, slices.Clone(s.jobs)
@@ -458,7 +457,7 @@ func (s *transferSim) work() {
 	}
 }
 
-// compact does a worker's work; false if the sources cannot be read now.
+// compact does a worker's job. It returns false if the sources cannot be read now.
 func (s *transferSim) compact(j simJob) (*metastorev1.CompactedBlocks, bool) {
 	piece := s.piece(j.job.GetTenant(), j.job.GetShard())
 	query := statemachine.GetBlocks{Context: s.ctx, Range: piece.Ref, Tenant: j.job.GetTenant(), Shard: j.job.GetShard()}
@@ -483,18 +482,18 @@ func (s *transferSim) compact(j simJob) (*metastorev1.CompactedBlocks, bool) {
 	return merge(j.job, sources), len(sources) == len(query.IDs)
 }
 
-// simRelay delivers what one replica of a group shows.
+// simRelay delivers the transfers that one replica of a group sees in its outboxes.
 type simRelay struct {
 	group   *simGroup
 	replica *simReplica
 	loop    *delivery.Loop
 	hints   delivery.Hints
-	version int // of the map that it knows
+	version int // version of the map that the relay knows
 	batches []*delivery.Batch
-	// Sent, and thought lost; they may arrive yet.
+	// late holds batches that the relay considers lost, but that may still arrive.
 	late []*delivery.Batch
 	acks []*raftlogv1.TransferAck
-	// Of acks, each for one range.
+	// commands holds the pending ack commands, one per range.
 	commands []*raftlogv1.Command
 }
 
@@ -530,12 +529,12 @@ func (s *transferSim) ackEarly(v statemachine.View, batches []*delivery.Batch) {
 	}
 }
 
-// owner is the group that a command about streams goes to.
+// owner returns the group that owns the stream range of a command.
 func (s *transferSim) owner(command *raftlogv1.Command) *simGroup {
 	return s.groups[s.current().Lookup(command.GetRange().GetKeyspace(), command.GetRange().GetLo()).GetGroupId()]
 }
 
-// hand hands a batch over, and has the answer judged as a node does.
+// hand delivers a batch to its target group, and interprets the response as a node does.
 func (s *transferSim) hand(batch *delivery.Batch) ([]*raftlogv1.AcceptOutcome, error) {
 	payload, err := (&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}).MarshalVT()
 	must(err)
@@ -556,11 +555,11 @@ func (s *transferSim) hand(batch *delivery.Batch) ([]*raftlogv1.AcceptOutcome, e
 
 var errLost = errors.New("no answer")
 
-// deliver has something become of a batch.
+// deliver sends a batch, with a random fault or none.
 func (s *transferSim) deliver(c *simRelay) {
 	if len(c.late) > 0 && s.chance(4) {
 		i := s.random.IntN(len(c.late))
-		_, _ = s.hand(c.late[i]) // nobody waits for the answer
+		_, _ = s.hand(c.late[i]) // the relay no longer waits for this response
 		c.late = slices.Delete(c.late, i, i+1)
 		s.stats.late++
 	}
@@ -574,7 +573,7 @@ func (s *transferSim) deliver(c *simRelay) {
 		s.stats.lost++
 		c.late = append(c.late, batch)
 		if s.chance(2) {
-			_, _ = s.hand(batch) // the answer is lost
+			_, _ = s.hand(batch) // the response is lost
 		}
 		c.loop.Failed(s.now, batch, errLost)
 		return
@@ -582,7 +581,7 @@ func (s *transferSim) deliver(c *simRelay) {
 	outcomes, err := s.hand(batch)
 	if err != nil {
 		err = shardgroup.JudgeHandover(err)
-		if !errors.Is(err, delivery.ErrRoute) && status.Code(err) != codes.Unavailable { // it is while the range moves
+		if !errors.Is(err, delivery.ErrRoute) && status.Code(err) != codes.Unavailable { // Unavailable is expected while the range moves
 			must(err)
 		}
 		s.stats.routes++
@@ -599,7 +598,7 @@ func (s *transferSim) deliver(c *simRelay) {
 	}
 }
 
-// ack has something become of the acks.
+// ack sends the pending acks, with a random fault or none.
 func (s *transferSim) ack(c *simRelay) {
 	if len(c.acks) == 0 {
 		return
@@ -618,7 +617,7 @@ func (s *transferSim) ack(c *simRelay) {
 		s.expect(result)
 		s.stats.acks++
 		if s.chance(5) {
-			lost = errLost // the answer is
+			lost = errLost // the command is applied, but the response is lost
 		}
 	}
 	s.note("group %d acks %v: %v", c.group.id, c.acks, lost)
@@ -626,7 +625,7 @@ func (s *transferSim) ack(c *simRelay) {
 	c.acks, c.commands = nil, nil
 }
 
-// simReader is a query under way: each part is read at a moment of its own.
+// simReader is a query in progress. Each of its parts is read at a different moment.
 type simReader struct {
 	tenant string
 	must   map[string]bool
@@ -644,14 +643,14 @@ func (s *transferSim) begin() *simReader {
 	return r
 }
 
-// split divides the query anew.
+// split divides the query into parts according to the given map.
 func (r *simReader) split(m *clusterv1.Map) {
 	lo, hi := clusterv1.TenantSpan(r.tenant)
 	r.parts = append(m.Cover(clusterv1.Keyspace_KEYSPACE_STREAM, 0, 0), m.Cover(clusterv1.Keyspace_KEYSPACE_TENANT, lo, hi)...)
 	r.got = make([]*nodev1.QueryBlocksResponse, len(r.parts))
 }
 
-// go on reads one part, and judges when all are there. It reports the end.
+// goOn reads one part of a query, and checks the result once all parts are read. It reports whether the query has finished.
 func (s *transferSim) goOn(r *simReader) bool {
 	var missing []int
 	for i, got := range r.got {
@@ -699,7 +698,7 @@ func (r *simReader) marks() map[uint32]*simMarks {
 	return marks
 }
 
-// judge takes the answer if both sides fit; otherwise what is stale is read again.
+// judge accepts the result if its stream and tenant parts are consistent. Otherwise the stale parts are read again.
 func (s *transferSim) judge(r *simReader) bool {
 	marks := r.marks()
 	fits := true
@@ -759,7 +758,7 @@ func (r *simReader) again(keyspace clusterv1.Keyspace, point uint64) {
 	}
 }
 
-// step has one thing happen.
+// step simulates one random event.
 func (s *transferSim) step() {
 	s.now = s.now.Add(time.Duration(s.random.IntN(30)) * time.Millisecond)
 	if s.clocks.pass(); s.clocks.random.IntN(15) == 0 {
@@ -800,7 +799,7 @@ func (s *transferSim) step() {
 		if s.goOn(s.readers[i]) {
 			s.readers = slices.Delete(s.readers, i, i+1)
 		}
-		if s.chance(2) { // much happens between two parts of a query
+		if s.chance(2) { // let many events happen between two parts of a query
 			for range 2 {
 				s.deliverNow(pick(s, s.relays))
 			}
@@ -808,7 +807,7 @@ func (s *transferSim) step() {
 	}
 }
 
-// deliverNow has a relay do all it can at once.
+// deliverNow makes a relay deliver everything that it can, at once.
 func (s *transferSim) deliverNow(c *simRelay) {
 	s.plan(c)
 	s.deliver(c)
@@ -816,13 +815,13 @@ func (s *transferSim) deliverNow(c *simRelay) {
 	s.ack(c)
 }
 
-// settle ends all troubles and lets everything come to rest.
+// settle stops injecting faults, and runs the simulation until no work is left.
 func (s *transferSim) settle() {
 	s.settleMoves()
 	for len(s.unpublished) > 0 {
 		s.publish()
 	}
-	// The leaders of now are enough.
+	// Keep only the relays of the current leaders.
 	s.relays = slices.DeleteFunc(s.relays, func(c *simRelay) bool { return c.replica != c.group.replicas[c.group.leader] })
 	for range 400 {
 		s.now = s.now.Add(500 * time.Millisecond)
@@ -843,7 +842,7 @@ func (s *transferSim) settle() {
 	s.failf("transfers still wait, or segments are not compacted")
 }
 
-// rests tells whether nothing waits in a stream.
+// rests reports whether no stream has pending work.
 func (s *transferSim) rests() bool {
 	for _, g := range s.groups {
 		rests := true
@@ -871,7 +870,7 @@ func (s *transferSim) rests() bool {
 	return true
 }
 
-// finish demands that nothing is lost, twice, or under way.
+// finish checks that nothing is lost, duplicated or still in flight.
 func (s *transferSim) finish() {
 	for _, tenant := range s.tenants {
 		r := s.begin()

@@ -21,8 +21,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// site is a cluster whose groups of streams and tenants are apart, with workers and
-// queries through a router.
+// site is a test cluster with separate groups for streams and tenants. Its workers and queries go through a router.
 type site struct {
 	testing.TB
 	c       *Cluster
@@ -34,9 +33,9 @@ type site struct {
 	mu    sync.Mutex
 	added map[string]map[string]bool // by tenant
 	reads int
-	// Told of each step of a transfer or of a range's move; nil for nobody.
+	// watch, if set, is called at each step of a transfer or a move.
 	watch atomic.Pointer[func(step string)]
-	// Rows that moved, and a group that no step of a move reaches; 0 for none.
+	// rows counts the rows that were moved. away is a group for which all move steps fail, or 0.
 	rows, away atomic.Uint64
 }
 
@@ -68,7 +67,7 @@ func newSite(t testing.TB, nodes, groups int) *site {
 	return newSiteWith(t, nodes, groups, func(*shardgroup.Options) {})
 }
 
-// newSiteWith is newSite with options changed on each node.
+// newSiteWith is like newSite, but applies change to the options of each node.
 func newSiteWith(t testing.TB, nodes, groups int, change func(*shardgroup.Options)) *site {
 	t.Helper()
 	if testing.Short() {
@@ -128,10 +127,10 @@ func newSiteWith(t testing.TB, nodes, groups int, change func(*shardgroup.Option
 	return s
 }
 
-// add adds a segment of all tenants, and insists.
+// add adds a segment with data of all tenants, and retries until it succeeds.
 func (s *site) add(serial int) {
 	block := testBlock(serial, "", uint32(1+serial%3), 0, siteTenants...)
-	// A query that sees data from before now judges it by its creation time.
+	// Queries use a block's creation time to recognize data that was added before they started.
 	await(s, "an add", func() bool {
 		ctx, cancel := context.WithTimeout(s.Context(), 2*time.Second)
 		defer cancel()
@@ -148,8 +147,7 @@ func (s *site) add(serial int) {
 	}
 }
 
-// check demands that a query finds each datum of a tenant once. It reports false if
-// the query was not answered.
+// check verifies that a query finds all of a tenant's data exactly once. It returns false if the query failed.
 func (s *site) check(ctx context.Context, tenant string) bool {
 	s.mu.Lock()
 	expected := make([]string, 0, len(s.added[tenant]))
@@ -206,7 +204,7 @@ func (s *site) worker(ctx context.Context) {
 			})
 			cancel()
 			if err != nil || len(got.GetBlocks()) != len(job.GetSourceBlocks()) {
-				continue // the lease ends
+				continue // skip the job and let its lease expire
 			}
 			for _, assignment := range answer.GetAssignments() {
 				if assignment.GetName() == job.GetName() {
@@ -218,8 +216,7 @@ func (s *site) worker(ctx context.Context) {
 	}
 }
 
-// settled waits until nothing waits for compaction or in an outbox, and demands that
-// all that was issued is finished and accepted.
+// settled waits until no compaction or transfer is pending, and checks that every issued transfer was accepted and finished.
 func (s *site) settled(m *clusterv1.Map) {
 	s.Helper()
 	await(s, "the end of compaction and of deliveries", func() bool {
@@ -281,11 +278,10 @@ func (s *site) settled(m *clusterv1.Map) {
 	}
 }
 
-// Segments come in, are compacted, and their tenants' blocks arrive at the groups
-// of the tenants, where they are compacted further, while leaders change and a
-// node restarts; each query finds each datum once.
+// Segments are added and compacted, and the resulting blocks are transferred to their tenants' groups and compacted further.
+// Meanwhile leaders change and a node restarts. Each query must find all data exactly once.
 func TestTransfersBetweenGroups(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	for name, groups := range map[string]int{"one group for all": 1, "groups apart": 4} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, 3, groups)
@@ -343,10 +339,10 @@ func (s *site) moveLeader(group uint64) {
 	}
 }
 
-// At each step of a transfer its leader, or the one of the other side, is killed and
-// started again: in the end nothing is lost, twice or under way.
+// At each step of a transfer, the leader of the sending or the receiving group is restarted. In the end nothing may be lost,
+// duplicated or still in flight.
 func TestTransfersSurviveCrashes(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	if testing.Short() {
 		t.Skip("restarts a node twelve times")
 	}
@@ -401,15 +397,14 @@ func testCrashes(t *testing.T, victim func(*clusterv1.Map) uint64) {
 	}
 }
 
-// passed is told of each step of a transfer, at any node.
+// passed is called at each step of a transfer, on any node.
 func (s *site) passed(step string) {
 	if watch := s.watch.Load(); watch != nil {
 		(*watch)(step)
 	}
 }
 
-// crashAt kills the leader of a group when a transfer, or a move, comes to a step, and starts it
-// again.
+// crashAt restarts the leader of a group when a transfer or a move reaches the given step.
 func (s *site) crashAt(step string, victim uint64, more func()) {
 	s.Helper()
 	reached, gone := make(chan struct{}), make(chan struct{})
@@ -435,7 +430,7 @@ func (s *site) crashAt(step string, victim uint64, more func()) {
 		}
 	}
 	i, _ := s.c.leader(s, victim)
-	// The process is as good as dead from here on: what it still does, others see.
+	// Treat the node as dead from here on, although the other nodes still see what it does while it closes.
 	var closing sync.WaitGroup
 	closing.Go(func() { s.c.stop(s, i) })
 	close(gone)

@@ -16,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 )
 
-// Blocks that no worker compacts further stay unindexed. They must expire all the same.
+// Blocks that are not compacted further stay unindexed. Retention must still delete them.
 func TestUnindexedBlocksExpire(t *testing.T) {
 	node, m, clock := openAt(t, func(o *shardgroup.Options) { o.RetentionInterval = time.Millisecond })
 	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "anna", Number: 1, Blocks: []*metastorev1.BlockMeta{testBlock(0, "anna", 1, 1)}}
@@ -46,13 +46,13 @@ func TestUnindexedBlocksExpire(t *testing.T) {
 	}
 }
 
-// The cluster's settings bound a job of segments in number and in bytes.
+// The cluster's settings limit the number and the total size of the segments in a job.
 func TestJobSize(t *testing.T) {
 	for name, test := range map[string]struct {
 		settings *clusterv1.Settings
 		// The first segment has firstBytes, and the others 100 KiB each.
 		firstBytes uint64
-		// jobs has the sizes of the jobs that 70 segments give before any of them is old.
+		// jobs lists the expected job sizes for 70 segments, before any segment is old enough to force a smaller job.
 		jobs, refusal string
 	}{
 		"default":           {settings: &clusterv1.Settings{}, firstBytes: 1 << 40, jobs: "[20 20 20]"},

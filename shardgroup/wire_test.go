@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
-// The node API over a real connection: what is added is found, and a refusal
-// arrives with the group's own descriptors, which routers correct themselves by.
+// The node API works over a real gRPC connection. Added blocks are found, and a routing error carries the group's current
+// ranges, with which routers correct their map.
 func TestNodeAPIOverGRPC(t *testing.T) {
 	node := open(t, t.TempDir())
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -32,14 +32,14 @@ func newClock(at time.Time) *testClock {
 func (c *testClock) now() time.Time          { return time.Unix(0, c.nanos.Load()) }
 func (c *testClock) advance(d time.Duration) { c.nanos.Add(int64(d)) }
 
-// blockTime is when made-up blocks were created, and the start of a partition.
+// blockTime is the creation time of the test blocks, and the start of a partition.
 var blockTime = time.Date(2026, 11, 2, 0, 0, 0, 0, time.UTC)
 
-// sourceOf names what a dataset is made of, through all compactions.
+// sourceLabel is the label that names a dataset's original block, and survives all compactions.
 const sourceLabel = "source"
 
-// testBlock is a block with a dataset for each of some tenants; for the block's own
-// tenant if there is one.
+// testBlock returns a block with a dataset for each of the tenants. If the block belongs to a tenant, the dataset is that
+// tenant's.
 func testBlock(serial int, tenant string, shard, level uint32, tenants ...string) *metastorev1.BlockMeta {
 	id := ulid.ULID{}
 	if err := id.SetTime(uint64(blockTime.UnixMilli()) + uint64(serial)); err != nil {
@@ -56,7 +56,7 @@ func testBlock(serial int, tenant string, shard, level uint32, tenants ...string
 	return makeBlock(id, tenant, shard, level, parts)
 }
 
-// part is a dataset, without what is alike in all.
+// part holds the fields in which the test datasets differ.
 type part struct {
 	tenant, service, source string
 	at                      int64
@@ -85,8 +85,7 @@ func makeBlock(id ulid.ULID, tenant string, shard, level uint32, parts []part) *
 	return block
 }
 
-// merge makes of a job's sources what a worker would: a block for each tenant,
-// with ids that follow from the sources.
+// merge compacts a job's sources as a worker would: into one block per tenant, with ids derived from the sources.
 func merge(job *metastorev1.CompactionJob, sources []*metastorev1.BlockMeta) *metastorev1.CompactedBlocks {
 	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
 	if len(sources) == 0 {
@@ -171,7 +170,7 @@ func applied(t testing.TB, node *shardgroup.Node) uint64 {
 	return answer.(statemachine.Status).Applied
 }
 
-// wantEntries demands that a call makes so many Raft entries.
+// wantEntries checks that a call writes the given number of Raft entries.
 func wantEntries(t testing.TB, node *shardgroup.Node, want uint64, call func()) {
 	t.Helper()
 	before := applied(t, node)
@@ -188,25 +187,23 @@ func compactionStatus(t testing.TB, node *shardgroup.Node) *nodev1.CompactionSta
 	})
 }
 
-// holdTransfers keeps everything in the outboxes until it is released, at the end of
-// the test at the latest.
+// holdTransfers keeps all transfers in their outboxes until release is called or the test ends.
 //
-// A node waits for what is held when it closes: so this comes after it was opened,
-// and is let go before.
+// A closing node waits for held transfers. So call this after opening the node, which makes its cleanup run first.
 func holdTransfers(t testing.TB, held *gate) (release func()) {
 	release = sync.OnceFunc(held.open)
 	t.Cleanup(release)
 	return release
 }
 
-// gate holds up the transfers of a node that is opened with it.
+// gate blocks the transfers of a node on which it is installed.
 type gate struct{ opened chan struct{} }
 
 func newGate() *gate { return &gate{make(chan struct{})} }
 
 func (g *gate) open() { close(g.opened) }
 
-// install is for openWith and openAt.
+// install adds the gate to a node's options. Pass it to openWith or openAt.
 func (g *gate) install(o *shardgroup.Options) {
 	o.OnTransfer(func(step string) {
 		if step == "before send" {
@@ -226,7 +223,7 @@ func sourcesFound(ctx context.Context, node *shardgroup.Node, m *clusterv1.Map, 
 		accepted[fmt.Sprint(mark.GetStream(), mark.GetTenant())] = mark.GetAccepted()
 	}
 	for _, encoded := range answer.GetBlocks() {
-		// What waits in an outbox is hidden once it has arrived.
+		// Skip a block in an outbox if its target group has already accepted it.
 		if n := encoded.GetTransfer(); n > 0 && n <= accepted[fmt.Sprint(encoded.GetShard(), encoded.GetTenant())] {
 			continue
 		}

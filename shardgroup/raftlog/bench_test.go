@@ -10,9 +10,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// What a save takes with its sync to disk, by the groups that have something new and
-// the bytes of each's entry: a block has some 1.6 KB, a batch of them up to a thousand
-// times that.
+// BenchmarkSave measures a save with its sync, by the number of groups that write and the size of their entries. One block takes
+// about 1.6 KB, and a batch of blocks up to a thousand times that.
 func BenchmarkSave(b *testing.B) {
 	b.Run("rows", func(b *testing.B) { benchmarkSave(b, false) })
 	b.Run("journal", func(b *testing.B) { benchmarkSave(b, true) })
@@ -45,7 +44,7 @@ func benchmarkSave(b *testing.B, journal bool) {
 					if err := l.SaveRaftState(updates, 1); err != nil {
 						b.Fatal(err)
 					}
-					// As rounds of snapshot records do.
+					// Truncate the log regularly, as rounds of snapshot records do.
 					if kept := uint64((64 << 20) / (groups * max(bytes, 4<<10))); index%kept == 0 {
 						for g := range updates {
 							if err := l.RemoveEntriesTo(uint64(2+g), 1, index-kept); err != nil {

@@ -45,7 +45,8 @@ func rewrite(t *testing.T, fs vfs.FS, path string, change func([]byte) []byte) {
 	must(t, errors.Join(err, file.Close()))
 }
 
-// Only the last record can be torn by a crash. Damage before it is told, and never taken for the end of the log.
+// A crash can tear only the last record. Corruption in an earlier record must be reported, and never mistaken for the end of the
+// log.
 func TestDamageIsTold(t *testing.T) {
 	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
 	l, want := openJournaled(t, disk), &expected{}
@@ -94,7 +95,8 @@ func TestDamageIsTold(t *testing.T) {
 	check(t, torn, of, want)
 }
 
-// Pebble takes damage to its last write for a crash. If that was a seal, the journal tells that saves followed.
+// Pebble mistakes corruption of its last write for a crash. If that write was a seal, the later records in the journal reveal
+// the loss.
 func TestLostSealIsTold(t *testing.T) {
 	one, two := id{ShardID: 1, ReplicaID: 1}, id{ShardID: 2, ReplicaID: 1}
 	save := func(l *Log, of id, term, index uint64, size int) error {
@@ -136,24 +138,24 @@ func TestLostSealIsTold(t *testing.T) {
 	}
 }
 
-// reuse is a log of one replica in two files of four pages. Its records have the same places in each use of a file, so
-// whatever a crash leaves of the last use fits.
+// reuse is a log of one replica in two files of four pages each. Records are at the same offsets in each use of a file, so stale
+// records line up with new ones after a crash.
 type reuse struct {
 	*Log
 	t    *testing.T
 	disk *vfs.MemFS
 	want *expected
-	// Where the first record of each segment ends.
+	// first is the offset at which the first record of each segment ends.
 	first int
-	// A seal follows it.
+	// sealed is true if a seal follows that first record.
 	sealed bool
-	// What the file of the third segment held as the first one.
+	// firstUse is the content that the third segment's file had when it was the first segment.
 	firstUse []byte
 }
 
 var reuser = id{ShardID: 1, ReplicaID: 1}
 
-// newReuse returns one that has just written the first record of its third segment.
+// newReuse returns a log that has just written the first record of its third segment.
 func newReuse(t *testing.T, first int, sealed bool) *reuse {
 	r := &reuse{t: t, disk: vfs.NewCrashableMem(), want: &expected{}, first: first, sealed: sealed}
 	r.open()
@@ -187,10 +189,10 @@ func (r *reuse) begin() {
 	}
 }
 
-// sealRows writes something that no record has.
+// sealRows forces a seal, with a write that bypasses the journal.
 func (r *reuse) sealRows() { must(r.t, r.RemoveNodeData(2, 1)) }
 
-// add saves a record of a size, whose entry is filled with the last byte of the segment's mark.
+// add saves a record of the given size. Its entry is filled with the last byte of the segment's mark.
 func (r *reuse) add(size int) {
 	const numbers = 6 + 1 + 2 + checksumBytes
 	entry := raftpb.Entry{Term: r.want.state.Term, Index: r.want.last() + 1}
@@ -202,7 +204,7 @@ func (r *reuse) add(size int) {
 	must(r.t, r.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: r.want.state, EntriesToSave: []raftpb.Entry{entry}}}, 1))
 }
 
-// tear saves a record, and starts on each choice of the pages that it changed.
+// tear saves a record, and then simulates a crash and restart for each subset of the pages that the save changed.
 func (r *reuse) tear(size int) {
 	path, before, was := r.journal.active().path, r.disk.CrashClone(vfs.CrashCloneCfg{}), r.want.clone()
 	r.add(size)
@@ -230,7 +232,8 @@ func (r *reuse) tear(size int) {
 	}
 }
 
-// A header lies on two pages, of which any may reach the disk: a new mark must not get the rest of an old record.
+// A record header spans two pages, and a crash may write either one. The new mark must never combine with the rest of an old
+// record.
 func TestTornRecordsReviveNoOldOnes(t *testing.T) {
 	slowtest.Skip(t)
 	for before := range headerBytes + 1 {
@@ -241,7 +244,8 @@ func TestTornRecordsReviveNoOldOnes(t *testing.T) {
 	}
 }
 
-// The same where the last writer stopped at the end of its record, and left an old one behind the page.
+// Torn records must not revive old ones after a restart either, when the previous process left an old record just past the page
+// boundary.
 func TestTornRecordsAfterAStart(t *testing.T) {
 	r := newReuse(t, pageBytes-8, false)
 	j, closed := &r.journal, r.Log
@@ -257,7 +261,8 @@ func TestTornRecordsAfterAStart(t *testing.T) {
 	r.tear(2 * pageBytes)
 }
 
-// An old mark differs from the new one in its last byte. A torn record that brings this byte is no damage.
+// An old mark differs from the new one only in its last byte. A torn record that happens to write this byte must not count as
+// damage.
 func TestTornRecordsMakeNoMarks(t *testing.T) {
 	r := newReuse(t, pageBytes-7, false)
 	// The third record of the first use began 7 bytes before a page ends.
@@ -267,7 +272,7 @@ func TestTornRecordsMakeNoMarks(t *testing.T) {
 	r.tear(2*pageBytes + 500)
 }
 
-// The disk has lost a write, and shows an entry of the file's last use with a good checksum.
+// If the disk loses a write, a stale entry with a valid checksum appears in its place. Reading that entry must report damage.
 func TestOldEntriesAreTold(t *testing.T) {
 	r := newReuse(t, pageBytes/2, false)
 	path := r.journal.active().path
@@ -287,7 +292,7 @@ func TestOldEntriesAreTold(t *testing.T) {
 	}
 }
 
-// Damage in the rows of a new log is reported if many saves follow it, and does not pass for the log's end.
+// Damage in the rows of a new log must be reported if many saves follow it, and not be mistaken for the end of the log.
 func TestDamagedRowsOfANewLog(t *testing.T) {
 	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
 	l, want := openIn(t, disk), &expected{}
@@ -307,7 +312,7 @@ func TestDamagedRowsOfANewLog(t *testing.T) {
 	}
 }
 
-// A wrong checksum in a table is an error for the replica that it hits, and no panic.
+// A wrong checksum in a Pebble table causes an error for the affected replica, and no panic.
 func TestDamagedTable(t *testing.T) {
 	one, two, disk := id{ShardID: 1, ReplicaID: 1}, id{ShardID: 2, ReplicaID: 1}, vfs.NewMem()
 	l, first, second := openIn(t, disk), &expected{}, &expected{}

@@ -26,7 +26,7 @@ import (
 
 var smallSizes = journalSizes{first: 16 << 10, segment: 64 << 10, all: 200 << 10}
 
-// openJournaled returns a log with small segments, of which one is ready if it is time.
+// openJournaled returns a log with small segments, and prepares a spare segment if one is due.
 func openJournaled(t *testing.T, fs vfs.FS) *Log {
 	t.Helper()
 	l := openIn(t, fs)
@@ -50,7 +50,7 @@ func counted(t *testing.T, c prometheus.Counter) float64 {
 	return m.GetCounter().GetValue()
 }
 
-// grow saves an entry of a size behind the last one.
+// grow appends an entry of the given size to a replica's log.
 func grow(l *Log, of id, want *expected, size int) error {
 	want.state.Term = max(1, want.state.Term)
 	more := entries(want.state.Term, want.last()+1, 1)
@@ -59,7 +59,7 @@ func grow(l *Log, of id, want *expected, size int) error {
 	return l.SaveRaftState([]raftpb.Update{{ShardID: of.ShardID, ReplicaID: of.ReplicaID, State: want.state, EntriesToSave: more}}, 1)
 }
 
-// forget makes a record of all entries, and removes them.
+// forget makes a snapshot record that covers all entries, and removes the entries.
 func forget(t *testing.T, l *Log, of id, want *expected) {
 	t.Helper()
 	want.snapshot, want.first, want.state.Commit = want.last(), want.last(), want.last()
@@ -73,8 +73,8 @@ func (e *expected) clone() *expected {
 	return &c
 }
 
-// The power fails at any operation on a file: of a save, of making a segment, of emptying one. Each replica is then as
-// before the step or as after it, and the log goes on from there.
+// The power fails at any file operation while saving, creating a segment or emptying one. Each replica must then be in its state
+// from before or after that step, and the log must keep working.
 func TestPowerFailsAnywhere(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := uint64(6)
@@ -130,7 +130,7 @@ func TestPowerFailsAnywhere(t *testing.T) {
 					check(t, l, of, model[of])
 					model[of].learnCommit(l, of)
 				}
-				disk = disk.CrashClone(vfs.CrashCloneCfg{}) // what a start has shown stays
+				disk = disk.CrashClone(vfs.CrashCloneCfg{}) // state that was visible after a restart must survive another crash
 				must(t, l.Close())
 			}
 			if moved == 0 {
@@ -140,7 +140,8 @@ func TestPowerFailsAnywhere(t *testing.T) {
 	}
 }
 
-// Segments are used again. What a quiet group keeps does not hold them, and neither does a group that keeps all.
+// The journal stays bounded, because segments are reused. Neither a quiet group nor a group that keeps all its entries prevents
+// that.
 func TestJournalIsBounded(t *testing.T) {
 	for _, forgets := range []bool{true, false} {
 		fs := vfs.NewCrashableMem()
@@ -187,7 +188,7 @@ func sizeOfJournal(t *testing.T, fs vfs.FS) (size int) {
 	return size
 }
 
-// Entries that are replaced, or whose replica goes, while they are read to become rows do not come back.
+// Entries that are replaced or removed while they are being moved from the journal to rows must not reappear.
 func TestMovesYieldToSaves(t *testing.T) {
 	of := id{ShardID: 1, ReplicaID: 1}
 	for name, meanwhile := range map[string]func(*Log, *expected){
@@ -224,7 +225,7 @@ func TestMovesYieldToSaves(t *testing.T) {
 	}
 }
 
-// failing returns a disk on which operations of a kind on segments fail while it is turned on.
+// failing returns a file system on which one kind of operation on segment files fails while the toggle is on.
 func failing(disk vfs.FS, kind errorfs.OpKind) (vfs.FS, *errorfs.Toggle) {
 	toggle := &errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == kind && strings.HasSuffix(op.Path, segmentSuffix) {
@@ -235,8 +236,8 @@ func failing(disk vfs.FS, kind errorfs.OpKind) (vfs.FS, *errorfs.Toggle) {
 	return errorfs.Wrap(disk, toggle), toggle
 }
 
-// A log whose sync failed takes nothing more. The next process sees the record in memory, and must not rely on it
-// before it is on the disk.
+// After a failed sync the log refuses all writes. The next process finds the record in the page cache, and must write it to disk
+// before it relies on it.
 func TestFailedSync(t *testing.T) {
 	of, disk := id{ShardID: 1, ReplicaID: 1}, vfs.NewCrashableMem()
 	fs, toggle := failing(disk, errorfs.OpFileSyncData)
@@ -261,7 +262,8 @@ func TestFailedSync(t *testing.T) {
 	check(t, crashed, of, want)
 }
 
-// Saves go on while no segment can be made, the journal does not grow by the attempts, and saves come back to it.
+// Saves keep working while no segment can be created, and the failed attempts do not grow the journal. Afterwards saves use the
+// journal again.
 func TestSavesNeedNoSpare(t *testing.T) {
 	for name, kind := range map[string]errorfs.OpKind{"sync": errorfs.OpFileSync, "rename": errorfs.OpRename, "remove": errorfs.OpRemove} {
 		t.Run(name, func(t *testing.T) {
@@ -290,7 +292,7 @@ func TestSavesNeedNoSpare(t *testing.T) {
 	}
 }
 
-// Messages of all groups are held against the log while they come in: that must not wait for a disk that hangs.
+// Reads must not wait for a hanging sync, because incoming messages of all groups are checked against the log.
 func TestReadsDuringASync(t *testing.T) {
 	for name, size := range map[string]int{"of the journal": 10, "of rows": smallSizes.all} {
 		t.Run(name, func(t *testing.T) {
@@ -328,8 +330,8 @@ func TestReadsDuringASync(t *testing.T) {
 	}
 }
 
-// Earlier releases know no journal: until one is allowed all is in the rows that they know. Then it
-// begins without a restart, and goes on while others read and remove.
+// Earlier releases cannot read a journal, so all data goes to rows until the journal is allowed. The journal then starts without
+// a restart, while concurrent reads and removals continue.
 func TestJournalWaitsUntilAllowed(t *testing.T) {
 	dir, of, want, allowed := t.TempDir(), id{ShardID: 1, ReplicaID: 1}, &expected{}, false
 	opened, err := NewFactory(0, zap.NewNop(), prometheus.NewRegistry()).Journaling(func() bool { return allowed }).Create(config.NodeHostConfig{}, nil, []string{dir}, nil)
@@ -365,7 +367,7 @@ func TestJournalWaitsUntilAllowed(t *testing.T) {
 func TestCallsAfterClose(t *testing.T) {
 	l := openJournaled(t, vfs.NewMem())
 	must(t, l.Close())
-	// By reflection, so that no later method is forgotten.
+	// Use reflection, so that methods added later are tested too.
 	log := reflect.ValueOf(l)
 	for i := range log.NumMethod() {
 		name, method := log.Type().Method(i).Name, log.Method(i)
@@ -386,7 +388,7 @@ func TestCallsAfterClose(t *testing.T) {
 	}
 }
 
-// Filling a segment leaves the disk to saves, unless they will soon need that segment.
+// Zeroing a new segment pauses to leave disk bandwidth to saves, unless they will soon need that segment.
 func TestFillingRests(t *testing.T) {
 	of, want := id{ShardID: 1, ReplicaID: 1}, &expected{}
 	l := openIn(t, vfs.NewMem())

@@ -51,7 +51,7 @@ type expected struct {
 	state    raftpb.State
 	durable  uint64 // commit index that was stored
 	snapshot uint64
-	first    uint64 // of the entries; they were removed before
+	first    uint64 // index of the first entry; earlier ones were removed
 	entries  []raftpb.Entry
 }
 
@@ -62,7 +62,7 @@ func (e *expected) last() uint64 {
 	return e.snapshot
 }
 
-// append replaces all from the first new entry on.
+// append adds entries, replacing any existing ones from the first new index on.
 func (e *expected) append(more []raftpb.Entry) {
 	for len(e.entries) > 0 && e.last() >= more[0].Index {
 		e.entries = e.entries[:len(e.entries)-1]
@@ -70,7 +70,7 @@ func (e *expected) append(more []raftpb.Entry) {
 	e.entries = append(e.entries, more...)
 }
 
-// learnCommit takes the commit index that is left after a crash: Raft finds out again.
+// learnCommit adopts the commit index that survived a crash. It may be older, and Raft would recover the rest.
 func (e *expected) learnCommit(l *Log, of id) {
 	if state, err := l.ReadRaftState(of.ShardID, of.ReplicaID, e.snapshot); err == nil {
 		e.state.Commit, e.durable = state.State.Commit, state.State.Commit
@@ -135,8 +135,7 @@ func differs(l *Log, of id, want *expected) error {
 	return nil
 }
 
-// What was saved is there: after a clean end all of it, after a loss of power all
-// but commit indexes, which may be older ones.
+// Saved data survives a restart. After a clean shutdown all of it does; after a power loss, only commit indexes may be older.
 func TestSavedStays(t *testing.T) {
 	slowtest.Skip(t)
 	seeds := uint64(9)
@@ -189,7 +188,7 @@ func TestSavedStays(t *testing.T) {
 	}
 }
 
-// step saves something for some replicas, with entries up to a size.
+// step makes a random save for some of the replicas, with entries up to the given size.
 func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand, size int) {
 	t.Helper()
 	var updates []raftpb.Update
@@ -200,7 +199,7 @@ func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand, size 
 		}
 		u := raftpb.Update{ShardID: of.ShardID, ReplicaID: of.ReplicaID}
 		switch random.IntN(8) {
-		case 0, 1, 2: // the leader of a term appends, perhaps in place of others that were not committed
+		case 0, 1, 2: // the leader appends entries, possibly replacing uncommitted ones
 			want.state.Term = max(1, want.state.Term+uint64(random.IntN(2)))
 			first := want.last() + 1
 			if over := first - 1 - max(want.state.Commit, want.snapshot); over > 0 {
@@ -219,7 +218,7 @@ func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand, size 
 			want.state.Term++
 			want.state.Vote = random.Uint64N(3)
 			u.State, want.durable = want.state, want.state.Commit
-		case 6: // a snapshot of another replica
+		case 6: // a snapshot received from another replica
 			if want.state.Term > 0 && random.IntN(3) == 0 {
 				want.snapshot = max(want.state.Commit, want.snapshot) + 1 + random.Uint64N(10)
 				want.entries, want.state.Commit, want.durable = nil, want.snapshot, want.snapshot
@@ -229,7 +228,7 @@ func step(t *testing.T, l *Log, model map[id]*expected, random *rand.Rand, size 
 					want.append(u.EntriesToSave)
 				}
 			}
-		case 7: // a snapshot of its own, and what is before it goes
+		case 7: // a local snapshot record, after which earlier entries are removed
 			if want.state.Commit > want.snapshot {
 				want.snapshot = want.state.Commit
 				own := raftpb.Update{ShardID: of.ShardID, ReplicaID: of.ReplicaID, Snapshot: raftpb.Snapshot{Index: want.snapshot, Term: want.state.Term}}
@@ -255,7 +254,7 @@ func testCommitsAreNotSynced(t *testing.T, openIn opener) {
 		must(t, l.metrics.syncs.Write(m))
 		return int(m.GetHistogram().GetSampleCount())
 	}
-	must(t, l.SaveRaftState([]raftpb.Update{{ShardID: 4, ReplicaID: 1, State: raftpb.State{Term: 1}}}, 1)) // it begins the journal
+	must(t, l.SaveRaftState([]raftpb.Update{{ShardID: 4, ReplicaID: 1, State: raftpb.State{Term: 1}}}, 1)) // this save starts the journal
 	save := func(u raftpb.Update) int {
 		t.Helper()
 		before := syncs()
@@ -283,7 +282,7 @@ func testCommitsAreNotSynced(t *testing.T, openIn opener) {
 	}
 }
 
-// What all groups save at once may be more than the store takes in one write.
+// A save of all groups that exceeds the batch limit is split into several Pebble writes.
 func TestLargeSavesAreDivided(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	l := openIn(t, fs)
@@ -308,15 +307,14 @@ func TestLargeSavesAreDivided(t *testing.T) {
 		check(t, crashed, id{ShardID: u.ShardID, ReplicaID: 1}, &expected{state: u.State, entries: u.EntriesToSave})
 	}
 	must(t, crashed.Close())
-	// One that is too large by itself is written by itself.
+	// An update that alone exceeds the limit gets a write of its own.
 	l.maxBatch = 1
 	must(t, l.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries(1, 4, 1)}}, 1))
 	must(t, l.Close())
 }
 
-// That a change of membership is committed survives a crash, in all ways in which it
-// can become so: if the last of two voters forgot that it is alone by now, it would
-// wait for ever for one that has forgotten it.
+// The commit of a membership change survives a crash, in whichever way it became committed. Otherwise the last of two voters
+// could forget that it is alone, and wait forever for the voter that left.
 func TestCommittedMembershipIsKept(t *testing.T) { bothWays(t, testCommittedMembershipIsKept) }
 
 func testCommittedMembershipIsKept(t *testing.T, openIn opener) {
@@ -332,7 +330,7 @@ func testCommittedMembershipIsKept(t *testing.T, openIn opener) {
 	for _, s := range []struct {
 		what  string
 		saves []raftpb.Update
-		// The process starts again after so many saves.
+		// restart is the number of saves after which the log is reopened.
 		restart int
 	}{
 		{"alone", []raftpb.Update{
@@ -381,7 +379,7 @@ func testCommittedMembershipIsKept(t *testing.T, openIn opener) {
 	}
 }
 
-// A replica that left takes its log along, and others keep theirs.
+// RemoveNodeData deletes one replica's log, and leaves the other replicas' logs intact.
 func TestRemoveNodeData(t *testing.T) { bothWays(t, testRemoveNodeData) }
 
 func testRemoveNodeData(t *testing.T, openIn opener) {
@@ -424,7 +422,7 @@ func testImportSnapshot(t *testing.T, openIn opener) {
 	}
 }
 
-// Reads end at their limit, with at least one entry.
+// IterateEntries stops at its size limit, but always returns at least one entry.
 func TestIterateWithinBounds(t *testing.T) { bothWays(t, testIterateWithinBounds) }
 
 func testIterateWithinBounds(t *testing.T, openIn opener) {

@@ -18,8 +18,7 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// A disk on which no table can be made is tried again, less and less often, and saves
-// go on as far as memory allows.
+// If Pebble cannot create tables, flushes are retried with backoff, and saves continue as long as memory allows.
 func TestFailingFlushesArePaced(t *testing.T) {
 	slowtest.Skip(t)
 	const tries = 6 // pauses of 10, 20, 40, 80 and 160 ms
