@@ -13,7 +13,7 @@ import (
 
 // A snapshot is damaged between its receipt and its restore. The node starts, and gets a new replica.
 func TestDamagedSnapshotIsReplaced(t *testing.T) {
-	t.Parallel() // it waits, most of its time
+	t.Parallel() // the test spends most of its time waiting
 	f := newCrew(t)
 	f.change = func(o *shardgroup.Options) { ownTransport(t, o) }
 	f.found("a", "b", "c")
