@@ -84,7 +84,7 @@ func TestLoadFollowsRanges(t *testing.T) {
 	}
 }
 
-// A request to create and fill groups creates none if the new groups would receive no data.
+// A request to create and fill a group is refused if there are too few nodes for its replicas.
 func TestNoFillWithoutNodes(t *testing.T) {
 	t.Parallel()
 	f := newCrew(t)

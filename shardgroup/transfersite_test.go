@@ -130,7 +130,6 @@ func newSiteWith(t testing.TB, nodes, groups int, change func(*shardgroup.Option
 // add adds a segment with data of all tenants, and retries until it succeeds.
 func (s *site) add(serial int) {
 	block := testBlock(serial, "", uint32(1+serial%3), 0, siteTenants...)
-	// Queries use a block's creation time to recognize data that was added before they started.
 	await(s, "an add", func() bool {
 		ctx, cancel := context.WithTimeout(s.Context(), 2*time.Second)
 		defer cancel()

@@ -9,14 +9,14 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
-// A disk is slow if its syncs are so lastingly, and well only some time after that.
+// A disk counts as slow if its syncs are persistently slow, and as healthy again only some time after they have recovered.
 func TestLastingLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watch(t, &fakeFS{takes: 5 * time.Millisecond}, disk.Options{})
 		defer w.Close()
 		w.after(t, 30500*time.Millisecond, disk.Healthy, disk.Normal)
 		takes := func(took time.Duration) { w.fs.set(func(f *fakeFS) { f.takes = took }) }
-		// A hiccup of 6 s.
+		// A latency spike of 6 s does not make the disk slow.
 		takes(900 * time.Millisecond)
 		w.after(t, 6*time.Second, disk.Healthy, disk.Normal)
 		takes(5 * time.Millisecond)
@@ -28,7 +28,7 @@ func TestLastingLatency(t *testing.T) {
 		if got := w.value(t, "sync_seconds"); got != 0.9 {
 			t.Errorf("the metric says %v", got)
 		}
-		// Well now and then: that is no reason to come back.
+		// Short periods of fast syncs do not make the disk healthy again.
 		for range 5 {
 			takes(5 * time.Millisecond)
 			w.after(t, 20*time.Second, disk.Slow, disk.Normal)
@@ -44,7 +44,7 @@ func TestLastingLatency(t *testing.T) {
 	})
 }
 
-// What the Raft log waits for counts more than the probe.
+// Slow syncs of the Raft log make the disk slow, even if probes are fast.
 func TestSyncsOfOthersCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watch(t, &fakeFS{takes: time.Millisecond}, disk.Options{})

@@ -28,9 +28,9 @@ const gib = 1 << 30
 // fakeFS is a disk that the test controls.
 type fakeFS struct {
 	mu           sync.Mutex
-	hang         chan struct{} // probes wait for it, unless nil
-	takes        time.Duration // of a probe
-	err          error         // of probes
+	hang         chan struct{} // if not nil, probes block on this channel
+	takes        time.Duration // duration of a probe
+	err          error         // error that probes return
 	free, total  uint64
 	spaceErr     error
 	spaceHang    chan struct{}
@@ -112,7 +112,7 @@ func watch(t *testing.T, fs *fakeFS, options disk.Options) *watched {
 	return w
 }
 
-// after lets time pass and demands a state and a level.
+// after advances time, and then checks the disk's state and level.
 func (w *watched) after(t *testing.T, d time.Duration, state disk.State, level disk.Level) disk.Status {
 	t.Helper()
 	time.Sleep(d)
@@ -146,20 +146,19 @@ func (w *watched) value(t *testing.T, name string) float64 {
 	return 0
 }
 
-// TestHangIsNoticedWhileItHangs: the probe has not returned when the disk counts
-// as slow, and as stalled.
+// The disk is reported as slow, and then as stalled, while the probe is still hanging.
 func TestHangIsNoticedWhileItHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watch(t, &fakeFS{}, disk.Options{})
 		defer w.Close()
 		w.after(t, 3500*time.Millisecond, disk.Healthy, disk.Normal)
 		hang := make(chan struct{})
-		w.fs.set(func(f *fakeFS) { f.hang = hang }) // the probe of 4 s hangs
+		w.fs.set(func(f *fakeFS) { f.hang = hang }) // the probe that starts at 4 s hangs
 		w.after(t, 2490*time.Millisecond, disk.Healthy, disk.Normal)
 		w.after(t, 20*time.Millisecond, disk.Slow, disk.Normal)
 		w.after(t, 7980*time.Millisecond, disk.Slow, disk.Normal)
 		w.after(t, 20*time.Millisecond, disk.Stalled, disk.Normal)
-		// For ever, and space is judged meanwhile.
+		// While the probe keeps hanging, the free space is still checked.
 		w.fs.set(func(f *fakeFS) { f.free = gib })
 		w.after(t, time.Hour, disk.Stalled, disk.Low)
 		w.fs.set(func(f *fakeFS) {
@@ -169,7 +168,7 @@ func TestHangIsNoticedWhileItHangs(t *testing.T) {
 			f.hang = nil
 		})
 		close(hang)
-		w.after(t, 0, disk.Slow, disk.Low) // it was for so long
+		w.after(t, 0, disk.Slow, disk.Low) // still slow, because of the long hang
 		want := []string{"healthy normal", "slow normal", "stalled normal", "stalled low", "slow low"}
 		if !slices.Equal(w.heard, want) {
 			t.Errorf("heard %q", w.heard)
@@ -205,7 +204,7 @@ func TestFailureAndRecovery(t *testing.T) {
 		if got := w.value(t, "failures_total"); got != 61 {
 			t.Errorf("%v failures", got)
 		}
-		// One that takes long is still a failed one; one that hangs has stalled.
+		// A failed disk stays failed while its probe is merely slow, and becomes stalled when the probe hangs.
 		w.fs.set(func(f *fakeFS) { f.takes = 15 * time.Second })
 		w.after(t, 5*time.Second, disk.Failed, disk.Normal)
 		if status := w.after(t, 7*time.Second, disk.Stalled, disk.Normal); status.Err != nil {
@@ -218,7 +217,7 @@ func TestFailureAndRecovery(t *testing.T) {
 	})
 }
 
-// A lack of open files or memory is none of the disk: what was known stays.
+// A probe that fails for lack of file descriptors or memory does not change the disk's status.
 func TestProbesThatCannotBeMade(t *testing.T) {
 	for _, lack := range []error{
 		&os.PathError{Op: "open", Err: syscall.EMFILE}, syscall.ENFILE, syscall.ENOMEM, syscall.EINTR, errors.Join(syscall.EAGAIN, nil),
@@ -240,7 +239,7 @@ func TestProbesThatCannotBeMade(t *testing.T) {
 			w.after(t, time.Second, disk.Healthy, disk.Full)
 			w.fs.set(func(f *fakeFS) { f.err = lack })
 			w.after(t, time.Second, disk.Healthy, disk.Full)
-			// One that was late is not late for ever.
+			// An overdue probe makes the disk slow only until that probe ends.
 			w.fs.set(func(f *fakeFS) { f.takes, f.err = 2500*time.Millisecond, lack })
 			w.after(t, 2600*time.Millisecond, disk.Slow, disk.Full)
 			w.after(t, 600*time.Millisecond, disk.Healthy, disk.Full)
@@ -299,7 +298,7 @@ func TestLevels(t *testing.T) {
 				}
 				low := disk.Low
 				if c.soft == c.hard {
-					low = disk.Full // there is no level between
+					low = disk.Full // with these limits there is no Low level between Normal and Full
 				}
 				expect(c.soft, disk.Normal)
 				expect(c.soft-1, low)
@@ -318,8 +317,8 @@ func TestLevels(t *testing.T) {
 	}
 }
 
-// TestNoSpaceIsNoFailure: quotas, and file systems that keep something back, have
-// no space before statfs says so.
+// A probe that finds no space means Full, not Failed. With quotas or reserved blocks, that happens before statfs shows a full
+// disk.
 func TestNoSpaceIsNoFailure(t *testing.T) {
 	for _, err := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 		synctest.Test(t, func(t *testing.T) {
@@ -345,7 +344,7 @@ func TestSpaceCannotBeTold(t *testing.T) {
 		}
 		hang := make(chan struct{})
 		defer close(hang)
-		// A look that hangs does not keep probes from being judged.
+		// A hanging free space check does not block the evaluation of probes.
 		w.fs.set(func(f *fakeFS) { f.spaceHang, f.err = hang, syscall.EIO })
 		w.after(t, 2*time.Second, disk.Failed, disk.Low)
 	})
@@ -450,12 +449,12 @@ func TestRealDirectories(t *testing.T) {
 		_, err := os.Stat(filepath.Join(good, disk.ProbeFile))
 		return err == nil && s.TotalBytes > 0 && s.FreeBytes <= s.TotalBytes
 	})
-	// At once: a probe may be about to make its file.
+	// Rename the directory instead of removing it, because a probe may be about to create its file.
 	if err := os.Rename(lost, lost+".gone"); err != nil {
 		t.Fatal(err)
 	}
 	until(t, w, lost, func(s disk.Status) bool { return s.State == disk.Failed && errors.Is(s.Err, os.ErrNotExist) })
-	// A real disk may be slow.
+	// Accept Slow too, because this is a real disk.
 	if status, _ := w.Status(good); status.State == disk.Failed || status.Err != nil {
 		t.Errorf("the other disk is %s: %v", status.State, status.Err)
 	}

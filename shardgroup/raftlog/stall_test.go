@@ -14,8 +14,8 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// Dragonboat starts and removes replicas under a lock that its callback takes, too: a
-// save that has to wait for flushes must not wait for that lock as well.
+// A save that stalls on flushes must not call dragonboat's busy callback. That callback takes a lock which dragonboat holds
+// while it starts and removes replicas.
 func TestStallsTakeNoLocks(t *testing.T) {
 	slowtest.Skip(t)
 	var mu sync.Mutex
@@ -34,7 +34,7 @@ func TestStallsTakeNoLocks(t *testing.T) {
 	done := make(chan error, 1)
 	mu.Lock()
 	go func() {
-		// More than the memory tables may hold.
+		// Each entry is larger than all memtables together.
 		command := make([]byte, 70<<20)
 		for index := uint64(1); index <= 8 && stalls() == 0; index++ {
 			entry := raftpb.Entry{Term: 1, Index: index, Cmd: command}

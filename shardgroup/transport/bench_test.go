@@ -8,9 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// BenchmarkSend measures messages from one transport to another over loopback, the
-// decoding included: entries of one size, a message a frame; and heartbeats without
-// a hint, which gather.
+// BenchmarkSend measures messages between two transports over loopback, including decoding. It sends entries of a fixed size,
+// one message per frame, and heartbeats without a hint, which are batched.
 func BenchmarkSend(b *testing.B) {
 	for _, size := range []int{256, 4 << 10, 64 << 10, 1 << 20} {
 		b.Run(fmt.Sprintf("entry=%d", size), func(b *testing.B) {

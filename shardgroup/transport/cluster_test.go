@@ -25,8 +25,8 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// commandLog is a state machine that keeps all commands. To dragonboat it is on disk, so
-// that snapshots are streamed.
+// commandLog is a state machine that keeps all commands. It implements dragonboat's on-disk interface, so that snapshots are
+// streamed.
 type commandLog struct {
 	mu       sync.Mutex
 	commands [][]byte
@@ -86,7 +86,7 @@ func (l *commandLog) RecoverFromSnapshot(from io.Reader, _ <-chan struct{}) erro
 	}
 }
 
-// member is a node host on the transport.
+// member is a dragonboat node host that uses this transport.
 type member struct {
 	*dragonboat.NodeHost
 	id      uint64
@@ -94,7 +94,7 @@ type member struct {
 	peer    *peer // for its metrics only
 	faults  *faults
 	state   *commandLog
-	// Changes the replica's settings, if set.
+	// change, if set, adjusts the replica's configuration.
 	change func(*config.Config)
 }
 
@@ -136,7 +136,7 @@ func (m *member) start(t *testing.T, members map[uint64]string, join bool) {
 	}
 	eventually(t, "the replica to start", func() bool {
 		err := m.StartOnDiskReplica(members, join, func(uint64, uint64) statemachine.IOnDiskStateMachine { return m.state }, settings)
-		if err != nil && !errors.Is(err, dragonboat.ErrShardAlreadyExist) { // one that was stopped goes in its time
+		if err != nil && !errors.Is(err, dragonboat.ErrShardAlreadyExist) { // retry while dragonboat is still unloading a stopped replica
 			t.Fatal(err)
 		}
 		return err == nil
@@ -155,7 +155,7 @@ func startMembers(t *testing.T, n int, optionsOf func(id uint64) Options) []*mem
 	return members
 }
 
-// prepareMembers returns members, and what starts their replicas.
+// prepareMembers returns n members, and a function that starts their replicas.
 func prepareMembers(t *testing.T, n int, optionsOf func(id uint64) Options, given timeouts) ([]*member, func()) {
 	t.Helper()
 	logger.GetLogger("transport").SetLevel(logger.CRITICAL)
@@ -176,7 +176,7 @@ func prepareMembers(t *testing.T, n int, optionsOf func(id uint64) Options, give
 	}
 }
 
-// propose adds a command, whatever elections happen.
+// propose adds a command, and retries through elections.
 func (m *member) propose(t *testing.T, command []byte) {
 	t.Helper()
 	eventually(t, "a proposal to be applied", func() bool {
@@ -230,7 +230,7 @@ func TestCluster(t *testing.T) {
 				}
 			}
 
-			// The log was compacted: a new replica needs the state, of several chunks.
+			// The log was compacted, so a new replica needs a snapshot, which spans several chunks.
 			fourth := startMember(t, 4, freeAddress(t), optionsOf(4), timeouts{})
 			eventually(t, "the replica to be added", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -260,7 +260,7 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// TestPartition: a leader that a fault cuts off is replaced, and comes back.
+// A leader that is cut off by an injected fault is replaced, and rejoins when the fault ends.
 func TestPartition(t *testing.T) {
 	slowtest.Skip(t)
 	members := startMembers(t, 3, func(uint64) Options { return Options{} })

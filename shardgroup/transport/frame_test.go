@@ -12,7 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// memory is a connection to nowhere.
+// memory is an in-memory net.Conn.
 type memory struct {
 	net.Conn
 	from    io.Reader
@@ -27,8 +27,7 @@ func readerOf(content []byte, only method) *frameReader {
 	return newFrameReader(&memory{from: bytes.NewReader(content)}, only, time.Second, time.Second)
 }
 
-// TestPromisesTakeNoMemory: a header may promise much; memory is taken for what
-// comes.
+// A header that announces a large payload allocates nothing. Memory is allocated only as the payload arrives.
 func TestPromisesTakeNoMemory(t *testing.T) {
 	frame := make([]byte, headerBytes+10)
 	header{method: messagesMethod, bytes: messagesBytesMax}.put(frame)
@@ -61,7 +60,7 @@ func TestLargeBuffersAreGivenBack(t *testing.T) {
 	}
 }
 
-// FuzzIncoming feeds what a caller may send to all that reads it.
+// FuzzIncoming feeds arbitrary bytes to all decoders of incoming data.
 func FuzzIncoming(f *testing.F) {
 	chunk := chunksOf(1)[0]
 	chunk.Data = []byte("data")
@@ -95,7 +94,7 @@ func FuzzIncoming(f *testing.F) {
 				}
 			}
 		}
-		// Checksums stop the fuzzer, not an enemy.
+		// Call the decoders directly too, because random input rarely passes the checksums, but crafted input would.
 		for _, message := range []interface{ Unmarshal([]byte) error }{&raftpb.MessageBatch{}, &raftpb.Chunk{}} {
 			if err := unmarshal(message, payload); err != nil && !errors.Is(err, ErrFrame) {
 				t.Errorf("got %v", err)

@@ -34,7 +34,7 @@ func committed(shard, term, index, commit uint64) raftpb.Message {
 	return raftpb.Message{Type: raftpb.Replicate, ShardID: shard, To: 2, From: 1, Term: term, LogIndex: index, LogTerm: term, Commit: commit}
 }
 
-// TestWhoWaits: nothing that writes or reads wait for.
+// Only messages that no write or read is waiting for may be delayed.
 func TestWhoWaits(t *testing.T) {
 	answer := heartbeatFor(3, 0)
 	answer.Type = raftpb.HeartbeatResp
@@ -65,12 +65,12 @@ func TestWhoWaits(t *testing.T) {
 	}
 }
 
-// TestGatheredKeepsTheOrder: what waited goes first, once, and is nobody else's memory.
+// Delayed messages are sent first and exactly once, and do not share memory with the caller's slice.
 func TestGatheredKeepsTheOrder(t *testing.T) {
 	g := newGathered(t)
 	theirs := gather(heartbeatFor(1, 0), heartbeatFor(2, 0))
 	g.hold(theirs)
-	theirs.Requests[0].ShardID = 99 // they use it again
+	theirs.Requests[0].ShardID = 99 // the caller reuses its slice
 	g.hold(gather(heartbeatFor(3, 0)))
 	sent := g.with(gather(replicate(4, 2, 7, 100, 1)))
 	if got := shardsOf(sent); !slices.Equal(got, []uint64{1, 2, 3, 4}) || sent.DeploymentId != deployment {
@@ -85,8 +85,7 @@ func TestGatheredKeepsTheOrder(t *testing.T) {
 	}
 }
 
-// TestCommitsAreToldOnce: by what is sent anyway, but only if that tells as much, to the
-// same replica.
+// A commit notification is dropped only if another message to the same replica carries at least the same commit index.
 func TestCommitsAreToldOnce(t *testing.T) {
 	entries := func(change func(*raftpb.Message)) raftpb.Message {
 		m := committed(3, 7, 100, 100)
@@ -141,7 +140,7 @@ func TestGatheredIsBounded(t *testing.T) {
 	}
 }
 
-// TestHeartbeatsArriveTogether over a connection, without anything else to send.
+// Delayed heartbeats arrive in one frame, even if the connection has nothing else to send.
 func TestHeartbeatsArriveTogether(t *testing.T) {
 	from, to := startPeer(t, peerOptions{}), startPeer(t, peerOptions{})
 	conn, err := from.GetConnection(t.Context(), to.address)
@@ -150,7 +149,7 @@ func TestHeartbeatsArriveTogether(t *testing.T) {
 	}
 	t.Cleanup(conn.Close)
 	link := conn.(*peerConnection).link
-	link.sending.Lock() // the time to gather begins, but cannot end
+	link.sending.Lock() // the flush timer starts, but cannot send while the lock is held
 	for shard := range uint64(3) {
 		if !link.gathered.hold(gather(heartbeatFor(shard, 0))) {
 			t.Fatal("it does not wait")
@@ -183,7 +182,7 @@ func TestHeartbeatsArriveTogether(t *testing.T) {
 	eventually(t, "an error of what cannot be sent", func() bool { return conn.SendMessageBatch(gather(heartbeatFor(4, 0))) != nil })
 }
 
-// TestCommitsWaitLonger, but do not make heartbeats wait.
+// Commit notifications are delayed for longer than heartbeats, but do not extend the delay of heartbeats.
 func TestCommitsWaitLonger(t *testing.T) {
 	g := newGathered(t)
 	for _, step := range []struct {

@@ -25,7 +25,7 @@ const (
 	patience   = time.Minute
 )
 
-// peer is a transport whose handlers tell what came.
+// peer is a transport whose handlers pass what they receive to the test.
 type peer struct {
 	*Transport
 	address  string
@@ -33,7 +33,7 @@ type peer struct {
 	logs     *observer.ObservedLogs
 	batches  chan raftpb.MessageBatch
 	chunks   chan raftpb.Chunk
-	// Called first by the handlers, if set.
+	// onBatch and onChunk, if set, are called at the start of the handlers.
 	onBatch func()
 	onChunk func(raftpb.Chunk) bool
 }
@@ -77,7 +77,7 @@ func startPeer(t testing.TB, o peerOptions) *peer {
 	return p
 }
 
-// but returns the timeouts with those that are given.
+// but returns a copy of the timeouts in which the nonzero fields of given take precedence.
 func (t timeouts) but(given timeouts) timeouts {
 	for _, pair := range []struct{ to, from *time.Duration }{
 		{&t.dial, &given.dial}, {&t.handshake, &given.handshake}, {&t.piece, &given.piece},
@@ -143,7 +143,7 @@ func hasLabels(metric *dto.Metric, values []string) bool {
 	return true
 }
 
-// logged demands a line of at least the level of a warning.
+// logged checks that a matching line is logged at warning level or above.
 func (p *peer) logged(t testing.TB, want string) {
 	t.Helper()
 	eventually(t, "a line: "+want, func() bool {
@@ -215,7 +215,7 @@ func batchOf(id uint64, bytes int) raftpb.MessageBatch {
 	}
 }
 
-// dialRaw is a caller that does not keep to the protocol.
+// dialRaw opens a plain TCP connection and sends the given bytes, without a handshake.
 func dialRaw(t testing.TB, address string, first []byte) net.Conn {
 	t.Helper()
 	conn, err := (&net.Dialer{}).DialContext(context.Background(), "tcp", address)
@@ -232,7 +232,7 @@ func dialRaw(t testing.TB, address string, first []byte) net.Conn {
 	return conn
 }
 
-// greeted is a raw caller whose hello was accepted.
+// greeted returns a plain connection whose hello was accepted.
 func greeted(t testing.TB, address string, k kind) net.Conn {
 	t.Helper()
 	conn := dialRaw(t, address, hello{kind: k, deployment: deployment, address: "raw"}.append(nil))

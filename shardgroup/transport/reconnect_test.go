@@ -6,7 +6,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// TestConnectsAgain: the first message after the other side was restarted arrives.
+// The first message after the peer has restarted is delivered over a new connection.
 func TestConnectsAgain(t *testing.T) {
 	from, to := startPeer(t, peerOptions{}), startPeer(t, peerOptions{})
 	conn, err := from.GetConnection(t.Context(), to.address)
@@ -33,7 +33,7 @@ func TestConnectsAgain(t *testing.T) {
 	}
 }
 
-// Nobody answers any more: dragonboat is told, and does not wait long.
+// If the peer is gone, a send returns an error to dragonboat quickly.
 func TestDoesNotConnectToTheDead(t *testing.T) {
 	from, to := startPeer(t, peerOptions{}), startPeer(t, peerOptions{})
 	conn, err := from.GetConnection(t.Context(), to.address)
@@ -45,7 +45,7 @@ func TestDoesNotConnectToTheDead(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-conn.(*peerConnection).link.done
-	for range 2 { // and again: the connection may be used after an error
+	for range 2 { // twice, because the connection may be used again after an error
 		if err := conn.SendMessageBatch(gather(heartbeatFor(3, 9))); err == nil {
 			t.Error("sent to nobody")
 		}

@@ -43,7 +43,7 @@ func TestRepeats(t *testing.T) {
 			if len(kept) != 1 || dropped != 0 {
 				t.Fatal("the first is no repeat")
 			}
-			r.sent(kept, begin) // it took a minute to write
+			r.sent(kept, begin) // pretend that the write took a minute
 			kept, dropped = r.take([]raftpb.Message{test.next}, begin.Add(test.after))
 			if (dropped == 1) != test.dropped || len(kept)+dropped != 1 {
 				t.Errorf("%d dropped, %d kept", dropped, len(kept))
@@ -52,7 +52,7 @@ func TestRepeats(t *testing.T) {
 	}
 }
 
-// Large messages have more time, and small ones and others around repeats pass.
+// Repeats of larger messages are dropped for longer. Small messages, and the other messages in a batch with a repeat, are sent.
 func TestRepeatsInABatch(t *testing.T) {
 	begin := time.Unix(1000, 0)
 	r := repeats{within: time.Second}
@@ -90,8 +90,7 @@ func TestRepeatsAreBounded(t *testing.T) {
 	}
 }
 
-// A message that a fault swallowed, or that went with its connection, may be sent
-// again at once.
+// A message that was dropped by a fault, or lost with its connection, may be resent at once.
 func TestRepeatOfWhatWasLost(t *testing.T) {
 	faults := &faults{}
 	from, to := startPeer(t, peerOptions{Options: Options{Fault: faults}}), startPeer(t, peerOptions{})
@@ -133,8 +132,7 @@ func TestRepeatOfWhatWasLost(t *testing.T) {
 	connect()(1)
 }
 
-// TestCatchUpIsSentOnce: a replica that was away gets what it lacks about once,
-// however many heartbeats it answers meanwhile.
+// A replica that was down receives its missing entries about once, however many heartbeats it responds to while it catches up.
 func TestCatchUpIsSentOnce(t *testing.T) {
 	if testing.Short() {
 		t.Skip("counts bytes, of 12 MiB for three nodes")
@@ -142,9 +140,9 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 	const entries, size = 24, 512 << 10
 	for name, test := range map[string]struct {
 		within   time.Duration
-		min, max float64 // times what was missing
+		min, max float64 // bytes sent, as a multiple of the missing bytes
 	}{
-		// So long that a slow machine makes no difference; nothing is lost here.
+		// An hour is long enough for any slow machine. No message is lost in this test, so none needs a resend.
 		"repeats dropped": {time.Hour, 1, 1.2},
 		"switched off":    {-1, 2, 1000},
 	} {
@@ -152,7 +150,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 			members, start := prepareMembers(t, 3, func(uint64) Options { return Options{} }, timeouts{repeat: test.within})
 			for _, m := range members {
 				m.change = func(c *config.Config) {
-					c.SnapshotEntries, c.PreVote, c.ElectionRTT = 0, true, 100 // one leader, and the log that it has
+					c.SnapshotEntries, c.PreVote, c.ElectionRTT = 0, true, 100 // keep the same leader and the whole log
 				}
 			}
 			start()
@@ -165,7 +163,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 				}
 				return err == nil && known && id != late.id && late.has("before")
 			})
-			// What is sent while it is away is lost on its way.
+			// While the late replica is down, all messages to it are dropped.
 			toLate := func(then func(ctx context.Context) error) {
 				for _, m := range members[:2] {
 					m.faults.set(func(ctx context.Context, target string, traffic Traffic) error {
@@ -190,7 +188,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 				_, _, _, err := late.GetLeaderID(group)
 				return err == nil
 			})
-			// A leader of another term knows nothing of what the one before it sent.
+			// Watch the term, because a new leader does not know what the previous one sent.
 			term := func() uint64 {
 				_, term, _, err := late.GetLeaderID(group)
 				if err != nil {
@@ -199,7 +197,7 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 				return term
 			}
 			before, first := late.peer.value(t, "received_bytes_total", "messages"), term()
-			// Heartbeats wait and arrive together: each answer asks for all.
+			// Delay the heartbeats so that they arrive together. Each response then triggers a resend of all missing entries.
 			toLate(func(ctx context.Context) error {
 				select {
 				case <-time.After(250 * time.Millisecond):

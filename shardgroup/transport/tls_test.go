@@ -71,14 +71,14 @@ func (a *authority) issue(t testing.TB, name string) *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// rotating is what TLS configurations that are read again look like.
+// rotating simulates a TLS configuration whose certificate is reloaded at run time.
 type rotating struct {
 	server, client atomic.Pointer[tls.Certificate]
-	// Names of the certificates that callers showed.
+	// callers receives the names of the certificates that callers presented.
 	callers chan string
 }
 
-// mutual returns options for a node with one certificate, and its handle.
+// mutual returns the mutual TLS options for a node, and a handle with which to replace its certificate.
 func (a *authority) mutual(certificate *tls.Certificate) (Options, *rotating) {
 	r := &rotating{callers: make(chan string, 100)}
 	r.server.Store(certificate)
@@ -107,7 +107,7 @@ func (a *authority) mutual(certificate *tls.Certificate) (Options, *rotating) {
 	}, r
 }
 
-// shows returns the name of the certificate that the listener shows.
+// shows returns the name of the certificate that the listener presented.
 func (l *link) shows() string {
 	return l.conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Subject.CommonName
 }
@@ -137,7 +137,7 @@ func TestCertificatesRotate(t *testing.T) {
 			t.Errorf("got %d", got.Requests[0].ShardID)
 		}
 	}
-	// An ordinary end is not told.
+	// A normal close must not be logged as a problem.
 	old.Close()
 	renewed.Close()
 	eventually(t, "no connections", func() bool { return b.value(t, "connections", "in") == 0 })
@@ -173,8 +173,8 @@ func TestTLSIsRequired(t *testing.T) {
 	elsewhere.ClientTLS.ServerName = "elsewhere.example"
 	for name, c := range map[string]struct {
 		caller, listener Options
-		reason           string // why the listener refuses, if it is the listener
-		says             string // to the caller
+		reason           string // the listener's reason for refusing, if it is the side that refuses
+		says             string // expected text of the caller's error
 		logged           string
 	}{
 		"without certificate":   {without, options, "tls", "certificate required", "TLS failed"},
@@ -218,7 +218,7 @@ func TestValidateTLS(t *testing.T) {
 	}
 }
 
-// A configuration for each host is asked for with the target's host, and decides.
+// ClientTLSFor is called with the target's host, and the configuration that it returns is used.
 func TestTLSForEachHost(t *testing.T) {
 	ca := newAuthority(t)
 	options, _ := ca.mutual(ca.issue(t, "node"))

@@ -22,7 +22,7 @@ import (
 func TestMessagesArrive(t *testing.T) {
 	a, b := startPeer(t, peerOptions{}), startPeer(t, peerOptions{})
 	l := a.messageLink(t, b.address)
-	// Less and more than a piece, and than the buffer that is kept.
+	// Use sizes below and above pieceBytes and keepBytesMax.
 	sizes := []int{0, 100, pieceBytes, 3<<20 + 1, keepBytesMax + 1, 17}
 	for i, size := range sizes {
 		if err := l.SendMessageBatch(batchOf(uint64(i+1), size)); err != nil {
@@ -68,8 +68,7 @@ func chunksOf(n int) []raftpb.Chunk {
 	return chunks
 }
 
-// TestSnapshotIsSentWhenTaken: the last chunk returns only when the other side
-// has dealt with it.
+// SendChunk returns for the last chunk only after the receiver has processed it.
 func TestSnapshotIsSentWhenTaken(t *testing.T) {
 	last, mayTake := make(chan struct{}), make(chan struct{})
 	a := startPeer(t, peerOptions{})
@@ -151,7 +150,7 @@ func TestOtherVersionIsRefused(t *testing.T) {
 	if err := readAnswer(conn, deployment); !errors.Is(err, ErrVersion) {
 		t.Errorf("got %v", err)
 	}
-	_ = conn.Close() // it waits for that, or its time
+	_ = conn.Close() // the listener waits for this close, or for its timeout
 	b.logged(t, "release cannot speak")
 	if b.value(t, "refused_connections_total", "version") != 1 {
 		t.Error("not counted")
@@ -189,7 +188,7 @@ func TestStrangersAreRefused(t *testing.T) {
 	}
 }
 
-// TestPortCheckIsQuiet: load balancers and operators look whether a port is open.
+// Port checks by load balancers and operators cause no warnings.
 func TestPortCheckIsQuiet(t *testing.T) {
 	b := startPeer(t, peerOptions{})
 	conn := dialRaw(t, b.address, nil)
@@ -249,7 +248,7 @@ func TestBadFrames(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := startPeer(t, peerOptions{})
 			conn := greeted(t, b.address, messageKind)
-			// What is right before arrives.
+			// A valid frame before the bad one is still delivered.
 			if _, err := conn.Write(append(messagesFrame(batchOf(9, 1)), frame...)); err != nil {
 				t.Fatal(err)
 			}
@@ -268,7 +267,7 @@ func TestBadFrames(t *testing.T) {
 	}
 }
 
-// TestSlowCallers: a caller that says nothing, or stops half-way, is let go.
+// A caller that sends nothing, or stops halfway, is disconnected.
 func TestSlowCallers(t *testing.T) {
 	frame := messagesFrame(batchOf(1, 50))
 	for name, stage := range map[string]struct {
@@ -304,7 +303,8 @@ func TestSlowCallers(t *testing.T) {
 	}
 }
 
-// The first lookup of a name may take longer than a dial. Later connections do not wait for a nameserver that is silent.
+// The first DNS lookup of a name may take longer than the dial timeout. Later connections do not wait for an unresponsive
+// nameserver.
 func TestSlowNameserver(t *testing.T) {
 	const timeout = 500 * time.Millisecond
 	a, b := startPeer(t, peerOptions{timeouts: timeouts{dial: timeout}}), startPeer(t, peerOptions{})
@@ -371,8 +371,7 @@ func TestConnectionBound(t *testing.T) {
 	a.messageLink(t, b.address)
 }
 
-// TestPeerLeaves: what is sent after the peer left fails at once, so that
-// dragonboat connects anew and nothing is sent into the void.
+// A send after the peer has disconnected fails at once, so that dragonboat reconnects and no message is lost silently.
 func TestPeerLeaves(t *testing.T) {
 	a, b := startPeer(t, peerOptions{}), startPeer(t, peerOptions{})
 	l := a.messageLink(t, b.address)
@@ -388,8 +387,7 @@ func TestPeerLeaves(t *testing.T) {
 	}
 }
 
-// TestHalfClose: a caller that closes its half only is let go, and so is a
-// listener that does.
+// A connection is closed when either the caller or the listener closes only its write side.
 func TestHalfClose(t *testing.T) {
 	b := startPeer(t, peerOptions{})
 	conn := greeted(t, b.address, messageKind)
@@ -444,7 +442,7 @@ func TestCloseEndsLinks(t *testing.T) {
 	}
 }
 
-// TestCloseWaits: dragonboat frees what handlers use after Close.
+// Close waits for running handlers, because dragonboat frees what they use after Close.
 func TestCloseWaits(t *testing.T) {
 	entered, leave := make(chan struct{}), make(chan struct{})
 	a := startPeer(t, peerOptions{})
@@ -483,7 +481,7 @@ func TestLocalIP(t *testing.T) {
 		from <- host
 	}()
 	a := startPeer(t, peerOptions{Options: Options{LocalIP: netip.MustParseAddr("127.0.0.2")}})
-	_, _ = a.GetConnection(t.Context(), listener.Addr().String()) // it hangs up
+	_, _ = a.GetConnection(t.Context(), listener.Addr().String()) // this dial fails, because the listener hangs up
 	if got := receive(t, from); got != "127.0.0.2" {
 		t.Errorf("the call came from %s", got)
 	}
@@ -512,7 +510,7 @@ func TestStartFails(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// Another transport's metrics are left alone.
+	// The metrics of another transport stay registered.
 	b.value(t, "connections")
 }
 
@@ -542,7 +540,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// faults answers with what the test wants.
+// faults is a Fault that calls a function set by the test.
 type faults struct {
 	mu     sync.Mutex
 	answer func(ctx context.Context, target string, traffic Traffic) error
@@ -601,7 +599,7 @@ func TestFaults(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	receive(t, l.done)
-	// What is held up ends with the transport.
+	// A send that a Fault blocks returns when the transport is closed.
 	injected.set(func(ctx context.Context, _ string, _ Traffic) error { <-ctx.Done(); return ctx.Err() })
 	held := make(chan error, 1)
 	go func() { held <- s.SendChunk(chunksOf(1)[0]) }()
@@ -613,8 +611,8 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// A dial that is given up as the other side hangs up ends with an error, and what ends
-// its connection runs into nothing that has gone meanwhile.
+// A dial is cancelled just as the peer hangs up. It must return an error, and its cancellation callback must be safe to run
+// after the dial has returned.
 func TestDialIsGivenUp(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -10,13 +10,13 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// cluster is some nodes whose heartbeats take a while, and one that leads the directory.
+// cluster simulates nodes whose heartbeats have network delays. One of them leads the directory.
 type cluster struct {
 	nodes     []*Clock
 	off       []time.Duration
 	reference *Reference
 	reports   map[int]*nodev1.ClockReport
-	// Of each half of a heartbeat's way.
+	// there and back are the delays of a heartbeat and of its response.
 	there, back time.Duration
 }
 
@@ -33,7 +33,7 @@ func (c *cluster) lead(node int) {
 	c.reference, c.reports = c.nodes[node].Reference(), map[int]*nodev1.ClockReport{}
 }
 
-// beat lets each node report some times, one after the other.
+// beat makes each node in turn send the given number of heartbeats.
 func (c *cluster) beat(times int) {
 	for range times {
 		for i, node := range c.nodes {
@@ -99,7 +99,7 @@ func TestMajorityDecides(t *testing.T) {
 	}
 }
 
-// A step is noticed at once, without another heartbeat.
+// A node notices a jump of its clock at once, without another heartbeat.
 func TestStepsAreNoticedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
@@ -118,7 +118,7 @@ func TestStepsAreNoticedAtOnce(t *testing.T) {
 	})
 }
 
-// Slow heartbeats, also in one direction only, are no skew.
+// Slow heartbeats are not mistaken for clock skew, even if only one direction is slow.
 func TestSlowHeartbeatsAreNoSkew(t *testing.T) {
 	for _, way := range [][2]time.Duration{{time.Second, 0}, {0, time.Second}, {0, time.Minute}, {time.Minute, 0}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestSlowHeartbeatsAreNoSkew(t *testing.T) {
 	}
 }
 
-// The first release compares nothing: its leader's nodes go by their own clocks.
+// A directory leader of the first release compares no clocks, so the nodes trust their own.
 func TestFirstReleaseComparesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(2)
@@ -147,8 +147,7 @@ func TestFirstReleaseComparesNothing(t *testing.T) {
 	})
 }
 
-// Log time passes as time does: through steps of one clock and of all, and through a
-// restart under a wrong clock.
+// Log time advances with real time, despite jumps of one clock or of all clocks, and despite a restart with a wrong clock.
 func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 	for _, step := range []time.Duration{time.Hour, 30 * 24 * time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -183,7 +182,7 @@ func TestLogTimeNeitherJumpsNorStops(t *testing.T) {
 	}
 }
 
-// Log time that is ahead, as the first release could leave it, goes on from there.
+// If log time is ahead of the clocks, as the first release could leave it, it continues from there.
 func TestLogTimeGoesOnFromWhereItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1)
@@ -194,14 +193,14 @@ func TestLogTimeGoesOnFromWhereItIs(t *testing.T) {
 		if got := group.Now().Sub(ahead); got != 15*time.Second {
 			t.Errorf("log time passed by %v in 15 s", got)
 		}
-		group.Applied(time.Now().UnixNano()) // stamped by somebody else
+		group.Applied(time.Now().UnixNano()) // an entry stamped by another node
 		if got := group.Now().Sub(ahead); got != 15*time.Second {
 			t.Errorf("log time went back to %v", got)
 		}
 	})
 }
 
-// A node that starts in 2036 does not take log time there.
+// A node that starts with its clock in 2036 does not move log time forward.
 func TestWrongClocksAreNotFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)
@@ -217,8 +216,8 @@ func TestWrongClocksAreNotFollowed(t *testing.T) {
 	})
 }
 
-// A node that starts may lead the directory before it knows of any steady time. That of the
-// others goes on, not the clocks of a majority, which may have stepped.
+// A restarted node may lead the directory before it has any steady time. It must adopt the other nodes' steady time, and not the
+// majority's wall clock, which may have jumped.
 func TestLeaderThatStartedTakesTimeOver(t *testing.T) {
 	for _, step := range []time.Duration{8 * time.Second, time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -243,7 +242,7 @@ func TestLeaderThatStartedTakesTimeOver(t *testing.T) {
 	}
 }
 
-// Clocks that agree may be seconds apart. A group that gets another leader does not notice.
+// Clocks that agree may still be seconds apart. A group's log time must not jump when its leader changes.
 func TestLeadersHaveOneTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(3)

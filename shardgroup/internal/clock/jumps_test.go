@@ -11,7 +11,7 @@ func TestJumpsAreMeasured(t *testing.T) {
 		const day = 24 * time.Hour
 		off := 365 * day // wrong from the start, which is no jump
 		c := New(time.Now, func() time.Duration { return off }, func() bool { return true })
-		// set steps the clock, and returns what it shows a minute later.
+		// set changes the clock's offset, and returns the wall clock time a minute later.
 		set := func(to time.Duration) int64 {
 			off = to
 			c.Report()
@@ -41,7 +41,7 @@ func TestJumpsAreMeasured(t *testing.T) {
 		want("a small step back after an approved jump", approved, 0)
 		set(0)
 
-		// The jump that was taken back must not hide another one when its time has come.
+		// A jump that was undone must not hide a new jump, once real time has reached the old jump's target.
 		time.Sleep(40 * day)
 		right = set(0)
 		for i := range 3 * stepsMax {

@@ -17,7 +17,7 @@ func (c *cluster) open(logTime time.Time) (replicas []*Group) {
 	return replicas
 }
 
-// wantPassed requires that a log time is so much later than another one, or at most 1 % more.
+// wantPassed checks that the log time between from and to equals want, or exceeds it by at most 1%.
 func wantPassed(t *testing.T, what string, from, to time.Time, want time.Duration) {
 	t.Helper()
 	if got := to.Sub(from); got < want || got > want+want/CatchUp {
@@ -55,7 +55,7 @@ func TestStopsDoNotCount(t *testing.T) {
 	}
 }
 
-// The node that is left of a majority keeps running, and must not bring that time into the log.
+// A node keeps running after its cluster has lost the majority. That time must not be added to log time.
 func TestTimeWithoutLeadersDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lost := newCluster(3), time.Now()
@@ -85,7 +85,8 @@ func TestDataGroupsShareOneTime(t *testing.T) {
 	})
 }
 
-// A group may get its first entry just after all nodes have started, before its node has heard the running time.
+// A newly added group may get its first entry right after all nodes have started, before its node knows the running time. That
+// must not move the running time.
 func TestAddedGroupDoesNotMoveTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped := time.Now()
@@ -125,7 +126,7 @@ func TestRunningTimeCatchesUp(t *testing.T) {
 	})
 }
 
-// Recovery tells by this lag when a replica's last entry was written, so the time without a leader must not count.
+// Recovery uses a group's lag to date the replica's last entry, so time without a leader must not add to the lag.
 func TestLagOfAGroupWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped := time.Now()

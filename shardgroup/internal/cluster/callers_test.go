@@ -13,14 +13,14 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// goneStream is that of a caller who has gone: gRPC takes no headers any more.
+// goneStream is the stream of a disconnected caller, on which gRPC refuses to set headers.
 type goneStream struct{ grpc.ServerTransportStream }
 
 func (goneStream) SetHeader(metadata.MD) error {
 	return status.Error(codes.Internal, "transport: SendHeader called multiple times")
 }
 
-// Routers ask two replicas and leave the slower one: that is no fault of the node.
+// Routers send hedged requests to two replicas and cancel the slower one. That must not count as an internal error of the node.
 func TestCallersThatHaveGoneAreNoFault(t *testing.T) {
 	c := NewCallers(New(Options{Record: &clusterv1.Node{}, SetAddress: func(_, _ string) {}}, Identity{}, zap.NewNop()), nil, zap.NewNop())
 	ctx := grpc.NewContextWithServerTransportStream(t.Context(), goneStream{})

@@ -9,8 +9,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// A watcher gets each change that it lacks, or the whole map if it is too far behind;
-// a map that could not be kept is not shown.
+// A watcher gets each change that it is missing, or the whole map if it lags too far. A map that could not be saved is not
+// published.
 func TestMapFeed(t *testing.T) {
 	var fault error
 	feed := newMapFeed(func(*clusterv1.RangeMap) error { return fault })
@@ -31,7 +31,7 @@ func TestMapFeed(t *testing.T) {
 	}
 	offer(first)
 	_, changed := feed.get()
-	offer(first) // not younger
+	offer(first) // not newer, so it is ignored
 	select {
 	case <-changed:
 		t.Error("the same map is told again")

@@ -8,8 +8,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Whatever a node left goes into a folder, also if a crash came in between, and the
-// directory is as good as an empty one.
+// SetAside moves all of a node's files into a subdirectory, even after a crash midway. The directory then counts as empty.
 func TestSetAside(t *testing.T) {
 	dir, old := t.TempDir(), uuid.NewString()
 	id := Identity{Format: identityFormatFirst, ClusterID: uuid.NewString(), NodeID: old}

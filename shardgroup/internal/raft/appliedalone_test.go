@@ -6,7 +6,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Who may have been removed, or have others beside it, keeps quiet.
+// A replica starts an immediate election only if its applied membership shows it as the only voter.
 func TestOnlyWhoIsAloneByItsLogCampaigns(t *testing.T) {
 	for _, s := range []struct {
 		what  string

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// heldRounds ends each round when it is told to, with a request of its own.
+// heldRounds completes each ReadIndex round when the test releases it, and returns a distinct request for each.
 type heldRounds struct {
 	begun   atomic.Int32
 	reads   []int
@@ -57,7 +57,7 @@ func TestBarrierSharesRounds(t *testing.T) {
 		if got := finished.Load(); got != 101 || h.begun.Load() != 2 || h.reads[0] != 1 || h.reads[1] != 100 {
 			t.Errorf("%d reads ended after %d rounds of %v reads", got, h.begun.Load(), h.reads)
 		}
-		go read() // an idle barrier begins again
+		go read() // a read on an idle barrier starts a new round
 		synctest.Wait()
 		h.release <- nil
 		b.close()
@@ -82,7 +82,7 @@ func TestBarrierReadersLeaveAndFail(t *testing.T) {
 		}
 		go func() { _, err := b.wait(t.Context()); failed <- err }()
 		synctest.Wait()
-		h.release <- fault.ErrNotReady // nobody waits for this round any more
+		h.release <- fault.ErrNotReady // no read waits for this round any more
 		h.release <- fault.ErrNotReady
 		if err := <-failed; !errors.Is(err, fault.ErrNotReady) {
 			t.Errorf("a round that fails: %v", err)
@@ -91,15 +91,15 @@ func TestBarrierReadersLeaveAndFail(t *testing.T) {
 	})
 }
 
-// forgetful takes requests and never answers, as dragonboat does if the replica stops
-// between two steps of its worker.
+// forgetful accepts ReadIndex requests and never completes them, as dragonboat does if the replica stops between two worker
+// steps.
 type forgetful struct{}
 
 func (forgetful) ReadIndex(uint64, time.Duration) (*dragonboat.RequestState, error) {
 	return &dragonboat.RequestState{}, nil
 }
 
-// A replica stops though dragonboat forgot a round, and the reads that wait for it end.
+// If dragonboat drops a ReadIndex request, the waiting reads still fail and the replica can still stop.
 func TestForgottenRoundEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &Replica{

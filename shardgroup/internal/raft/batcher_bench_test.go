@@ -10,8 +10,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// BenchmarkBatcher measures what a command's way into an entry, and that of its
-// result back, cost beside the entry: the log answers at once.
+// BenchmarkBatcher measures the batcher's own overhead per command, with a log that responds at once.
 func BenchmarkBatcher(b *testing.B) {
 	for _, callers := range []int{1, 16, 256} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// heldLog answers entries when it is told to, echoing each command's payload.
+// heldLog completes entries when the test releases them, and echoes each command's payload.
 type heldLog struct {
 	mu      sync.Mutex
 	entries []*raftlogv1.Entry
@@ -106,7 +106,7 @@ func TestBatcherBoundsEntries(t *testing.T) {
 		for range 3 {
 			propose(maxEntryBytes / 2)
 		}
-		propose(2 * maxEntryBytes) // travels alone
+		propose(2 * maxEntryBytes) // an oversized command gets an entry of its own
 		propose(1)
 		for range maxEntryCommands + 1 {
 			propose(1)
@@ -149,8 +149,7 @@ func TestBatcherRefusesOverload(t *testing.T) {
 	})
 }
 
-// A command whose caller left before it was sent is never sent; one whose
-// caller leaves later may take effect.
+// A command is never sent if its caller gives up while it is queued. If the caller gives up later, the command may take effect.
 func TestBatcherDropsTheAbandoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, log := newTestBatcher()
@@ -174,7 +173,7 @@ func TestBatcherDropsTheAbandoned(t *testing.T) {
 	})
 }
 
-// The failure of an entry is that of all its commands, and of no others.
+// When an entry fails, all of its commands fail, and no other commands do.
 func TestBatcherSharesFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, log := newTestBatcher()
@@ -207,7 +206,7 @@ func TestBatcherSharesFailure(t *testing.T) {
 	})
 }
 
-// close waits for what is in flight, and for nothing else.
+// close waits for the entries in flight, but not for queued commands.
 func TestBatcherClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, log := newTestBatcher()

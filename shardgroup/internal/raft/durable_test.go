@@ -51,8 +51,8 @@ func (l siteLog) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	return err
 }
 
-// The only voter of a group commits an entry before its disk has it. Its learner must not hear of that commit, because
-// the voter may still lose the entry.
+// The only voter of a group commits an entry before it is on disk. Its learner must not learn of that commit yet, because the
+// voter may still lose the entry.
 func TestLearnersHearOnlyOfDurableCommits(t *testing.T) {
 	sites := startSites(t, 2)
 	voter, learner := sites[0], sites[1]

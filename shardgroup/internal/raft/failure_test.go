@@ -26,7 +26,7 @@ func machineOf(h *Host, g *Replica) *machine {
 	return &machine{Machine: g.machine.Load(), host: h, replica: g}
 }
 
-// An entry that cannot be applied stops its replica, which then lets nothing rely on the entry.
+// An entry that cannot be applied stops its replica. The replica then refuses all calls that would assume the entry was applied.
 func TestBadEntryStopsTheReplica(t *testing.T) {
 	h := openHost(t)
 	g := h.Replicas()[0]
@@ -69,7 +69,7 @@ func TestBadEntryStopsTheReplica(t *testing.T) {
 	}
 }
 
-// Of a batch with a panic, the store keeps just the entries before the panic.
+// If an entry of a batch panics, the store keeps exactly the entries before it.
 func TestPanicInABatch(t *testing.T) {
 	h := openHost(t)
 	db, err := h.engine.DB(2)
@@ -106,7 +106,7 @@ type panickingReader struct{}
 
 func (panickingReader) Read([]byte) (int, error) { panic("corrupted block") }
 
-// Dragonboat's reader panics over a wrong checksum in the middle of a snapshot.
+// A wrong checksum in the middle of a snapshot makes dragonboat's reader panic. That must stop only the replica.
 func TestDamageInTheMiddleOfASnapshot(t *testing.T) {
 	h := openHost(t)
 	g := h.Replicas()[0]

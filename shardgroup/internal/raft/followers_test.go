@@ -20,7 +20,7 @@ func TestSilentFollowers(t *testing.T) {
 	}
 	f.answered(2, 5, at(0))
 	expect(5, 0, map[uint64]int64{3: 0, 4: 0})
-	f.answered(4, 5, at(1)) // one answer is enough for a learner
+	f.answered(4, 5, at(1)) // one response is enough for a learner
 	f.answered(3, 4, at(9)) // an earlier term does not count
 	expect(5, 9, map[uint64]int64{2: 9e9, 3: 9e9})
 	f.answered(2, 5, at(10))

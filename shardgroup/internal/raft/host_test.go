@@ -24,7 +24,7 @@ func openHost(t *testing.T) *Host {
 	return openHostWith(t, quietNode{t: t})
 }
 
-// openHostWith is openHost with another listener, which cannot be changed once replicas run.
+// openHostWith is like openHost, with the given listener. The listener cannot be changed once replicas run.
 func openHostWith(t *testing.T, listener Listener) *Host {
 	t.Helper()
 	dir, nodeID := filepath.Join(t.TempDir(), "node"), uuid.NewString()
@@ -61,7 +61,7 @@ func openHostWith(t *testing.T, listener Listener) *Host {
 	return h
 }
 
-// quietNode has a large disk, and does nothing for its replicas.
+// quietNode is a stub of the host's callbacks. It reports a large disk, and otherwise does nothing.
 type quietNode struct {
 	t     testing.TB
 	first *clusterv1.RangeMap

@@ -53,7 +53,7 @@ func TestRaftLogFollowsTheHostname(t *testing.T) {
 		}
 		wantHost(t, dir, host)
 	}
-	// A crash after the folder was renamed.
+	// Simulate a crash between renaming the folder and rewriting the status file.
 	if err := os.Rename(filepath.Join(dir, "c.example"), filepath.Join(dir, "d")); err != nil {
 		t.Fatal(err)
 	}

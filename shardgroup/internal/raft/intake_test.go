@@ -10,7 +10,7 @@ import (
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
 )
 
-// A replica that is started, which takes long on a slow disk, holds up no other group's heartbeats.
+// Starting a replica, which takes long on a slow disk, does not delay the heartbeats of other groups.
 func TestHeartbeatsPassStarts(t *testing.T) {
 	h := openHost(t)
 	starts, goOn, started := make(chan struct{}), make(chan struct{}), make(chan error, 1)
@@ -41,13 +41,13 @@ func TestHeartbeatsPassStarts(t *testing.T) {
 	}
 }
 
-// A replica that has entries to apply ignores the call to take over, so it hears it again, with its term.
+// A replica with unapplied entries ignores TimeoutNow, so the intake repeats the message with its original term.
 func TestCallsToTakeOverAreRepeated(t *testing.T) {
 	h := openHost(t)
 	g := h.Replicas()[0]
 	heard := make(chan raftpb.Message, 100)
 	deliver := newIntake(h).messages(func(batch raftpb.MessageBatch) { heard <- batch.Requests[0] })
-	for term := uint64(1); term <= 20; term++ { // an election, or a busy machine, ends the repeats
+	for term := uint64(1); term <= 20; term++ { // try several times, because an election or a busy machine can end the repeats early
 		deliver(raftpb.MessageBatch{Requests: []raftpb.Message{{Type: raftpb.TimeoutNow, ShardID: g.GroupID, To: g.ID, Term: term}}})
 		<-heard
 		select {

@@ -12,13 +12,13 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// claims is a log that answers claims one by one, when it is told to.
+// claims is a fake log that completes leadership claims one at a time, when the test says so.
 type claims struct {
 	terms   []uint64
 	answers chan error
 }
 
-// claim returns ten times the term as epoch, so that epochs tell their origin.
+// claim returns ten times the term as the epoch, so that the test can see which term an epoch came from.
 func (c *claims) claim(ctx context.Context, term uint64) (uint64, error) {
 	c.terms = append(c.terms, term)
 	select {
@@ -49,14 +49,14 @@ func wantEpoch(t *testing.T, l *leadership, want uint64) {
 func TestLeadershipClaims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, log := newTestLeadership()
-		l.observe(elected(7, 1)) // somebody else leads
+		l.observe(elected(7, 1)) // another replica is the leader
 		wantEpoch(t, l, 0)
 		l.observe(elected(1, 2))
 		wantEpoch(t, l, 0)
-		log.answers <- fault.ErrNotReady // tried again
+		log.answers <- fault.ErrNotReady // the claim is retried after this error
 		log.answers <- nil
 		wantEpoch(t, l, 20)
-		l.observe(elected(1, 2)) // said twice
+		l.observe(elected(1, 2)) // a duplicate event
 		wantEpoch(t, l, 20)
 		l.observe(elected(1, 5)) // elected again, in a later term
 		wantEpoch(t, l, 0)
@@ -71,14 +71,13 @@ func TestLeadershipClaims(t *testing.T) {
 	})
 }
 
-// A claim that succeeds after its tenure ended must not be taken for the
-// current one's.
+// A claim that succeeds after its term has ended must not be published as the current term's epoch.
 func TestLeadershipEndsWithItsTenure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		l, _ := newTestLeadership()
 		l.claimTerm = func(context.Context, uint64) (uint64, error) {
-			<-release // whatever the context says
+			<-release // deliberately ignore the context
 			return 20, nil
 		}
 		l.observe(elected(1, 2))
@@ -101,7 +100,7 @@ func TestLeadershipDoesNotRepeatARefusedClaim(t *testing.T) {
 	})
 }
 
-// stop waits for the tenure, and nothing begins afterwards.
+// stop waits for the leader's goroutine, and no new one starts afterwards.
 func TestLeadershipStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release, stopped := make(chan struct{}), make(chan struct{})
@@ -128,7 +127,7 @@ func TestLeadershipStops(t *testing.T) {
 	})
 }
 
-// What waits for an answer of the leader hears of the next one, not of the loss.
+// The channel returned by another is closed when a new leader is known, and not already when the old leader is lost.
 func TestLeadershipTellsOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, _ := newTestLeadership()
@@ -153,7 +152,7 @@ func TestLeadershipTellsOfAnother(t *testing.T) {
 	})
 }
 
-// Duties begin with the claim and end with the tenure.
+// The leader's tasks start once the epoch is claimed, and end when leadership is lost.
 func TestLeadershipHasDuties(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, log := newTestLeadership()

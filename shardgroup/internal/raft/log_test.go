@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 )
 
-// TestRaftLogLevels: what is no operator's business is not warned of, the rest is.
+// Dragonboat's warnings are demoted to debug level if they need no operator's attention. The others stay warnings.
 func TestRaftLogLevels(t *testing.T) {
 	for _, test := range []struct {
 		pkg, format string

@@ -28,20 +28,19 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/transport"
 )
 
-// site is a node host whose registry and mailbox are those of a node. Snapshots cannot
-// be sent from it.
+// site is a dragonboat node host with a real node's registry and mailbox. Its attempts to send snapshots always fail.
 type site struct {
 	*dragonboat.NodeHost
 	config.TransportFactory
 	*registry
 	id, address string
-	// Messages of group 1 that Raft wanted to send, and that reached the transport.
+	// wanted counts the messages of group 1 that Raft tried to send, and sent counts those that reached the transport.
 	wanted, sent atomic.Int64
-	streams      atomic.Int64 // that failed
+	streams      atomic.Int64 // number of failed snapshot streams
 	mailbox      *mailbox
 	// No entry is saved while disk is locked.
 	disk sync.Mutex
-	// The last entry that the log took, and the last commit index that a Replicate message carried.
+	// lastSaved is the index of the last entry saved to the log. lastCommit is the last commit index sent in a Replicate message.
 	lastSaved, lastCommit atomic.Uint64
 }
 
@@ -81,7 +80,7 @@ func (c *siteConnection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	return c.IConnection.SendMessageBatch(batch)
 }
 
-// siteRegistry counts what is to be sent.
+// siteRegistry counts the messages that Raft tries to send.
 type siteRegistry struct {
 	*registry
 	site *site
@@ -174,8 +173,7 @@ func until(t *testing.T, what string, met func(context.Context) bool) {
 	}
 }
 
-// A group's snapshot cannot be sent, again and again. Another group needs the same two
-// nodes for each write: none of its messages is held back.
+// One group's snapshot keeps failing to send. Another group on the same two nodes must not have any of its messages held back.
 func TestFailedSnapshotsHoldUpNoOtherGroup(t *testing.T) {
 	slowtest.Skip(t)
 	sites := startSites(t, 2)
@@ -217,7 +215,7 @@ func TestFailedSnapshotsHoldUpNoOtherGroup(t *testing.T) {
 	until(t, "all messages to be sent", func(context.Context) bool { return from.sent.Load() >= from.wanted.Load() })
 }
 
-// remoteNode is a transport to one node, which is there or not.
+// remoteNode is a fake transport to one node, which can be up or down.
 type remoteNode struct {
 	raftio.ITransport
 	there         bool
@@ -244,8 +242,8 @@ func (l letterBox) SendMessageBatch(raftpb.MessageBatch) error {
 	return nil
 }
 
-// However many groups have messages for a node that is away, it is tried a few times a
-// second, and hears of them soon after it is back.
+// An unreachable node is dialed only a few times per second, however many groups have messages for it. It receives messages
+// again soon after it is back.
 func TestNodesThatAreAwayAreLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &remoteNode{}
@@ -279,8 +277,7 @@ func TestNodesThatAreAwayAreLeftAlone(t *testing.T) {
 	})
 }
 
-// A node that is down is told once, however many connections lead to it, and once that it
-// is back.
+// A node's outage is logged once, however many connections lead to it, and so is its recovery.
 func TestOutageIsToldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.InfoLevel)
@@ -327,7 +324,7 @@ func TestOutageIsToldOnce(t *testing.T) {
 	})
 }
 
-// deaf connections take everything.
+// deaf is a connection that accepts and discards all messages.
 type deaf struct{}
 
 func (deaf) Close()                                     {}

@@ -10,7 +10,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// Of an entry with several commands each has a part.
+// If several commands share an entry, each is counted as a fraction of that entry.
 func TestProposalMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, log := newTestBatcher()
@@ -34,7 +34,7 @@ func TestProposalMetrics(t *testing.T) {
 		close(log.release)
 		calls.Wait()
 		b.close()
-		const extra = 4 // of kind and payload, each with a tag
+		const extra = 4 // encoding overhead of the kind and payload fields
 		for kind, want := range map[raftlogv1.Kind]struct{ commands, bytes, entries float64 }{
 			add:                                   {maxEntriesInFlight + 1, (maxEntriesInFlight + 1) * (extra + 1), maxEntriesInFlight + 0.25},
 			accept:                                {2, 2 * (extra + 10), 0.5},

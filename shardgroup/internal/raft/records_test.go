@@ -2,7 +2,7 @@ package raft
 
 import "testing"
 
-// Entries without much in them are work, too.
+// Even tiny entries count as work towards the next round of snapshot records.
 func TestSmallEntriesAreWork(t *testing.T) {
 	const entries = 1000
 	r := newRecords(entries * entryWork)

@@ -10,14 +10,14 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// What a snapshot takes is foreseen from its beginning, so that a disk is not filled first.
+// A snapshot's disk usage is estimated from its first part, so that an oversized snapshot is refused before it fills the disk.
 func TestSnapshotsAreFitted(t *testing.T) {
 	const mb, kept = uint64(1 << 20), uint64(64 << 20)
 	for name, test := range map[string]struct {
 		size, free uint64
-		// Bytes on the disk for each that is read.
+		// tables is the number of bytes written to disk per byte of snapshot.
 		tables float64
-		// Whether it fits, and how much is read at most if not.
+		// fits is whether the snapshot fits. If it does not, within is the most that may be read before it is refused.
 		fits   bool
 		within uint64
 	}{

@@ -2,7 +2,7 @@ package raft
 
 import "testing"
 
-// Addresses may change while replicas are known; unknown ones are errors.
+// A node's address may change after its replicas are registered. Resolving an unknown replica or address is an error.
 func TestRegistryResolves(t *testing.T) {
 	r := newRegistry()
 	if _, err := r.Create("", 4, nil); err != nil {
@@ -18,7 +18,7 @@ func TestRegistryResolves(t *testing.T) {
 			t.Errorf("%q by %q, %v, want %q", got, key, err, address)
 		}
 	}
-	// Groups share the connections to an address, but not all use one.
+	// The groups are spread over a few shared connections to an address.
 	keys := map[string]bool{}
 	for group := range uint64(100) {
 		r.Add(group, 11, "node-a")
@@ -46,8 +46,7 @@ func TestRegistryResolves(t *testing.T) {
 	}
 }
 
-// A group has a name of its own for an address, whenever that is known and whatever
-// nodes it changes to; the connections are shared.
+// Each group has its own alias of an address, even if the address is learned late or changes. The connections are still shared.
 func TestRegistryNamesAddressesByGroup(t *testing.T) {
 	r := newRegistry()
 	r.named = true
@@ -70,13 +69,12 @@ func TestRegistryNamesAddressesByGroup(t *testing.T) {
 	}
 }
 
-// Dragonboat tells of the sender with each message, and asks for the target: neither
-// must allocate, nor wait for readers.
+// Dragonboat calls Add or Resolve for each message, so neither may allocate or wait for other readers of the registry.
 func TestRegistryIsCheapForEachMessage(t *testing.T) {
 	r := newRegistry()
 	r.setAddress("node-a", "a:1")
 	r.Add(2, 11, "node-a")
-	r.mu.RLock() // another message
+	r.mu.RLock() // simulate a concurrent call for another message
 	defer r.mu.RUnlock()
 	allocated := testing.AllocsPerRun(100, func() {
 		r.Add(2, 11, "node-a")

@@ -13,7 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// A replica that dragonboat does not let go of, or that is not loaded, is given up.
+// A restart times out if dragonboat does not unload the old replica, or does not load the new one.
 func TestRestartsAreGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
@@ -40,7 +40,7 @@ func (n noStarts) Starts(g *Replica) func(context.Context, uint64) {
 	return n.quietNode.Starts(g)
 }
 
-// Nobody takes on duties for a replica that may not start.
+// Listener.Starts is not called for a replica that is refused at its start.
 func TestRefusedReplicasHaveNoDuties(t *testing.T) {
 	h := openHostWith(t, noStarts{quietNode{t: t}})
 	local, err := h.engine.DB(nodeNamespace)

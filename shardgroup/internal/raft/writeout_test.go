@@ -24,7 +24,7 @@ func eventually(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// applyOne has a group apply an entry, and reads up to where it has applied.
+// applyOne makes a group apply one entry, and returns its applied index.
 func applyOne(t *testing.T, g *Replica) (applied uint64) {
 	t.Helper()
 	eventually(t, "an entry and a read", func() bool {
@@ -46,7 +46,7 @@ func applyOne(t *testing.T, g *Replica) (applied uint64) {
 func afterCrash(t *testing.T, h *Host, g *Replica) uint64 {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "store")
-	// Too young a store to compact: files stay while they are copied.
+	// The store is too new to run compactions, so its files do not change during the copy.
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join(h.options.DataDir, "store"))); err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func afterCrash(t *testing.T, h *Host, g *Replica) uint64 {
 	return applied
 }
 
-// A record waits for its data, and its group waits for neither.
+// A snapshot record is saved only after its data is flushed. The group keeps working meanwhile.
 func TestNoRecordBeforeItsData(t *testing.T) {
 	h := openHost(t)
 	g := h.Replicas()[0]
@@ -74,7 +74,7 @@ func TestNoRecordBeforeItsData(t *testing.T) {
 	before := h.engine.DiskUsage()
 	made := make(chan error, 1)
 	func() {
-		h.raftLog.store.noting.Lock() // the write-out does not end
+		h.raftLog.store.noting.Lock() // keep the flush from completing
 		defer h.raftLog.store.noting.Unlock()
 		go func() {
 			_, err := g.RequestRecord(t.Context(), dragonboat.SnapshotOption{})
@@ -95,7 +95,7 @@ func TestNoRecordBeforeItsData(t *testing.T) {
 	}
 }
 
-// The write-out for another group's record serves all that was applied when it began, and nothing later.
+// A flush for one group's record also covers everything that other groups had applied when it started, but nothing later.
 func TestRecordsShareAWriteOut(t *testing.T) {
 	h := openHost(t)
 	g, store := h.Replicas()[0], h.raftLog.store
@@ -113,7 +113,7 @@ func TestRecordsShareAWriteOut(t *testing.T) {
 	}
 }
 
-// Sync stops the group, so it writes out only for a record that came from another node.
+// Sync blocks the group, so it flushes the store only for a snapshot that came from another node.
 func TestSyncWritesOutWhatTheLogReliesOn(t *testing.T) {
 	h := openHost(t)
 	g := h.Replicas()[0]

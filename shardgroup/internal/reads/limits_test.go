@@ -62,7 +62,7 @@ func TestOneTenantLeavesPlacesToOthers(t *testing.T) {
 	}
 }
 
-// Who has limits of its own keeps to them; others do not notice.
+// A tenant's own limits apply to that tenant, and do not affect the others.
 func TestOwnLimitsOfATenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := testLimits(func(o *Options) { o.MaxReads, o.MaxQueuedReads = 4, 4 })
@@ -113,8 +113,7 @@ func TestOwnLimitsOfATenant(t *testing.T) {
 	})
 }
 
-// An answer takes memory while it grows. Two large ones at a time are too much; a small one
-// beside is not.
+// A response reserves memory as it grows. Two large responses exceed the limit, but a large and a small one fit.
 func TestAnswersAreBoundedInBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := testLimits(func(o *Options) { o.MaxReads = 3 })
@@ -169,7 +168,7 @@ func TestReadsAreBoundedInTime(t *testing.T) {
 		if _, err := l.within(t.Context(), readKind{"a", "blocks"}, slow); !errors.Is(err, fault.ErrTooSlow) || time.Since(start).Round(10*time.Millisecond) != time.Second {
 			t.Errorf("ended after %s with %v", time.Since(start), err)
 		}
-		// The caller's own end is not the node's.
+		// If the caller's own deadline expires, the error is DeadlineExceeded and not the node's ErrTooSlow.
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 		defer cancel()
 		if _, err := l.within(ctx, readKind{"a", "blocks"}, slow); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fault.ErrTooSlow) {

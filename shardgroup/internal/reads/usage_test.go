@@ -17,7 +17,7 @@ func TestWhoReadsMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.InfoLevel)
 		u := newReadUsage(zap.New(core))
-		for i := range 2 * usageMost { // invented tenants are not remembered for ever
+		for i := range 2 * usageMost { // more tenants than are tracked, to check that memory stays bounded
 			u.took(readKind{fmt.Sprint("tenant ", i), "blocks"}, time.Microsecond)
 			if i == 100 {
 				u.took(readKind{"acme", "labels"}, 30*time.Second)

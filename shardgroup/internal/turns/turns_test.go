@@ -15,15 +15,15 @@ import (
 	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
-// machine has reads that take time, and writes if it is busy.
+// machine simulates a node with reads of given durations, and optionally with writes.
 type machine struct {
 	*Turns
 	t      *testing.T
 	ending sync.WaitGroup
-	steps  atomic.Int64 // of all reads
+	steps  atomic.Int64 // total steps of all reads
 
 	mu    sync.Mutex
-	most  [kinds]int // that worked at a time
+	most  [kinds]int // highest number of concurrent reads, by kind
 	ended []string
 	took  map[string]time.Duration
 }
@@ -39,7 +39,7 @@ func newMachine(t *testing.T, processors int, busy bool) *machine {
 	return m
 }
 
-// step is the work between two looks at the context.
+// step is the time that a simulated read works between two calls of AwaitTurn.
 const step = 100 * time.Microsecond
 
 func (m *machine) read(tenant, name string, cost time.Duration) {
@@ -104,7 +104,7 @@ func TestShortReadsPassLongOnes(t *testing.T) {
 		for i := range 100 {
 			m.read("a", fmt.Sprint("long ", i), time.Second)
 		}
-		time.Sleep(500 * time.Millisecond) // all have begun to be long
+		time.Sleep(500 * time.Millisecond) // by now all reads are in long turns
 		for i := range 100 {
 			name := fmt.Sprint("short ", i)
 			m.read("a", name, 500*time.Microsecond)
@@ -119,7 +119,7 @@ func TestShortReadsPassLongOnes(t *testing.T) {
 	})
 }
 
-// With one place in all, a long read gives it to a short one soon.
+// With only one slot, a long read soon gives it up to a short read.
 func TestShortReadsTakeTheOnlyPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 2, false)
@@ -134,8 +134,8 @@ func TestShortReadsTakeTheOnlyPlace(t *testing.T) {
 	})
 }
 
-// Long reads yield after each slice, and short ones never. What others then take is not the read's time, and
-// leaves it a part of the processor.
+// Long reads yield after each slice, and short reads never do. The time spent yielding is not charged to the read, and the read
+// still gets a share of the CPU.
 func TestLongReadsYield(t *testing.T) {
 	const cost = 100 * time.Millisecond
 	for _, c := range []struct {
@@ -179,11 +179,11 @@ func TestTenantsShareAlike(t *testing.T) {
 	})
 }
 
-// Reads that wait for a disk do not keep others from waiting for it, too; those that work do.
+// Reads that wait for the disk get extra slots, so that they can wait in parallel. CPU-bound reads do not.
 func TestReadsMayWaitForTheDiskTogether(t *testing.T) {
 	for _, c := range []struct {
-		share time.Duration // of a step that is work
-		least int           // reads at a time
+		share time.Duration // the part of each step that uses the CPU
+		least int           // expected minimum of concurrent reads
 		most  int
 	}{{20, 10, 20}, {1, 1, 1}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -200,7 +200,7 @@ func TestReadsMayWaitForTheDiskTogether(t *testing.T) {
 	}
 }
 
-// Who takes little while there is room for all is not owed all of it later.
+// A tenant that uses little time while there is spare capacity cannot claim all the unused time later.
 func TestNobodySavesUpTime(t *testing.T) {
 	slowtest.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -208,7 +208,7 @@ func TestNobodySavesUpTime(t *testing.T) {
 		for i := range 10 {
 			m.read("heavy", fmt.Sprint("heavy ", i), 2*time.Second)
 		}
-		m.read("light", "light", 2*time.Second) // is never away
+		m.read("light", "light", 2*time.Second) // this tenant always has a read in progress
 		time.Sleep(1900 * time.Millisecond)
 		for i := range 600 {
 			m.read("light", fmt.Sprint("burst ", i), 100*time.Millisecond)
@@ -244,7 +244,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 1, true)
 		m.read("a", "long", 100*time.Millisecond)
-		// More short ones than there is time for.
+		// Submit more short reads than the CPUs can serve.
 		for i := range 5000 {
 			m.read("a", fmt.Sprint("short ", i), 900*time.Microsecond)
 			time.Sleep(800 * time.Microsecond)
@@ -265,7 +265,7 @@ func TestTheTimeOfAReadIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 1, true)
 		const allowed = 50 * time.Millisecond
-		for range 10 { // waiting does not count
+		for range 10 { // time spent waiting does not count towards the limit
 			m.ending.Go(func() {
 				r, err := m.Begin(t.Context(), "a", allowed)
 				if err != nil {
@@ -285,7 +285,7 @@ func TestTheTimeOfAReadIsBounded(t *testing.T) {
 	})
 }
 
-// Clients leave at any moment, waiting or working: no place is lost.
+// No slot is leaked when clients cancel at random moments, whether their reads are waiting or running.
 func TestPlacesOfWhoLeavesAreGivenAway(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {

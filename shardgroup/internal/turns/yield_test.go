@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// On the only processor, a goroutine whose input has come runs within a few yields. With runtime.Gosched
-// it would be thousands.
+// With a single CPU, a goroutine whose network input has arrived runs within a few yields. With runtime.Gosched it would take
+// thousands.
 func TestYieldLetsInputIn(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	out, in, err := os.Pipe()
