@@ -71,7 +71,8 @@ type slowPins struct {
 
 func (p *slowPins) Pin(ctx context.Context, request *nodev1.PinRequest, _ ...grpc.CallOption) (*nodev1.PinResponse, error) {
 	ctx = context.WithoutCancel(ctx)
-	if request.Hold = request.Hold && p.holds; len(request.GetGroupIds()) > 0 && p.between != nil {
+	request.Hold = request.Hold && p.holds
+	if len(request.GetGroupIds()) > 0 && p.between != nil {
 		one := proto.CloneOf(request)
 		one.GroupIds = []uint64{p.first}
 		if _, err := p.Node.Pin(ctx, one); err != nil {
@@ -90,7 +91,8 @@ func TestBackupsAreConsistent(t *testing.T) {
 		for _, holds := range []bool{true, false} {
 			s.push(20)
 			b, retries, err := s.take(s.store("backups"), &slowPins{s.s.admin, first, holds, func() {
-				if s.compactAll(); !holds {
+				s.compactAll()
+				if !holds {
 					s.awaitTransfers()
 				}
 			}})
@@ -151,7 +153,8 @@ func TestBadBackups(t *testing.T) {
 	if err != nil || b.GetNewBytes() == 0 || b.GetNewBytes() == b.GetStoredBytes() {
 		t.Fatalf("%d of %d bytes are new after a failure: %v", b.GetNewBytes(), b.GetStoredBytes(), err)
 	}
-	manifest, table := filepath.Join(store.Place, b.Cluster(), "backups", b.GetId()), filepath.Join(store.Place, b.Cluster(), "tables", b.Tables()[len(b.Tables())-1].GetName())
+	manifest, table := filepath.Join(store.Place, b.Cluster(), "backups", b.GetId()), filepath.Join(store.Place, b.Cluster(), "tables",
+		b.Tables()[len(b.Tables())-1].GetName())
 	half := func(content []byte) []byte { return content[:len(content)/2] }
 	replaced := func(old, with string) func([]byte) []byte {
 		return func(content []byte) []byte { return bytes.Replace(content, []byte(old), []byte(with), 1) }

@@ -279,7 +279,8 @@ func TestClusterOfProcesses(t *testing.T) {
 	for _, address := range []string{fourth.node, routers[1].grpc} {
 		eventuallySaid(t, id, "status", "-addr", address)
 	}
-	if code, said := skerry(t, "init", "-nodes", strings.Join(append(addresses, fourth.node, addresstest.Free(t, "127.0.0.1")), ","), "-timeout", "1s"); code != 1 {
+	if code, said := skerry(t, "init", "-nodes", strings.Join(append(addresses, fourth.node, addresstest.Free(t, "127.0.0.1")), ","), "-timeout",
+		"1s"); code != 1 {
 		t.Errorf("an init with more nodes: exit %d, %s", code, said)
 	}
 	for _, p := range append(routers, append(nodes, fourth)...) {
@@ -396,7 +397,8 @@ func TestSecuredCluster(t *testing.T) {
 			t.Fatal("nobody refused the stranger")
 		}
 	}
-	if said := mustSkerry(t, append([]string{"status", "-addr", router.grpc}, as("skerry:read")...)...); strings.Contains(said, stranger.nodeID()) || !strings.Contains(said, nodes[0].nodeID()) {
+	if said := mustSkerry(t, append([]string{"status", "-addr", router.grpc}, as("skerry:read")...)...); strings.Contains(said, stranger.nodeID()) ||
+		!strings.Contains(said, nodes[0].nodeID()) {
 		t.Errorf("a stranger is a member: %s", said)
 	}
 }

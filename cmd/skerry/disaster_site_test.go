@@ -133,10 +133,12 @@ func (s *site) push(segments int) {
 }
 
 // poll reports finished jobs, and runs the jobs that it is assigned.
-func (s *site) poll(done []*metastorev1.CompactionJobStatusUpdate, slots uint32) (next []*metastorev1.CompactionJobStatusUpdate, sources []*metastorev1.BlockMeta) {
+func (s *site) poll(done []*metastorev1.CompactionJobStatusUpdate, slots uint32) (next []*metastorev1.CompactionJobStatusUpdate,
+	sources []*metastorev1.BlockMeta) {
 	answer := answered(s, s.s.PollCompactionJobs, &metastorev1.PollCompactionJobsRequest{StatusUpdates: done, JobCapacity: slots})
 	for _, job := range answer.GetCompactionJobs() {
-		token := answer.GetAssignments()[slices.IndexFunc(answer.GetAssignments(), func(a *metastorev1.CompactionJobAssignment) bool { return a.GetName() == job.GetName() })].GetToken()
+		token := answer.GetAssignments()[slices.IndexFunc(answer.GetAssignments(),
+			func(a *metastorev1.CompactionJobAssignment) bool { return a.GetName() == job.GetName() })].GetToken()
 		list := &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()}
 		found := answered(s, s.s.GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{Blocks: list}).GetBlocks()
 		s.token, sources = max(s.token, token), append(sources, found...)

@@ -59,7 +59,8 @@ func disasterOfAllDisks(t *testing.T) {
 	foreign := objectWorker{t: t, bucket: must(objects.OpenFolder(s.path("foreign")))}
 	foreign.segment(10_000)
 	for folder, want := range map[string]string{"backups": "has no blocks", "foreign": "does not seem to be the bucket"} {
-		wantExit(t, 1, want+".*nothing was changed", "init", "-nodes", s.addresses(), "-restore", s.path("backups"), "-take-over", "-storage.filesystem.dir", s.path(folder))
+		wantExit(t, 1, want+".*nothing was changed", "init", "-nodes", s.addresses(), "-restore", s.path("backups"), "-take-over",
+			"-storage.filesystem.dir", s.path(folder))
 	}
 	rebuild := s.printedRebuild(s.found("-restore", s.path("backups"), "-groups", "3"))
 	if m := s.layout(); m.GetCluster().GetClusterId() == old || len(m.GetGroups()) != 1+3 || m.GetCluster().Supersedes(old) || m.GetCluster().TakenOver() {
@@ -85,7 +86,8 @@ func disasterOfAllDisks(t *testing.T) {
 	s.says(0, `(?s)(agree.*){4}`, "check", "replicas", "-last")
 	wantExit(t, 0, "loaded already", "init", "-nodes", s.addresses(), "-restore", s.path("backups"))
 	s.wantIncomplete(router, false)
-	wantExit(t, 0, "(?s)does not supersede .* created without -take-over.*compaction is running", s.takingOver("init", "-nodes", s.addresses(), "-restore", s.path("backups"))...)
+	wantExit(t, 0, "(?s)does not supersede .* created without -take-over.*compaction is running",
+		s.takingOver("init", "-nodes", s.addresses(), "-restore", s.path("backups"))...)
 
 	// Lose all nodes again. This time a single command does the whole restore, and it is given the node's other port.
 	router.kill()
@@ -238,7 +240,8 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 		s.says(1, "DIFFER", "check", "replicas")
 	}
 	s.says(1, "no majority agrees", "doctor")
-	if after := s.layout().GetGroups()[1].Voters(); !slices.EqualFunc(before, after, func(a, b *clusterv1.Replica) bool { return a.GetReplicaId() == b.GetReplicaId() }) {
+	if after := s.layout().GetGroups()[1].Voters(); !slices.EqualFunc(before, after,
+		func(a, b *clusterv1.Replica) bool { return a.GetReplicaId() == b.GetReplicaId() }) {
 		t.Errorf("replicas %v became %v without a majority", before, after)
 	}
 }

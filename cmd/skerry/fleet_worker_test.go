@@ -61,7 +61,8 @@ func (w *fleetWorker) turn() error {
 		return err
 	}
 	for _, job := range w.jobs {
-		if job.rounds--; job.rounds <= 0 && job.result == nil {
+		job.rounds--
+		if job.rounds <= 0 && job.result == nil {
 			if err := w.compact(job); err != nil {
 				return err
 			}

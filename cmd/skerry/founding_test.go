@@ -40,7 +40,8 @@ func addressesOf(nodes []*routertest.WaitingNode) string {
 func runInit(t *testing.T, args ...string) (int, string, string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code := run(t.Context(), cli.Streams{In: strings.NewReader(""), Out: &out, Err: &errs, Env: func(string) (string, bool) { return "", false }}, append([]string{"init"}, args...))
+	code := run(t.Context(), cli.Streams{In: strings.NewReader(""), Out: &out, Err: &errs, Env: func(string) (string, bool) { return "", false }},
+		append([]string{"init"}, args...))
 	return code, out.String(), errs.String()
 }
 
@@ -116,7 +117,8 @@ func TestInitGoesOn(t *testing.T) {
 	nodes := startWaitingNodes(t, 3)
 	nodes[2].Refuse = status.Error(codes.Internal, "the disk is full")
 	code, _, errs := runInit(t, "-nodes", addressesOf(nodes), "-groups", "2")
-	if code != exitFailure || !strings.Contains(errs, nodes[2].Address+" refuses Found: INTERNAL: the disk is full; the cluster is only partly created: repeat this command") {
+	if code != exitFailure || !strings.Contains(errs,
+		nodes[2].Address+" refuses Found: INTERNAL: the disk is full; the cluster is only partly created: repeat this command") {
 		t.Fatalf("exit %d, %s", code, errs)
 	}
 	m := nodes[0].Says.GetFounding()
@@ -193,8 +195,8 @@ func TestInitRefusals(t *testing.T) {
 func TestInitUsage(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                                       "-nodes is missing",
-		"-nodes a:1,b:2":                         "a cluster was created with 1, 3 or 5 nodes",
-		"-nodes a:1,b:2,c:3,d,e,f":               "a cluster was created with 1, 3 or 5 nodes",
+		"-nodes a:1,b:2":                         "a cluster is created with 1, 3 or 5 nodes",
+		"-nodes a:1,b:2,c:3,d,e,f":               "a cluster is created with 1, 3 or 5 nodes",
 		"-nodes a:1,b:2,a:1":                     "a:1 was given twice",
 		"-nodes a:":                              `"a:": want HOST:PORT`,
 		"-nodes a,b,a:9097":                      "a:9097 was given twice",
@@ -242,7 +244,8 @@ func TestInitOfABusyNode(t *testing.T) {
 	busy := routertest.StartWaitingNode(t, nil)
 	busy.Slow = time.Hour
 	code, out, errs := runInit(t, "-nodes", busy.Address, "-timeout", "10s", "-wait-timeout", "100ms")
-	if want := busy.Address + " is reachable, but has not responded to Found within 100ms"; code != exitFailure || !strings.Contains(errs, want) || !strings.Contains(errs, "repeat this command") {
+	if want := busy.Address + " is reachable, but has not responded to Found within 100ms"; code != exitFailure || !strings.Contains(errs, want) ||
+		!strings.Contains(errs, "repeat this command") {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 	slow := routertest.StartWaitingNode(t, nil)

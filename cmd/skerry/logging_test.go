@@ -12,7 +12,8 @@ import (
 
 // TestReadableLog checks that errors are simplified in every log format, and that sizes get units only in the console format.
 func TestReadableLog(t *testing.T) {
-	fault := errors.New(`node b: rpc error: code = Unavailable desc = connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.5:97: connect: connection refused"`)
+	fault := errors.New(`node b: rpc error: code = Unavailable desc = connection error: ` +
+		`desc = "transport: Error while dialing: dial tcp 127.0.0.5:97: connect: connection refused"`)
 	for _, people := range []bool{false, true} {
 		var out zaptest.Buffer
 		core := zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{MessageKey: "m"}), &out, zap.InfoLevel)

@@ -20,7 +20,8 @@ func TestBenchRestartOfData(t *testing.T) {
 	server.awaitReady()
 	mustSkerry(t, "bench", "load", "-addr", server.grpc, "-blocks", "300", "-days", "0.05", "-out", load)
 	server.stop()
-	said := mustSkerry(t, "bench", "restart", "-data-dir", data, "-data", load, "-rounds", "1", "-duration", "100ms", "-rtt", "10ms", "-work-dir", dir, "-out", restart)
+	said := mustSkerry(t, "bench", "restart", "-data-dir", data, "-data", load, "-rounds", "1", "-duration", "100ms", "-rtt", "10ms", "-work-dir",
+		dir, "-out", restart)
 	if !strings.Contains(said, "first answer ms") || strings.Contains(said, "\nload ") {
 		t.Error(said)
 	}
@@ -29,7 +30,8 @@ func TestBenchRestartOfData(t *testing.T) {
 		t.Fatalf("%v: %+v", err, file.Targets)
 	}
 	// The first result file does not cover the blocks that the second run added, and the command must detect that.
-	if code, said := skerry(t, "bench", "restart", "-data-dir", data, "-blocks", "200", "-days", "0.05", "-rounds", "1", "-duration", "100ms", "-rtt", "10ms", "-work-dir", dir); code != 1 || !strings.Contains(said, "wrong answer") && !strings.Contains(said, "too many") {
+	if code, said := skerry(t, "bench", "restart", "-data-dir", data, "-blocks", "200", "-days", "0.05", "-rounds", "1", "-duration", "100ms",
+		"-rtt", "10ms", "-work-dir", dir); code != 1 || !strings.Contains(said, "wrong answer") && !strings.Contains(said, "too many") {
 		t.Errorf("exit %d: %s", code, said)
 	}
 }

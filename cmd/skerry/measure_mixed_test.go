@@ -58,12 +58,14 @@ func TestBenchMixed(t *testing.T) {
 			t.Errorf("%g bytes took %d µs", r.BytesPerAnswer, r.Latency.At(0))
 		}
 	}
-	for scenario, want := range map[string]int{"alone write": 3, "alone small": 1, "mixed tenant-24h": 2, "mixed slow tenant-24h": 2, "mixed write": 3, "mixed small": 1} {
+	for scenario, want := range map[string]int{"alone write": 3, "alone small": 1, "mixed tenant-24h": 2, "mixed slow tenant-24h": 2,
+		"mixed write": 3, "mixed small": 1} {
 		if callers[scenario] != want {
 			t.Errorf("%s: %d callers, want %d", scenario, callers[scenario], want)
 		}
 	}
-	if len(callers) != 6 || !strings.Contains(out, "\nwrite      tenant-24h  a       throughput, /s") || !strings.Contains(out, "\nsmall      tenant-24h  a       p50, ms") {
+	if len(callers) != 6 || !strings.Contains(out, "\nwrite      tenant-24h  a       throughput, /s") ||
+		!strings.Contains(out, "\nsmall      tenant-24h  a       p50, ms") {
 		t.Errorf("%s", out)
 	}
 }

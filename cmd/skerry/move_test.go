@@ -55,7 +55,8 @@ func TestMoveRange(t *testing.T) {
 
 func TestMoveIsRefusedEarly(t *testing.T) {
 	r := newFakeRun(t)
-	r.want(t, "ranges move 1 -to 3", exitFailure, "ranges can move from data format 4 on, and the cluster uses 1: once all nodes run this release, run: skerry upgrade finalize")
+	r.want(t, "ranges move 1 -to 3", exitFailure, "ranges can move from data format 4 on, and the cluster uses 1: once all nodes run this release, "+
+		"run: skerry upgrade finalize")
 	r.cluster.LetMove()
 	r.want(t, "ranges move 1 -to 77", exitFailure, "there is no group 77: see: skerry groups")
 	r.want(t, "ranges move 99 -to 3", exitFailure, "there is no range 99: see: skerry ranges")
@@ -86,7 +87,8 @@ func TestControlMoves(t *testing.T) {
 	r.want(t, "operations cancel 9", exitOK, "operation 9 was given up already, and the range is in group 3, as range 31\nnothing to do\n")
 	r.want(t, "operations resume 9", exitFailure, "operation 9 was given up, and the range is in group 3, as range 31")
 	last := r.cluster.Wanted[len(r.cluster.Wanted)-1]
-	if control := last.GetControlOperation(); control.GetAction() != nodev1.ControlOperationAction_ACTION_CANCEL || control.GetOperationId() != 9 || last.GetReason() != "no" {
+	if control := last.GetControlOperation(); control.GetAction() != nodev1.ControlOperationAction_ACTION_CANCEL || control.GetOperationId() != 9 ||
+		last.GetReason() != "no" {
 		t.Errorf("asked for %v", last)
 	}
 }

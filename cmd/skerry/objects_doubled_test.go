@@ -57,7 +57,8 @@ func TestTakeoverDoublesNothing(t *testing.T) {
 
 	scan := func(exit int, command string) scanReport {
 		t.Helper()
-		return scanObjects(t, exit, append(strings.Fields(command), "-addr", s.conn.Target(), "-o", "json", "-min-age", "0", "-limit", "10000", "-storage.filesystem.dir", bucket.Path())...)
+		return scanObjects(t, exit, append(strings.Fields(command), "-addr", s.conn.Target(), "-o", "json", "-min-age", "0", "-limit", "10000",
+			"-storage.filesystem.dir", bucket.Path())...)
 	}
 	n := uint64(len(unreported))
 	for _, command := range []string{"rebuild -dry-run", "rebuild", "check objects"} {

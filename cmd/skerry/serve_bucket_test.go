@@ -19,7 +19,8 @@ func troubledBucket(t *testing.T) (file, folder string, faults *objectstest.Faul
 	server := objectstest.StartS3(t)
 	options, faults := server.Bucket(t), objectstest.Between(t, server)
 	file = filepath.Join(t.TempDir(), "pyroscope.yaml")
-	settings := fmt.Sprintf("storage: {backend: s3, s3: {endpoint: %q, bucket_name: %s, region: %s, insecure: true, access_key_id: %s, secret_access_key: %s}}\nobjects.max-attempts: 1",
+	settings := fmt.Sprintf("storage: {backend: s3, s3: {endpoint: %q, bucket_name: %s, region: %s, insecure: true, access_key_id: %s, "+
+		"secret_access_key: %s}}\nobjects.max-attempts: 1",
 		faults.Endpoint, options.Bucket, options.Region, options.AccessKeyID, options.SecretAccessKey)
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
 		t.Fatal(err)
@@ -99,7 +100,8 @@ func TestCheckBucket(t *testing.T) {
 	check := func(ctx context.Context, exit, left int, says ...string) {
 		t.Helper()
 		got, code := allOutput(ctx, "check", "bucket", "-config.file", file)
-		if there, _ := filepath.Glob(folder + "/skerry-check-*/*"); code != exit || len(there) != left || strings.Contains(got, "delete them manually") != (left > 0) {
+		if there, _ := filepath.Glob(folder + "/skerry-check-*/*"); code != exit || len(there) != left ||
+			strings.Contains(got, "delete them manually") != (left > 0) {
 			t.Errorf("exit %d, left %q:\n%s", code, there, got)
 		}
 		for _, want := range says {

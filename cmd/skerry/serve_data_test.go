@@ -183,7 +183,8 @@ func TestServeBadInput(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		_, err = s.QueryMetadataLabels(t.Context(), &metastorev1.QueryMetadataLabelsRequest{TenantId: request.TenantId, EndTime: request.EndTime, Query: request.Query})
+		_, err = s.QueryMetadataLabels(t.Context(),
+			&metastorev1.QueryMetadataLabelsRequest{TenantId: request.TenantId, EndTime: request.EndTime, Query: request.Query})
 		return err
 	}
 	get := func(list *metastorev1.BlockList) error {
@@ -211,8 +212,10 @@ func TestServeBadInput(t *testing.T) {
 		"negative label count":    {changed(func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = []int32{-1} }), codes.InvalidArgument},
 		"truncated label set":     {changed(func(b *metastorev1.BlockMeta) { b.Datasets[0].Labels = []int32{2, 0, 0} }), codes.InvalidArgument},
 		"first string not empty":  {changed(func(b *metastorev1.BlockMeta) { b.StringTable[0] = "x" }), codes.InvalidArgument},
-		"too large for the log":   {changed(func(b *metastorev1.BlockMeta) { b.StringTable = append(b.StringTable, strings.Repeat("x", 20<<20)) }), codes.InvalidArgument},
-		"100 MiB message":         {changed(func(b *metastorev1.BlockMeta) { b.StringTable = append(b.StringTable, strings.Repeat("x", 100<<20)) }), codes.ResourceExhausted},
+		"too large for the log": {changed(func(b *metastorev1.BlockMeta) { b.StringTable = append(b.StringTable, strings.Repeat("x", 20<<20)) }),
+			codes.InvalidArgument},
+		"100 MiB message": {changed(func(b *metastorev1.BlockMeta) { b.StringTable = append(b.StringTable, strings.Repeat("x", 100<<20)) }),
+			codes.ResourceExhausted},
 		"no tenant":               {query(func(q *metastorev1.QueryMetadataRequest) { q.TenantId = nil }), codes.InvalidArgument},
 		"no selector":             {query(func(q *metastorev1.QueryMetadataRequest) { q.Query = "" }), codes.InvalidArgument},
 		"bad selector":            {query(func(q *metastorev1.QueryMetadataRequest) { q.Query = "{a=b}" }), codes.InvalidArgument},
@@ -269,7 +272,8 @@ func TestServeSurvivesKills(t *testing.T) {
 					}
 					mu.Lock()
 					acknowledged = append(acknowledged, block)
-					if target--; target == 0 {
+					target--
+					if target == 0 {
 						close(enough)
 					}
 					mu.Unlock()

@@ -33,7 +33,7 @@ const (
 	fleetWorkers = 3
 	datumLabel   = "datum"
 	// A run fails if it makes no progress for this long.
-	fleetPatience = 90 * time.Second
+	fleetStallTimeout = 90 * time.Second
 )
 
 // fleet is a server, worker processes, and a record of the acknowledged writes.
@@ -183,7 +183,7 @@ func datum(segment, tenant int) string { return fmt.Sprintf("%d/%d", segment, te
 
 func (f *fleet) addAgain(segment *metastorev1.BlockMeta) {
 	f.t.Helper()
-	deadline := time.Now().Add(fleetPatience)
+	deadline := time.Now().Add(fleetStallTimeout)
 	for {
 		err := f.server.add(segment)
 		if err == nil {
@@ -244,7 +244,7 @@ func (f *fleet) awaitCompaction() {
 			if f.t.Failed() {
 				f.t.FailNow()
 			}
-			if time.Since(since) > fleetPatience {
+			if time.Since(since) > fleetStallTimeout {
 				waiting, err := adminv1.NewAdminServiceClient(f.server.conn).CompactionStatus(f.t.Context(), &adminv1.CompactionStatusRequest{})
 				f.t.Fatalf("%s: %d segments are left and nothing happens: %v (%v)", fleetTenant(tenant), left, waiting, err)
 			}

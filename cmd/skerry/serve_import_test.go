@@ -148,7 +148,8 @@ func TestImport(t *testing.T) {
 	want := uint64(len(real) + len(made))
 
 	planned := importing(t, s, exitOK, "-boltdb", file, "-dry-run")
-	if got := planned.Source; got.Blocks != want || got.BuriedBlocks != 1 || got.DamagedRows != 1 || got.QueuedStale != 1 || got.BlockTombstones != 2 || got.ShardTombstones != 2 || !planned.DryRun {
+	if got := planned.Source; got.Blocks != want || got.BuriedBlocks != 1 || got.DamagedRows != 1 || got.QueuedStale != 1 ||
+		got.BlockTombstones != 2 || got.ShardTombstones != 2 || !planned.DryRun {
 		t.Errorf("planned: %+v", got)
 	}
 	importing(t, s, exitFailure, "-boltdb", file, "-strict")
@@ -374,7 +375,8 @@ func TestImportRate(t *testing.T) {
 	t.Logf("the source was written in %s", time.Since(began).Round(time.Millisecond))
 	s := startServe(t, t.TempDir(), "-store.memtable-bytes", "64MiB")
 	view := importing(t, s, exitOK, "-boltdb", file)
-	t.Logf("%d blocks: added in %.1f s (%.0f/s), all in %.1f s", view.Blocks.Added, view.Blocks.Seconds, float64(view.Blocks.Added)/view.Blocks.Seconds, view.Seconds)
+	t.Logf("%d blocks: added in %.1f s (%.0f/s), all in %.1f s", view.Blocks.Added, view.Blocks.Seconds,
+		float64(view.Blocks.Added)/view.Blocks.Seconds, view.Seconds)
 	if view.Verified.Equal != uint64(*importBlocks) {
 		t.Errorf("verified: %+v", view.Verified)
 	}

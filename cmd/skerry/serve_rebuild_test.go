@@ -49,8 +49,10 @@ func TestRebuildFromS3(t *testing.T) {
 	before.stop()
 
 	dir := t.TempDir()
-	after := startServe(t, dir, "-retention-period", "0", "-storage.backend", "s3", "-storage.s3.endpoint", options.Endpoint, "-storage.s3.bucket-name", options.Bucket,
-		"-storage.s3.region", options.Region, "-storage.s3.insecure", "-storage.s3.access-key-id", options.AccessKeyID, "-storage.s3.secret-access-key", options.SecretAccessKey)
+	after := startServe(t, dir, "-retention-period", "0", "-storage.backend", "s3", "-storage.s3.endpoint", options.Endpoint,
+		"-storage.s3.bucket-name", options.Bucket,
+		"-storage.s3.region", options.Region, "-storage.s3.insecure", "-storage.s3.access-key-id", options.AccessKeyID,
+		"-storage.s3.secret-access-key", options.SecretAccessKey)
 	scan := func(command string, exit int, more ...string) scanReport {
 		t.Helper()
 		return scanObjects(t, exit, append(append(strings.Fields(command), "-addr", after.conn.Target(), "-o", "json", "-min-age", "0", "-storage.backend", "s3",
@@ -141,7 +143,8 @@ func TestRebuildGoesOn(t *testing.T) {
 		t.Errorf("%+v, want %d added", got, want)
 	}
 	// A run without the resume file restores the remaining blocks.
-	if got = scanObjects(t, 0, args[:len(args)-2]...); got.Verdicts[rebuild.Added] != uint64(len(blocks))-want || got.Verdicts[rebuild.Indexed] != want {
+	got = scanObjects(t, 0, args[:len(args)-2]...)
+	if got.Verdicts[rebuild.Added] != uint64(len(blocks))-want || got.Verdicts[rebuild.Indexed] != want {
 		t.Errorf("%+v", got.Counts)
 	}
 }

@@ -34,7 +34,8 @@ var errNotTaken = errors.New("not taken")
 func (m *livingMetastore) add(block *metastorev1.BlockMeta) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.tries++; m.stopped || m.tries%5 == 0 {
+	m.tries++
+	if m.stopped || m.tries%5 == 0 {
 		return errNotTaken
 	}
 	m.blocks[block.Id] = block

@@ -204,7 +204,8 @@ func TestServeRefusals(t *testing.T) {
 		more []string
 		want string
 	}{
-		"gRPC port in use":         {t.TempDir(), []string{"-grpc.address", port}, "address " + port + " is in use: stop what listens there, or choose another with -grpc.address"},
+		"gRPC port in use": {t.TempDir(), []string{"-grpc.address", port},
+			"address " + port + " is in use: stop what listens there, or choose another with -grpc.address"},
 		"HTTP port in use":         {t.TempDir(), []string{"-http.address", port}, "choose another with -http.address"},
 		"Raft port in use":         {t.TempDir(), []string{"-raft.address", port}, "choose another with -raft.address"},
 		"data directory in use":    {running, nil, "in use by another process"},

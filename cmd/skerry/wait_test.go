@@ -51,7 +51,8 @@ func TestWaitShowsProgress(t *testing.T) {
 	if code := r.run(t.Context(), "replace bbbbbbbb -wait -actor a -reason gone -force"); code != exitOK {
 		t.Fatalf("code %d: %s", code, r.screen.String())
 	}
-	for _, want := range []string{"2 replicas left", "1 replica left", "no replicas left, not removed yet", "cannot get the progress: UNAVAILABLE: leaders? change"} {
+	for _, want := range []string{"2 replicas left", "1 replica left", "no replicas left, not removed yet",
+		"cannot get the progress: UNAVAILABLE: leaders? change"} {
 		if !strings.Contains(r.screen.String(), output.ClearLine+want) {
 			t.Errorf("no %q in %q", want, r.screen.String())
 		}
@@ -126,7 +127,8 @@ func TestDirectoryWithoutLeader(t *testing.T) {
 		t.Errorf("asked for %v", r.cluster.Wanted)
 	}
 	r.cluster.Leaderless = 2
-	if code := r.run(t.Context(), "ranges split 1 -wait"); code != exitOK || !strings.Contains(r.screen.String(), output.ClearLine+"the directory does not answer"+output.ClearLine) {
+	if code := r.run(t.Context(), "ranges split 1 -wait"); code != exitOK ||
+		!strings.Contains(r.screen.String(), output.ClearLine+"the directory does not answer"+output.ClearLine) {
 		t.Errorf("code %d, %q", code, r.screen.String())
 	}
 	for line, want := range map[string]string{
@@ -135,7 +137,8 @@ func TestDirectoryWithoutLeader(t *testing.T) {
 		"doctor": "the directory did not report its findings\n",
 	} {
 		r.cluster.Leaderless = 1
-		if r.run(t.Context(), line); !strings.Contains(r.out.String(), want) {
+		r.run(t.Context(), line)
+		if !strings.Contains(r.out.String(), want) {
 			t.Errorf("%s: got %q, want %q", line, r.out.String(), want)
 		}
 	}

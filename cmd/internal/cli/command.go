@@ -115,7 +115,8 @@ func mistyped(table []Command, args []string) error {
 		}
 		known := NextWords(table, meant)
 		if !slices.Contains(known, word) {
-			if word = flags.Nearest(word, known); word == "" {
+			word = flags.Nearest(word, known)
+			if word == "" {
 				break
 			}
 		}

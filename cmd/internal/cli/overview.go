@@ -27,7 +27,8 @@ var Sections = []section{
 	}},
 	{"Use the index", []string{"block add", "block get", "query", "labels", "tenants", "tenants delete"}},
 	{"Manage background work", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
-	{"Migrate, back up and restore", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover", "rebuild", "check"}},
+	{"Migrate, back up and restore", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover",
+		"rebuild", "check"}},
 	{"Measure and examine", []string{"bench", "inspect"}},
 	{"This program", []string{"completion", "version"}},
 }

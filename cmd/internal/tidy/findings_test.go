@@ -69,6 +69,7 @@ func TestFindingsExplained(t *testing.T) {
 		"b/b.go", "package b\n\nvar x = F{Code: \"disk-full\"}\n",
 		"btest/b.go", "package btest\n\nvar x = F{Code: \"disk-full\"}\n",
 		"a/a_test.go", "package a\n\nvar y = F{Code: \"test-only\"}\n",
-		findingsPage, "| `disk-old` | above the findings |\n\n## Findings of skerry doctor\n\n| `disk-full`, `disk-gone` | see `disk-low` |\n| `disk-full` | again |\n",
+		findingsPage, "| `disk-old` | above the findings |\n\n## Findings of skerry doctor\n\n| `disk-full`, " +
+			"`disk-gone` | see `disk-low` |\n| `disk-full` | again |\n",
 	}, "a/a.go: disk-low", "a/a.go: disk-old", "b/b.go: disk-full: a/a.go makes it, too", findingsPage+": disk-full", findingsPage+": disk-gone")
 }

@@ -104,8 +104,11 @@ func withoutFences(text string) string {
 func TestLinks(t *testing.T) {
 	keeps(t, links)
 	breaks(t, links, []string{
-		"README.md", "[a](docs/a.md) [b](docs/a.md#part \"title\") ![c](none.png) [d](https://x.y/z) [e](#part)\n[ref]: gone.md\n[ok]: <docs/a.md>\n```\n# Part\n```\n",
-		"docs/a.md", "## A `part`, or 2\n# Part\n[here](#a-part-or-2) [up](../README.md) [out](../../x) [abs](/README.md) [dir](../docs) `[code](none)`\n```\n[code](none)\n```\n~~~\n[code](none)\n~~~\n[mail](mailto:a@b.c) [gone](b%20c.md) [there](d%20e.md)\n",
+		"README.md", "[a](docs/a.md) [b](docs/a.md#part \"title\") ![c](none.png) [d](https://x.y/z) [e](#part)\n[ref]: gone.md\n[ok]: " +
+			"<docs/a.md>\n```\n# Part\n```\n",
+		"docs/a.md", "## A `part`, or 2\n# Part\n[here](#a-part-or-2) [up](../README.md) [out](../../x) [abs](/README.md) [dir](../docs) " +
+			"`[code](none)`\n```\n[code](none)\n```\n~~~\n[code](none)\n~~~\n[mail](mailto:a@b.c) [gone](b%20c.md) [there](d%20e.md)\n",
 		"docs/d e.md", "nothing\n",
-	}, "README.md: link #part: no such heading", "README.md: link gone.md: no such", "README.md: link none.png: no such", "docs/a.md: link ../../x: leaves", "docs/a.md: link /README.md: absolute", "docs/a.md: link b%20c.md: no such")
+	}, "README.md: link #part: no such heading", "README.md: link gone.md: no such", "README.md: link none.png: "+
+		"no such", "docs/a.md: link ../../x: leaves", "docs/a.md: link /README.md: absolute", "docs/a.md: link b%20c.md: no such")
 }

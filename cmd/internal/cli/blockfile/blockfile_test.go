@@ -116,8 +116,8 @@ func TestReadableList(t *testing.T) {
 	requireSame(t, slices.Concat(many, many[:1], many), got)
 	for want, text := range map[string]string{
 		"has no metadata field":     write(func(list *ReadableList) { list.Blocks[2].Metadata = nil }),
-		"not valid block metadata":         write(func(list *ReadableList) { list.Blocks[2].Metadata = []byte{7} }),
-		"was edited, but only its":   write(func(list *ReadableList) { list.Blocks[2].Datasets[0].Tenant = "zeta" }),
+		"not valid block metadata":  write(func(list *ReadableList) { list.Blocks[2].Metadata = []byte{7} }),
+		"was edited, but only its":  write(func(list *ReadableList) { list.Blocks[2].Datasets[0].Tenant = "zeta" }),
 		`unknown field "blocks"`:    `{"blocks": 1}`,
 		`unknown field "blockings"`: `{"blockings": []}`,
 	} {
@@ -239,7 +239,8 @@ func TestReadErrorsAreNotTheEnd(t *testing.T) {
 func TestStopsWhenTold(t *testing.T) {
 	seen := 0
 	for range Blocks(strings.NewReader(frames(t, someBlocks(5)...))) {
-		if seen++; seen == 2 {
+		seen++
+		if seen == 2 {
 			break
 		}
 	}

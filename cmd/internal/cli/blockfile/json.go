@@ -11,7 +11,7 @@ import (
 
 // jsonReader reads JSON objects that are either concatenated or the elements of one array.
 type jsonReader struct {
-	source  *allowance
+	source  *limitedReader
 	decoder *json.Decoder
 	inArray bool
 	opened  bool // whether the array's opening bracket has been consumed
@@ -20,7 +20,7 @@ type jsonReader struct {
 }
 
 func newJSONReader(r io.Reader, limit int64, inArray bool) *jsonReader {
-	source := &allowance{r: r, limit: limit}
+	source := &limitedReader{r: r, limit: limit}
 	return &jsonReader{source: source, decoder: json.NewDecoder(source), inArray: inArray}
 }
 
@@ -81,17 +81,17 @@ func (j *jsonReader) leaveArray() error {
 	return io.EOF
 }
 
-// allowance is a reader that fails after limit bytes, which bounds the decoder's memory for one object. The caller calls renew
+// limitedReader is a reader that fails after limit bytes, which bounds the decoder's memory for one object. The caller calls renew
 // before each object.
-type allowance struct {
+type limitedReader struct {
 	r     io.Reader
 	limit int64
 	left  int64
 }
 
-func (a *allowance) renew() { a.left = a.limit }
+func (a *limitedReader) renew() { a.left = a.limit }
 
-func (a *allowance) Read(p []byte) (int, error) {
+func (a *limitedReader) Read(p []byte) (int, error) {
 	if a.left <= 0 {
 		return 0, fmt.Errorf("larger than the limit of %d bytes", a.limit)
 	}

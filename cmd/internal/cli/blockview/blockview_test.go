@@ -101,9 +101,9 @@ func TestHostileLabels(t *testing.T) {
 		want  []Labels
 		fault string
 	}{
-		{"negative count", []int32{-1, 1, 2}, []Labels{}, "label set 0 announces -1 pairs, 2 references follow"},
-		{"too many pairs", []int32{1, 1, 2, 2, 1, 2, 1}, []Labels{{"a": "b"}}, "label set 1 announces 2 pairs, 3 references follow"},
-		{"count that wraps", []int32{math.MaxInt32, 1, 2}, []Labels{}, "label set 0 announces 2147483647 pairs, 2 references follow"},
+		{"negative count", []int32{-1, 1, 2}, []Labels{}, "label set 0 declares -1 pairs, but only 2 references follow"},
+		{"too many pairs", []int32{1, 1, 2, 2, 1, 2, 1}, []Labels{{"a": "b"}}, "label set 1 declares 2 pairs, but only 3 references follow"},
+		{"count that wraps", []int32{math.MaxInt32, 1, 2}, []Labels{}, "label set 0 declares 2147483647 pairs, but only 2 references follow"},
 		{"outside the table", []int32{2, 3, -1, math.MaxInt32, math.MinInt32}, []Labels{
 			{"<string 3 of 3>": "<string -1 of 3>", "<string 2147483647 of 3>": "<string -2147483648 of 3>"},
 		}, ""},

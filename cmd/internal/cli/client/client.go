@@ -87,7 +87,8 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 }
 
 // Call makes one call with the client's timeout. Its error includes advice for the user.
-func Call[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request, options ...grpc.CallOption) (*Response, error) {
+func Call[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
+	request *Request, options ...grpc.CallOption) (*Response, error) {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	response, err := method(limited, request, options...)

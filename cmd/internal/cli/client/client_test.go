@@ -17,13 +17,14 @@ func TestHints(t *testing.T) {
 	}{
 		{codes.Unavailable, "connection error: desc = \"refused\"", "start one with: skerry serve"},
 		{codes.Unavailable, "connection error: desc = \"error reading server preface: EOF\"", "give its CA certificate with -tls-ca"},
-		{codes.Unavailable, "connection error: desc = \"transport: authentication handshake failed: tls: first record does not look like a TLS handshake\"", "remove the -tls-"},
+		{codes.Unavailable, "connection error: desc = \"transport: authentication handshake failed: tls: " +
+			"first record does not look like a TLS handshake\"", "remove the -tls-"},
 		{codes.Unavailable, "group 3 has no leader", "; this may be temporary: try again"},
 		{codes.Unavailable, "AddBlock: gave up: group 2: connection error: desc = \"refused\"", "; this may be temporary: try again"},
 		{codes.DeadlineExceeded, "context deadline exceeded", "DEADLINE_EXCEEDED: no response within 2s: "},
 		{codes.Unimplemented, "unknown service", "is it a Skerry router?"},
 		{codes.Unimplemented, "unknown service skerry.admin.v1.AdminService", "set -addr to its -admin.address"},
-		{codes.ResourceExhausted, "too large", "; ask for less"},
+		{codes.ResourceExhausted, "too large", "; request less data"},
 		{codes.InvalidArgument, "invalid query: failed to parse label matcher: 1:2: no", "write a selector in quotes, such as"},
 		{codes.NotFound, "no such block", "NOT_FOUND: no such block"},
 	} {

@@ -59,17 +59,17 @@ func (g *GroupFlags) check() error {
 	return nil
 }
 
-// Silence collects the groups that did not respond. It provides a table of them, and an error that marks the output as incomplete.
-type Silence struct {
+// FailedGroups collects the groups that did not respond. It provides a table of them, and an error that marks the output as incomplete.
+type FailedGroups struct {
 	Asked int
 	Table *output.Grid
 }
 
-// NewSilence returns an empty Silence.
-func NewSilence() *Silence { return &Silence{Table: output.NewGrid("GROUP", "ERROR")} }
+// NewFailedGroups returns an empty FailedGroups.
+func NewFailedGroups() *FailedGroups { return &FailedGroups{Table: output.NewGrid("GROUP", "ERROR")} }
 
-// Heard records a group's error text, which is empty on success. It reports whether the group responded.
-func (s *Silence) Heard(group uint64, fault string) bool {
+// Record stores a group's error text, which is empty on success. It reports whether the group responded.
+func (s *FailedGroups) Record(group uint64, fault string) bool {
 	s.Asked++
 	if fault != "" {
 		s.Table.Row(group, output.OneLine(fault))
@@ -78,7 +78,7 @@ func (s *Silence) Heard(group uint64, fault string) bool {
 }
 
 // Write lists the groups that did not respond, if there are any.
-func (s *Silence) Write(w io.Writer) error {
+func (s *FailedGroups) Write(w io.Writer) error {
 	if len(s.Table.Rows) == 0 {
 		return nil
 	}
@@ -89,25 +89,25 @@ func (s *Silence) Write(w io.Writer) error {
 }
 
 // Err returns an error unless all groups responded.
-func (s *Silence) Err() error {
+func (s *FailedGroups) Err() error {
 	if len(s.Table.Rows) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%d of %s did not answer: the output is incomplete; see: skerry status", len(s.Table.Rows), output.Plural(uint64(s.Asked), "group"))
 }
 
-// Cut holds the groups whose lists were truncated.
-type Cut []string
+// TruncatedGroups holds the groups whose lists were truncated.
+type TruncatedGroups []string
 
 // Note records the group if its list was truncated.
-func (c *Cut) Note(group uint64, truncated bool) {
+func (c *TruncatedGroups) Note(group uint64, truncated bool) {
 	if truncated {
 		*c = append(*c, strconv.FormatUint(group, 10))
 	}
 }
 
 // Write explains how to see the rest of the truncated lists, if there are any.
-func (c Cut) Write(w io.Writer, limit uint) error {
+func (c TruncatedGroups) Write(w io.Writer, limit uint) error {
 	if len(c) == 0 {
 		return nil
 	}

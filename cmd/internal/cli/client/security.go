@@ -25,7 +25,8 @@ func (s *Security) Declare(set *flag.FlagSet) {
 	set.StringVar(&s.Certs.CAFile, "tls-ca", "", "`FILE` use TLS, and verify servers with the CAs in this PEM file; or set SKERRY_TLS_CA")
 	set.StringVar(&s.Certs.CertFile, "tls-cert", "", "`FILE` use TLS, and present this PEM client certificate; or set SKERRY_TLS_CERT")
 	set.StringVar(&s.Certs.KeyFile, "tls-key", "", "`FILE` PEM key of the certificate; or set SKERRY_TLS_KEY")
-	set.StringVar(&s.Certs.ServerName, "tls-server-name", "", "`NAME` use TLS, and verify the server's certificate for this name instead of the host in -addr; or set SKERRY_TLS_SERVER_NAME")
+	set.StringVar(&s.Certs.ServerName, "tls-server-name", "",
+		"`NAME` use TLS, and verify the server's certificate for this name instead of the host in -addr; or set SKERRY_TLS_SERVER_NAME")
 	set.StringVar(&s.tokenFile, "token-file", "", "`FILE` file with the caller's bearer token; or set SKERRY_TOKEN_FILE")
 	set.BoolVar(&s.insecureToken, "insecure-token", false, "allow sending the token to other machines without TLS")
 }

@@ -2,20 +2,20 @@ package flags
 
 import "strings"
 
-// slipBytesMax is the length above which a word is not treated as a typo.
-const slipBytesMax = 64
+// typoBytesMax is the length above which a word is not treated as a typo.
+const typoBytesMax = 64
 
 // Nearest returns the candidate that a misspelled word most likely means: the one with the smallest edit distance, or else the
 // only one that starts with the word. It returns "" if no candidate is close.
 func Nearest(word string, among []string) string {
 	word = strings.ToLower(word)
-	if len(word) > slipBytesMax {
+	if len(word) > typoBytesMax {
 		return ""
 	}
 	best, fewest := "", min(3, (len(word)+1)/3)+1
 	begun := map[string]bool{}
 	for _, known := range among {
-		if n := slips(word, known); n < fewest {
+		if n := editDistance(word, known); n < fewest {
 			best, fewest = known, n
 		}
 		if len(word) > 2 && strings.HasPrefix(known, word) {
@@ -30,8 +30,8 @@ func Nearest(word string, among []string) string {
 	return best
 }
 
-// slips returns the edit distance of two words. Inserting, deleting or replacing a letter, or swapping two adjacent ones, costs 1.
-func slips(a, b string) int {
+// editDistance returns the edit distance of two words. Inserting, deleting or replacing a letter, or swapping two adjacent ones, costs 1.
+func editDistance(a, b string) int {
 	above, row := make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

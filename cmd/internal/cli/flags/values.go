@@ -15,7 +15,8 @@ type List []string
 // Set appends the comma-separated elements of value.
 func (l *List) Set(value string) error {
 	for element := range strings.SplitSeq(value, ",") {
-		if element = strings.TrimSpace(element); element != "" {
+		element = strings.TrimSpace(element)
+		if element != "" {
 			*l = append(*l, element)
 		}
 	}

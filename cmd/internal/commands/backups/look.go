@@ -132,7 +132,8 @@ func show(ctx context.Context, l look) error {
 	about.Row("kind", v.Kind)
 	about.Row("taken", fmt.Sprintf("%s, %s ago, by release %s", v.TakenAt.Format(time.RFC3339), output.Span(time.Since(v.TakenAt)), v.Release))
 	about.Row("cluster", fmt.Sprintf("%s, data format %d", v.Cluster, b.GetMap().GetCluster().FormatOrFirst()))
-	about.Row("holds", fmt.Sprintf("%s in %s; %s stored, %s of it new", output.Plural(v.Blocks, "block"), output.Size(v.Bytes), output.Size(v.StoredBytes), output.Size(v.NewBytes)))
+	about.Row("holds", fmt.Sprintf("%s in %s; %s stored, %s of it new", output.Plural(v.Blocks, "block"), output.Size(v.Bytes),
+		output.Size(v.StoredBytes), output.Size(v.NewBytes)))
 	if n := len(b.GetMissing()); n > 0 {
 		about.Row("lacks", output.Plural(uint64(n), "range")+" of which no replica was left")
 	}

@@ -51,14 +51,16 @@ type recovery struct {
 func setUpRecover(set *flag.FlagSet) cli.Action {
 	r := &recovery{client: client.Flags(set)}
 	r.takeOver, r.places = bucket.TakeOverFlags(set)
-	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a surviving node, or of a router; the other nodes are found through it; a HOST alone has port 9097")
+	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a surviving node, or of a router; the other nodes are found through it; "+
+		"a HOST alone has port 9097")
 	set.StringVar(&r.to, "to", "./recovered", "`PLACE` where the surviving data is saved first, as with skerry backup")
 	set.StringVar(&r.confirm, "confirm", "", "`ID` id of the cluster, as a confirmation")
 	set.StringVar(&r.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
 	set.BoolVar(&r.dryRun, "dry-run", false, "only show what would happen")
 	set.BoolVar(&r.force, "force", false, "skip replicas that cannot be read, and abandon an earlier restore of these groups that cannot be completed")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		switch r.std = std; {
+		r.std = std
+		switch {
 		case (*from == "") == (len(args) == 0):
 			return flags.Usagef("want either -from NODE, for the whole cluster, or groups")
 		case r.client.Format.Value != client.FormatTable:
@@ -99,7 +101,8 @@ func unlessDryRun(err error) error {
 }
 
 // save prints the surviving data and the planned steps. If the user has confirmed the recovery, it then backs up that data.
-func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, runs func(node string) bool, steps []string) (b backup.Backup, err error) {
+func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options backup.Options, runs func(node string) bool,
+	steps []string) (b backup.Backup, err error) {
 	cut, err := backup.NewCut(ctx, options.Reach, m, options.Lost)
 	if err != nil {
 		return b, fmt.Errorf("%w; groups without a majority must be recovered together; nothing was changed", err)
@@ -107,7 +110,8 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	cut.Close()
 	for node, why := range cut.Unread {
 		if runs(node) && !r.force {
-			return b, fmt.Errorf("node %s may have the most up-to-date replica, but it cannot be read: %s; nothing was changed: repeat the command, or skip the replica with -force", node, why)
+			return b, fmt.Errorf("node %s may have the most up-to-date replica, but it cannot be read: %s; nothing was changed: repeat the command, "+
+				"or skip the replica with -force", node, why)
 		}
 	}
 	if err := r.describe(cut); err != nil {
@@ -234,7 +238,8 @@ func (r *recovery) groups(ctx context.Context, o bucket.Operator, m *clusterv1.R
 		return r.fill(ctx, o, b)
 	}
 	ask := func(want *clusterv1.Restoration, dryRun bool) (*nodev1.OperateResponse, error) {
-		return o.Operate(ctx, &nodev1.OperateRequest{DryRun: dryRun, Force: r.force, Reason: r.reason, Action: &nodev1.OperateRequest_RecoverGroups{RecoverGroups: want}})
+		return o.Operate(ctx, &nodev1.OperateRequest{DryRun: dryRun, Force: r.force, Reason: r.reason,
+			Action: &nodev1.OperateRequest_RecoverGroups{RecoverGroups: want}})
 	}
 	plan, err := ask(&clusterv1.Restoration{GroupIds: lost}, true)
 	if err != nil {

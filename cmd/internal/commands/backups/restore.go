@@ -58,7 +58,8 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		r := &soleRestore{std: std, backup: b, groups: *groups, takeOver: takeOver}
 		if err := staged(*dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
 			if r.tookOver {
-				return fmt.Errorf("nothing was restored: %w; the discarded cluster may own the bucket: if the old cluster should keep running, run there: skerry dlq take-over",
+				return fmt.Errorf("nothing was restored: %w; the discarded cluster may own the bucket: if the old cluster should keep running, "+
+					"run there: skerry dlq take-over",
 					interrupted(ctx, err))
 			}
 			return fmt.Errorf("nothing was restored: %w", interrupted(ctx, err))

@@ -23,8 +23,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-// retirePatience is how long a node may take to stop and restart with an empty data directory.
-const retirePatience = 2 * time.Minute
+// retireTimeout is how long a node may take to stop and restart with an empty data directory.
+const retireTimeout = 2 * time.Minute
 
 // peer is a node that responded. Its client names the node and cluster in each call, so that no other node accepts the call.
 type peer struct {
@@ -233,7 +233,8 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 		return left[v.GetNodeId()] == nil || directoryStopped(ctx, left[v.GetNodeId()])
 	})
 	if 2*len(there) > len(voters) {
-		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; for a data group without one: skerry recover GROUP", len(there), len(voters))
+		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; for a data group without one: "+
+			"skerry recover GROUP", len(there), len(voters))
 	}
 	return m.Proto(), nil
 }
@@ -241,8 +242,8 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*peer) (*cluster
 // retire makes the node at an address leave the old cluster, and waits until it has left.
 func (r *recovery) retire(ctx context.Context, address string, b backup.Backup, why string) error {
 	accepted := false
-	err := retry.Transient(ctx, retirePatience, func() error {
-		ctx, cancel := context.WithTimeout(ctx, retirePatience)
+	err := retry.Transient(ctx, retireTimeout, func() error {
+		ctx, cancel := context.WithTimeout(ctx, retireTimeout)
 		defer cancel()
 		switch p, err := r.greet(ctx, address); {
 		case err != nil:

@@ -92,7 +92,8 @@ bytes   %s returned, %s loaded
 		cost := group.GetCost()
 		table.Row(group.GetGroupId(), output.Short(group.GetNodeId()), fine(group.GetElapsed()), group.GetNodeCalls(),
 			output.Thousands(cost.GetShards()), output.Thousands(cost.GetShardsSkipped()), output.Thousands(cost.GetBlocksTested()),
-			output.Thousands(cost.GetBlocksDecoded()), output.Thousands(cost.GetBlocksReturned()), output.Size(cost.GetBytesReturned()), output.Size(cost.GetBytesLoaded()))
+			output.Thousands(cost.GetBlocksDecoded()), output.Thousands(cost.GetBlocksReturned()), output.Size(cost.GetBytesReturned()),
+			output.Size(cost.GetBytesLoaded()))
 	}
 	if err := table.Write(w); err != nil {
 		return err

@@ -123,7 +123,8 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 		writeVerified(&text, v)
 	}
 	if e := report.Expiring; e.Blocks > 0 {
-		fmt.Fprintf(&text, "retention   %s of %s are past their period, and will be removed by the next sweeps: see skerry retention plan\n", output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
+		fmt.Fprintf(&text, "retention   %s of %s are past their period, and will be removed by the next sweeps: see skerry retention plan\n",
+			output.Plural(e.Blocks, "block"), output.Plural(e.Shards, "shard"))
 	}
 	if e := report.AwaitingApproval; e.Blocks > 0 {
 		fmt.Fprintf(&text, "retention   %s of %s are past their period, and stay until you approve: see skerry retention plan\n",
@@ -159,7 +160,8 @@ func writeImported(w io.Writer, report *importer.Report) {
 	b, t := report.Blocks, report.Tombstones
 	took := time.Duration(b.Seconds * float64(time.Second))
 	rate := uint64(float64(b.Added) / max(b.Seconds, 0.001))
-	fmt.Fprintf(w, "added       %s in %s (%s/s), %d were there, %d refused\n", output.Plural(b.Added, "block"), output.Roughly(took), output.Thousands(rate), b.Known, b.Refused)
+	fmt.Fprintf(w, "added       %s in %s (%s/s), %d were there, %d refused\n", output.Plural(b.Added, "block"), output.Roughly(took),
+		output.Thousands(rate), b.Known, b.Refused)
 	fmt.Fprintf(w, "tombstones  %d added, %d held before, %d left out, %d refused\n", t.Added, t.Held, t.Live, t.Refused)
 }
 
@@ -168,7 +170,8 @@ func writeVerified(w io.Writer, v *importer.VerifyReport) {
 		v.Equal, output.Plural(v.Blocks, "block"), v.Missing, v.Different, output.Plural(v.Others, "block"))
 	fmt.Fprintf(w, "checksums   source %s, cluster %s; %s differ of %d\n", v.SourceSum, v.ClusterSum, output.Plural(v.PlacesDiffer, "shard"), v.Places)
 	for _, place := range v.Differences {
-		fmt.Fprintf(w, "  %s: of %s %d missing, %d different; checksums %s, %s\n", output.Printable(place.Place), output.Plural(place.Blocks, "block"), place.Missing, place.Different, place.SourceSum, place.ClusterSum)
+		fmt.Fprintf(w, "  %s: of %s %d missing, %d different; checksums %s, %s\n", output.Printable(place.Place),
+			output.Plural(place.Blocks, "block"), place.Missing, place.Different, place.SourceSum, place.ClusterSum)
 	}
 	if more := v.PlacesDiffer - uint64(len(v.Differences)); more > 0 {
 		fmt.Fprintf(w, "  and %s\n", output.Plural(more, "more shard"))

@@ -195,7 +195,8 @@ func (s *search) span(now time.Time) (from, to int64, err error) {
 
 // nothingFound reports an empty result. It shows the time range, because the user may have relied on the default.
 func nothingFound(w io.Writer, what string, from, to int64) {
-	fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; to list tenants with data: skerry tenants\n", what, blockview.Time(from), blockview.Time(to))
+	fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; to list tenants with data: skerry tenants\n", what, blockview.Time(from),
+		blockview.Time(to))
 }
 
 const strictHelp = `With -strict the result is one consistent snapshot across streams: if it includes a write, it

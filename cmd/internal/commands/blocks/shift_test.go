@@ -33,7 +33,8 @@ func TestShift(t *testing.T) {
 			t.Fatal(err)
 		}
 		newest = max(newest, moved.MaxTime)
-		if moved.Id == block.Id || moved.Id[10:] != block.Id[10:] || moved.MinTime-block.MinTime != by.Milliseconds() || moved.Datasets[0].MaxTime-block.Datasets[0].MaxTime != by.Milliseconds() {
+		if moved.Id == block.Id || moved.Id[10:] != block.Id[10:] || moved.MinTime-block.MinTime != by.Milliseconds() ||
+			moved.Datasets[0].MaxTime-block.Datasets[0].MaxTime != by.Milliseconds() {
 			t.Errorf("%v became %v", block, moved)
 		}
 		if err := Shift(moved, -by); err != nil || !proto.Equal(moved, block) {

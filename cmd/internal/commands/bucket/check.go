@@ -57,13 +57,13 @@ func setUpCheckBucket(set *flag.FlagSet) cli.Action {
 		t := runTrial(ctx, store)
 		switch {
 		case ctx.Err() != nil:
-			return errors.Join(client.ErrInterrupted, t.litter())
+			return errors.Join(client.ErrInterrupted, t.cleanupError())
 		case format.Value == client.FormatJSON:
 			err = output.WriteJSON(std.Out, t)
 		default:
 			err = t.write(std.Out)
 		}
-		return errors.Join(err, t.verdict(), t.litter())
+		return errors.Join(err, t.verdict(), t.cleanupError())
 	}
 }
 
@@ -97,9 +97,9 @@ func (t *trial) verdict() error {
 			failed = append(failed, step.Operation)
 		}
 	}
-	return demand(nil, len(failed) == 0, "the bucket fails at: "+strings.Join(failed, ", "))
+	return errorUnless(nil, len(failed) == 0, "the bucket fails at: "+strings.Join(failed, ", "))
 }
 
-func (t *trial) litter() error {
-	return demand(nil, len(t.Left) == 0, "these objects may remain, delete them manually: "+strings.Join(t.Left, ", "))
+func (t *trial) cleanupError() error {
+	return errorUnless(nil, len(t.Left) == 0, "these objects may remain, delete them manually: "+strings.Join(t.Left, ", "))
 }

@@ -103,7 +103,8 @@ func setUpDLQList(set *flag.FlagSet) cli.Action {
 			}
 			view.add(answer.GetList(), failures)
 			left -= min(left, uint(len(answer.GetList().GetEntries())))
-			if view.next = answer.GetList().GetNext(); view.next == "" || len(answer.GetList().GetEntries()) == 0 {
+			view.next = answer.GetList().GetNext()
+			if view.next == "" || len(answer.GetList().GetEntries()) == 0 {
 				break
 			}
 		}

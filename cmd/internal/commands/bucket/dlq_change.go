@@ -117,7 +117,8 @@ func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 			view.Entries += answer.GetOutcome().GetMoved()
 			view.faults(answer.GetOutcome().GetFaults())
 			view.Groups, view.Silent = answer.GetGroups(), answer.GetSilentNodes()
-			if after = answer.GetOutcome().GetNext(); after == "" {
+			after = answer.GetOutcome().GetNext()
+			if after == "" {
 				break
 			}
 		}
@@ -137,7 +138,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return ch.Run(ctx, std, func(ask *cluster.Asker) (*cluster.Wish, error) {
+		return ch.Run(ctx, std, func(ask *cluster.Asker) (*cluster.ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -145,9 +146,9 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			// Data format 1 rejects this change. That matters only if the owner record currently blocks the cluster from using the bucket.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
 			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
-				return &cluster.Wish{Nothing: "the cluster has taken over its bucket already"}, nil
+				return &cluster.ChangePlan{Nothing: "the cluster has taken over its bucket already"}, nil
 			}
-			return &cluster.Wish{Action: func(request *nodev1.OperateRequest) {
+			return &cluster.ChangePlan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil
 		})
@@ -185,7 +186,8 @@ func setUpDLQPurge(set *flag.FlagSet) cli.Action {
 			view.Entries += answer.GetOutcome().GetDeleted()
 			view.Bytes += answer.GetOutcome().GetBytes()
 			view.faults(answer.GetOutcome().GetFaults())
-			if after = answer.GetOutcome().GetNext(); after == "" {
+			after = answer.GetOutcome().GetNext()
+			if after == "" {
 				break
 			}
 		}

@@ -59,7 +59,8 @@ const (
 )
 
 // ask makes a call and retries it after transient errors. All calls of clusterIndex are safe to retry.
-func ask[Request, Response any](ctx context.Context, c *client.Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request) (*Response, error) {
+func ask[Request, Response any](ctx context.Context, c *client.Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
+	request *Request) (*Response, error) {
 	for attempt := 1; ; attempt++ {
 		response, err := client.Call(ctx, c, method, request)
 		var failed *client.Error
@@ -172,7 +173,8 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 		if to == newest {
 			break
 		}
-		if from = to + 1; len(found.GetBlocks()) < fewBlocks {
+		from = to + 1
+		if len(found.GetBlocks()) < fewBlocks {
 			stretch = min(2*stretch, stretchMax)
 		}
 	}

@@ -16,19 +16,21 @@ import (
 	"github.com/skerrydb/skerry/router"
 )
 
-// widely is a fake cluster whose blocks have extremely early and extremely late timestamps.
-type widely struct {
+// extremeTimes is a fake cluster whose blocks have extremely early and extremely late timestamps.
+type extremeTimes struct {
 	metastorev1.TenantServiceClient
 	metastorev1.MetadataQueryServiceClient
 	asked int
 	found map[int64]int
 }
 
-func (w *widely) GetTenant(context.Context, *metastorev1.GetTenantRequest, ...grpc.CallOption) (*metastorev1.GetTenantResponse, error) {
-	return &metastorev1.GetTenantResponse{Stats: &metastorev1.TenantStats{DataIngested: true, OldestProfileTime: math.MinInt64, NewestProfileTime: math.MaxInt64}}, nil
+func (w *extremeTimes) GetTenant(context.Context, *metastorev1.GetTenantRequest, ...grpc.CallOption) (*metastorev1.GetTenantResponse, error) {
+	return &metastorev1.GetTenantResponse{Stats: &metastorev1.TenantStats{DataIngested: true, OldestProfileTime: math.MinInt64,
+		NewestProfileTime: math.MaxInt64}}, nil
 }
 
-func (w *widely) QueryMetadata(ctx context.Context, request *metastorev1.QueryMetadataRequest, _ ...grpc.CallOption) (*metastorev1.QueryMetadataResponse, error) {
+func (w *extremeTimes) QueryMetadata(ctx context.Context, request *metastorev1.QueryMetadataRequest,
+	_ ...grpc.CallOption) (*metastorev1.QueryMetadataResponse, error) {
 	w.asked++
 	for at := range w.found {
 		if request.GetStartTime() <= at && at <= request.GetEndTime() {
@@ -42,7 +44,7 @@ func (w *widely) QueryMetadata(ctx context.Context, request *metastorev1.QueryMe
 func TestBlocksOfAllTimes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	cluster := &widely{found: map[int64]int{math.MinInt64: 0, -1: 0, 0: 0, time.Now().UnixMilli(): 0, math.MaxInt64: 0}}
+	cluster := &extremeTimes{found: map[int64]int{math.MinInt64: 0, -1: 0, 0: 0, time.Now().UnixMilli(): 0, math.MaxInt64: 0}}
 	index := &clusterIndex{client: client.Flags(flag.NewFlagSet("test", flag.ContinueOnError)), queries: cluster, tenants: cluster, tenant: "acme"}
 	for _, err := range index.Blocks(ctx) {
 		if err != nil {

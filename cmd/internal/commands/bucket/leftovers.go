@@ -41,8 +41,8 @@ func (i *clusterIndex) checkWhole(ctx context.Context) error {
 	return err
 }
 
-// bury creates tombstones for the leftovers. The cluster rejects a tombstone that names a block of its index.
-func (r *LeftoverReport) bury(ctx context.Context, index *clusterIndex) error {
+// addTombstones creates tombstones for the leftovers. The cluster rejects a tombstone that names a block of its index.
+func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex) error {
 	if err := index.checkWhole(ctx); err != nil { // a recovery may have begun during the scan
 		return err
 	}

@@ -308,7 +308,7 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 				report.Warnings = append(report.Warnings, client.IncompleteText)
 			}
 			if *leftovers && !*dryRun {
-				if err := report.Leftovers.bury(ctx, index); err != nil {
+				if err := report.Leftovers.addTombstones(ctx, index); err != nil {
 					return err
 				}
 			}

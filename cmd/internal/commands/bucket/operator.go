@@ -46,8 +46,8 @@ func (o Operator) Operate(ctx context.Context, request *nodev1.OperateRequest) (
 	return answer.GetOutcome(), err
 }
 
-// insist is Operate with retries, for long enough to outlast an election. The request must be idempotent.
-func (o Operator) insist(ctx context.Context, request *nodev1.OperateRequest) error {
+// operateWithRetry is Operate with retries, for long enough to outlast an election. The request must be idempotent.
+func (o Operator) operateWithRetry(ctx context.Context, request *nodev1.OperateRequest) error {
 	var last error
 	_ = retry.Transient(ctx, 3*o.Client.Timeout, func() error { // last holds the same error, with hints for the user
 		_, last = o.Operate(ctx, request)
@@ -61,7 +61,7 @@ func (o Operator) insist(ctx context.Context, request *nodev1.OperateRequest) er
 
 // TakeOver makes the cluster the owner of the bucket that its nodes are configured with.
 func (o Operator) TakeOver(ctx context.Context, reason string) error {
-	if err := o.insist(ctx, TakingOver(reason)); err != nil {
+	if err := o.operateWithRetry(ctx, TakingOver(reason)); err != nil {
 		return fmt.Errorf("take over the bucket: %w", err)
 	}
 	return nil
@@ -111,7 +111,7 @@ func (o Operator) Finish(ctx context.Context, r *clusterv1.Restoration) (string,
 	// Ignore cancellation from here on. An interruption between the two steps would leave compaction paused, with no open restore to
 	// explain why.
 	ctx = context.WithoutCancel(ctx)
-	if err := o.insist(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
+	if err := o.operateWithRetry(ctx, backup.Advance(r.GetBackupId(), clusterv1.Restoration_STATE_DONE)); err != nil {
 		return "", err
 	}
 	if r.GetPaused() {

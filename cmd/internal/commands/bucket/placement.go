@@ -183,7 +183,8 @@ func writePlacement(w io.Writer, answer *nodev1.DescribePlacementResponse) error
 		if !answer.GetMore() {
 			return nil
 		}
-		_, err := fmt.Fprintf(w, "\n%s of %s are listed; see more with -limit, or -tenant\n", output.Thousands(uint64(len(answer.GetDatasets()))), output.Thousands(answer.GetDatasetsTotal()))
+		_, err := fmt.Fprintf(w, "\n%s of %s are listed; see more with -limit, or -tenant\n", output.Thousands(uint64(len(answer.GetDatasets()))),
+			output.Thousands(answer.GetDatasetsTotal()))
 		return err
 	})
 }

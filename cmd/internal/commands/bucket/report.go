@@ -104,8 +104,8 @@ func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
 
 func (r *ScanReport) write(w io.Writer) error {
 	elapsed := time.Duration(r.Seconds * float64(time.Second))
-	fmt.Fprintf(w, "%s: %s of blocks in %d of %d shards, %d others; %s read in %s (%s/s)\n", r.Objects, output.Plural(r.Counts.Objects, "object"), r.Shards, r.ShardsAll,
-		r.Strays, output.Plural(r.Footers, "footer"), output.Roughly(elapsed), r.rate(r.Footers, r.began.Add(elapsed)))
+	fmt.Fprintf(w, "%s: %s of blocks in %d of %d shards, %d others; %s read in %s (%s/s)\n", r.Objects, output.Plural(r.Counts.Objects, "object"),
+		r.Shards, r.ShardsAll, r.Strays, output.Plural(r.Footers, "footer"), output.Roughly(elapsed), r.rate(r.Footers, r.began.Add(elapsed)))
 	if r.Resumed > 0 {
 		fmt.Fprintf(w, "%s skipped, finished by an earlier run\n", output.Plural(uint64(r.Resumed), "shard"))
 	}

@@ -40,7 +40,8 @@ func openNotes(path, store, address string, options rebuild.Options) (*ResumeNot
 	if err := json.Unmarshal(content, notes); err != nil {
 		return nil, fmt.Errorf("-resume: %s is not the resume file of a rebuild: %w", path, err)
 	}
-	if notes.Store != mine.Store || notes.Address != mine.Address || notes.Tenant != mine.Tenant || notes.Doubtful != mine.Doubtful || notes.Since.After(mine.Since) {
+	if notes.Store != mine.Store || notes.Address != mine.Address || notes.Tenant != mine.Tenant || notes.Doubtful != mine.Doubtful ||
+		notes.Since.After(mine.Since) {
 		return nil, fmt.Errorf("-resume: %s belongs to another rebuild, of %s into %s: repeat that one, or remove the file", path, notes.Store, notes.Address)
 	}
 	return notes, nil

@@ -54,7 +54,8 @@ type TakeOver struct {
 func TakeOverFlags(set *flag.FlagSet) (*TakeOver, backup.Places) {
 	t := &TakeOver{settings: config.ObjectFlags(set)}
 	set.BoolVar(&t.wanted, "take-over", false, "take over the bucket, catch up with it, and resume compaction; do not use while the original cluster is running")
-	set.BoolVar(&t.dropAbsent, "drop-absent", false, "with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket that has none of them")
+	set.BoolVar(&t.dropAbsent, "drop-absent", false,
+		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket that has none of them")
 	return t, config.PlacesOf(set, t.settings)
 }
 

@@ -17,9 +17,9 @@ const (
 	trialLargeBytes = 16 << 20
 	// A small request that takes longer than trialSlowAfter is reported as slow.
 	trialSlowAfter = time.Second
-	// Listings of Swift and COS may lag behind writes, so a listing is tried up to trialLooks times.
-	trialLooks, trialLookPause = 10, 500 * time.Millisecond
-	trialCleanUpTimeout        = time.Minute
+	// Listings of Swift and COS may lag behind writes, so a listing is tried up to trialListAttempts times.
+	trialListAttempts, trialListPause = 10, 500 * time.Millisecond
+	trialCleanUpTimeout               = time.Minute
 )
 
 // These are the possible results of a step.
@@ -39,8 +39,8 @@ type trial struct {
 	Left []string `json:"left"`
 
 	store objects.Bucket
-	// hopeless is set after an error that all further steps would also get. Those steps are skipped.
-	hopeless bool
+	// aborted is set after an error that all further steps would also get. Those steps are skipped.
+	aborted bool
 }
 
 type trialStep struct {
@@ -57,7 +57,7 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	t := &trial{Bucket: store.String(), Prefix: stem + "/", Left: []string{}, store: store}
 	a, b, content := t.Prefix+"a", t.Prefix+"b", []byte("written by skerry check bucket")
 	step := func(operation string, possible bool, do func() error) bool {
-		return t.step(operation, possible && !t.hopeless && ctx.Err() == nil, trialSlowAfter, do)
+		return t.step(operation, possible && !t.aborted && ctx.Err() == nil, trialSlowAfter, do)
 	}
 	lists := step("list", true, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix}) })
 	step("read a missing object", true, func() error {
@@ -67,24 +67,24 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	written := step("write", true, func() error { return t.wrote(a, store.Put(ctx, a, content)) })
 	step("read", written, func() error {
 		got, err := store.Get(ctx, a, 1<<10)
-		return demand(err, bytes.Equal(got, content), "the object does not hold what was written")
+		return errorUnless(err, bytes.Equal(got, content), "the object does not hold what was written")
 	})
 	step("read a range", written, func() error {
 		got, size, err := store.GetRange(ctx, a, -6, 6)
-		return demand(err, string(got) == "bucket" && size == int64(len(content)), "the range read returned the wrong bytes or size")
+		return errorUnless(err, string(got) == "bucket" && size == int64(len(content)), "the range read returned the wrong bytes or size")
 	})
 	step("read attributes", written, func() error {
 		got, err := store.Attributes(ctx, a)
-		return demand(err, got.Size == int64(len(content)), "the object's size differs from what was written")
+		return errorUnless(err, got.Size == int64(len(content)), "the object's size differs from what was written")
 	})
-	both := t.step("write 16 MiB", written && !t.hopeless && ctx.Err() == nil, time.Hour, func() error {
+	both := t.step("write 16 MiB", written && !t.aborted && ctx.Err() == nil, time.Hour, func() error {
 		return t.wrote(b, store.Put(ctx, b, make([]byte, trialLargeBytes)))
 	})
 	step("list from a name on", lists && both, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix, After: a}, b) })
 	step("list directories", lists && written, func() error { return t.lists(ctx, objects.ListOptions{Prefix: stem, Delimited: true}, t.Prefix) })
 	step("replace", written, func() error { return store.Put(ctx, a, content[:1]) })
 	// The delete step runs even after an interruption. It also runs if nothing was written, to detect a missing permission.
-	t.step("delete", len(t.Left) > 0 || !t.hopeless && ctx.Err() == nil, 2*trialSlowAfter, func() error {
+	t.step("delete", len(t.Left) > 0 || !t.aborted && ctx.Err() == nil, 2*trialSlowAfter, func() error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), trialCleanUpTimeout)
 		defer cancel()
 		return t.cleanUp(ctx, a, b)
@@ -106,7 +106,7 @@ func (t *trial) step(operation string, possible bool, slowAfter time.Duration, d
 	case err != nil:
 		cause := objects.CauseOf(err)
 		step.Result, step.Cause, step.Error, step.Remedy = stepFailed, cause, err.Error(), cause.Remedy()
-		t.hopeless = cause == objects.CauseSlow || cause != objects.CauseDenied && len(t.Steps) == 0
+		t.aborted = cause == objects.CauseSlow || cause != objects.CauseDenied && len(t.Steps) == 0
 	case took > slowAfter:
 		step.Result = stepSlow
 	}
@@ -140,23 +140,24 @@ func (t *trial) lists(ctx context.Context, options objects.ListOptions, want ...
 			if err != nil {
 				return err
 			}
-			if got = append(got, entry.Name); len(got) > len(want) {
+			got = append(got, entry.Name)
+			if len(got) > len(want) {
 				break
 			}
 		}
-		if len(got) >= len(want) || look == trialLooks {
-			return demand(nil, slices.Equal(got, want), fmt.Sprintf("the list has %q instead of %q", got, want))
+		if len(got) >= len(want) || look == trialListAttempts {
+			return errorUnless(nil, slices.Equal(got, want), fmt.Sprintf("the list has %q instead of %q", got, want))
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(trialLookPause):
+		case <-time.After(trialListPause):
 		}
 	}
 }
 
-// demand returns err if that is set. Otherwise it returns an error with the given text if right is false.
-func demand(err error, right bool, otherwise string) error {
+// errorUnless returns err if that is set. Otherwise it returns an error with the given text if right is false.
+func errorUnless(err error, right bool, otherwise string) error {
 	if err == nil && !right {
 		return errors.New(otherwise)
 	}
@@ -168,5 +169,5 @@ func expect(err, want error, otherwise string) error {
 	if errors.Is(err, want) {
 		return nil
 	}
-	return demand(err, false, otherwise)
+	return errorUnless(err, false, otherwise)
 }

@@ -55,7 +55,8 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 		}
 		// A crash can truncate only the last line. If there are several lines and none is readable, the file is not an audit log.
 		if len(records) > 1 && !slices.ContainsFunc(records, func(r audit.Record) bool { return r.Phase != audit.Unreadable }) {
-			return fmt.Errorf("%s is not an audit log: give the file that -audit.file names; without that setting a process records actions in its log only, in lines with the word audit", args[0])
+			return fmt.Errorf("%s is not an audit log: give the file that -audit.file names; "+
+				"without that setting a process records actions in its log only, in lines with the word audit", args[0])
 		}
 		if *who != "" {
 			records = ofCaller(records, *who)
@@ -77,30 +78,30 @@ func ofCaller(records []audit.Record, who string) []audit.Record {
 	return found
 }
 
-// deed is one action from the audit log, with its result and duration.
-type deed struct {
+// auditAction is one action from the audit log, with its result and duration.
+type auditAction struct {
 	audit.Record
 	result string
 	took   string
 }
 
-// joinDeeds pairs each attempt record with its outcome record.
-func joinDeeds(records []audit.Record) []*deed {
-	var deeds []*deed
-	open := map[string]*deed{}
+// joinActions pairs each attempt record with its outcome record.
+func joinActions(records []audit.Record) []*auditAction {
+	var actions []*auditAction
+	open := map[string]*auditAction{}
 	for _, record := range records {
 		switch record.Phase {
 		case audit.Attempt:
-			d := &deed{Record: record, result: "unfinished"}
-			deeds = append(deeds, d)
+			d := &auditAction{Record: record, result: "unfinished"}
+			actions = append(actions, d)
 			open[record.RequestID] = d
 			continue
 		case audit.Outcome:
 			d := open[record.RequestID]
 			if d == nil || record.RequestID == "" {
 				// The matching attempt is older than the lines that -limit allowed us to read.
-				d = &deed{Record: record}
-				deeds = append(deeds, d)
+				d = &auditAction{Record: record}
+				actions = append(actions, d)
 			}
 			delete(open, record.RequestID)
 			d.result = strings.TrimSuffix(record.Code+": "+record.Message, ": ")
@@ -110,17 +111,17 @@ func joinDeeds(records []audit.Record) []*deed {
 			if record.Suppressed > 0 {
 				result += ", and " + output.Plural(record.Suppressed, "denial") + " before"
 			}
-			deeds = append(deeds, &deed{Record: record, result: result})
+			actions = append(actions, &auditAction{Record: record, result: result})
 		default:
-			deeds = append(deeds, &deed{Record: record, result: "unreadable line " + record.Message})
+			actions = append(actions, &auditAction{Record: record, result: "unreadable line " + record.Message})
 		}
 	}
-	return deeds
+	return actions
 }
 
 func writeAudit(w io.Writer, records []audit.Record) error {
 	table := output.NewGrid("TIME", "WHO", "HOW", "FROM", "ACTION", "RESULT", "TOOK", "REQUEST")
-	for _, d := range joinDeeds(records) {
+	for _, d := range joinActions(records) {
 		at := ""
 		if !d.Time.IsZero() {
 			at = d.Time.UTC().Format(time.RFC3339)

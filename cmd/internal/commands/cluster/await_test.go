@@ -30,7 +30,7 @@ func TestWaitForTheMap(t *testing.T) {
 	defer conn.Close()
 	looked := uint64(0)
 	f.Steps = []func(){func() { f.State.Map.Cluster.MapVersion++ }, func() { f.State.Map.Cluster.MapVersion++ }}
-	err = (&change{client: c, waitTimeout: time.Minute}).await(&Asker{t.Context(), c, conn}, cli.Streams{}, &Wish{
+	err = (&change{client: c, waitTimeout: time.Minute}).await(&Asker{t.Context(), c, conn}, cli.Streams{}, &ChangePlan{
 		left: func(state State, _ *nodev1.OperateResponse) (string, error) {
 			looked = state.GetMap().GetCluster().GetMapVersion()
 			return "", nil
@@ -53,13 +53,13 @@ func TestWaitEndsWithItsRouter(t *testing.T) {
 	if err := set.Parse([]string{"-addr", addr}); err != nil {
 		t.Fatal(err)
 	}
-	ch.patience = 100 * time.Millisecond
+	ch.routerTimeout = 100 * time.Millisecond
 	conn, err := ch.client.Dial()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	err = ch.await(&Asker{t.Context(), ch.client, conn}, cli.Streams{Err: &screen}, &Wish{watch: "skerry nodes"}, &nodev1.OperateResponse{})
+	err = ch.await(&Asker{t.Context(), ch.client, conn}, cli.Streams{Err: &screen}, &ChangePlan{watch: "skerry nodes"}, &nodev1.OperateResponse{})
 	var pending *cli.PendingError
 	if !errors.As(err, &pending) || !strings.Contains(err.Error(), "use another router") {
 		t.Errorf("got %v", err)
@@ -89,10 +89,11 @@ func TestWaitWithoutTerminal(t *testing.T) {
 	} {
 		var screen strings.Builder
 		looks := 0
-		err := (&change{client: c, waitTimeout: time.Minute, lines: test.lines}).await(&Asker{t.Context(), c, conn}, cli.Streams{Err: &screen}, &Wish{
+		err := (&change{client: c, waitTimeout: time.Minute, lines: test.lines}).await(&Asker{t.Context(), c, conn}, cli.Streams{Err: &screen}, &ChangePlan{
 			long: test.long,
 			left: func(State, *nodev1.OperateResponse) (string, error) {
-				if looks++; looks > 2 {
+				looks++
+				if looks > 2 {
 					return "", nil
 				}
 				return "half of it", nil

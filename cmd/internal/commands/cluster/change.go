@@ -38,15 +38,15 @@ type change struct {
 	force       bool
 	reason      string
 	actor       string
-	// patience is how long -wait tolerates a router that does not respond.
-	patience time.Duration
+	// routerTimeout is how long -wait tolerates a router that does not respond.
+	routerTimeout time.Duration
 	// lines is the interval between progress lines for a long change when there is no terminal.
 	lines time.Duration
 }
 
 // ChangeFlags declares the flags of commands that change the cluster.
 func ChangeFlags(set *flag.FlagSet) *change {
-	ch := &change{client: client.Flags(set), patience: routerPatience, lines: output.ImportLineInterval}
+	ch := &change{client: client.Flags(set), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
 	set.BoolVar(&ch.dryRun, "dry-run", false, "check and show what would happen, but change nothing")
 	set.BoolVar(&ch.wait, "wait", false, "return only when the effect is complete; shows progress on a terminal")
 	set.DurationVar(&ch.waitTimeout, "wait-timeout", 10*time.Minute, "`DURATION` how long to wait")
@@ -56,8 +56,8 @@ func ChangeFlags(set *flag.FlagSet) *change {
 	return ch
 }
 
-// Wish describes a change that a command requests, and how to wait for it.
-type Wish struct {
+// ChangePlan describes a change that a command requests, and how to wait for it.
+type ChangePlan struct {
 	Action func(*nodev1.OperateRequest)
 	// left briefly describes the remaining work, or returns "" when the change is complete. It returns an error if the change can no
 	// longer complete. left is nil for changes that take effect immediately.
@@ -111,7 +111,7 @@ type changeView struct {
 }
 
 // Run calls plan to build the change, requests it, waits for it if -wait is given, and prints the outcome.
-func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*Wish, error)) error {
+func (ch *change) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*ChangePlan, error)) error {
 	if ch.waitTimeout <= 0 {
 		return flags.Usagef("-wait-timeout is %s: want more than 0", ch.waitTimeout)
 	}
@@ -169,7 +169,7 @@ func made(answer *nodev1.OperateResponse) string {
 	return text
 }
 
-func (ch *change) operate(ask *Asker, w *Wish) (*nodev1.OperateResponse, error) {
+func (ch *change) operate(ask *Asker, w *ChangePlan) (*nodev1.OperateResponse, error) {
 	request := &nodev1.OperateRequest{DryRun: ch.dryRun, Actor: ch.actor, Reason: ch.reason, Force: ch.force, RequestId: make([]byte, 16)}
 	rand.Read(request.RequestId) // never fails
 	if request.Actor == "" {
@@ -203,16 +203,16 @@ func (ch *change) finish(std cli.Streams, view changeView, words string, fault e
 	}, fault)
 }
 
-// The interval between polls of the cluster grows from firstLook to slowestLook.
+// The interval between polls of the cluster grows from firstPollInterval to maxPollInterval.
 const (
-	firstLook   = 50 * time.Millisecond
-	slowestLook = time.Second
-	// routerPatience is how long a waiting command keeps polling an unreachable router.
-	routerPatience = 30 * time.Second
+	firstPollInterval = 50 * time.Millisecond
+	maxPollInterval   = time.Second
+	// defaultRouterTimeout is how long a waiting command keeps polling an unreachable router.
+	defaultRouterTimeout = 30 * time.Second
 )
 
 // await polls the cluster until the change is complete.
-func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.OperateResponse) error {
+func (ch *change) await(ask *Asker, std cli.Streams, w *ChangePlan, answer *nodev1.OperateResponse) error {
 	limited, cancel := context.WithTimeout(ask.Context, ch.waitTimeout)
 	defer cancel()
 	progress := cli.ProgressLine{Std: std, Told: time.Now()}
@@ -222,19 +222,20 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 	defer progress.Clear()
 	left, again := "not checked yet", cmp.Or(w.again, "the same command")
 	answered, told := time.Now(), false
-	for pause := firstLook; ; pause = min(pause*3/2, slowestLook) {
+	for pause := firstPollInterval; ; pause = min(pause*3/2, maxPollInterval) {
 		state, err := Ask(limited, ch.client, ask.Conn)
 		if !silent(err) {
 			answered = time.Now()
 		} else if !told {
 			told = true
 			progress.Clear()
-			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; retrying for %s\n", ch.client.Addr, output.OneLine(err.Error()), ch.patience)
+			fmt.Fprintf(std.Err, "the router at %s does not answer: %s; retrying for %s\n", ch.client.Addr, output.OneLine(err.Error()), ch.routerTimeout)
 		}
 		switch {
-		case silent(err) && time.Since(answered) > ch.patience:
-			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change continues in the background: use another router with -addr: %s, or keep waiting there with %s",
-				ch.client.Addr, ch.patience, w.watch, again)}
+		case silent(err) && time.Since(answered) > ch.routerTimeout:
+			return &cli.PendingError{Text: fmt.Sprintf("the router at %s has not answered for %s; the change continues in the background: "+
+				"use another router with -addr: %s, or keep waiting there with %s",
+				ch.client.Addr, ch.routerTimeout, w.watch, again)}
 		case err == nil && !state.Whole():
 			left = "the directory does not answer"
 		case err == nil && state.GetMap().GetCluster().GetMapVersion() < answer.GetMapVersion():
@@ -243,7 +244,7 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 			if left, err = w.left(state, answer); err != nil || left == "" {
 				return err
 			}
-		case limited.Err() == nil && !passes(err):
+		case limited.Err() == nil && !isTransient(err):
 			return err
 		case limited.Err() == nil:
 			left = "cannot get the progress: " + err.Error()
@@ -254,7 +255,8 @@ func (ch *change) await(ask *Asker, std cli.Streams, w *Wish, answer *nodev1.Ope
 			if ask.Context.Err() != nil {
 				return fmt.Errorf("%w, but the change continues: see: %s", client.ErrInterrupted, w.watch)
 			}
-			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; the change continues: see: %s, or keep waiting with %s", ch.waitTimeout, output.OneLine(left), w.watch, again)}
+			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; the change continues: see: %s, or keep waiting with %s",
+				ch.waitTimeout, output.OneLine(left), w.watch, again)}
 		case <-time.After(pause):
 		}
 	}
@@ -266,8 +268,8 @@ func silent(err error) bool {
 	return errors.As(err, &failed) && (failed.Unreachable() || failed.Status.Code() == codes.DeadlineExceeded)
 }
 
-// passes reports whether an error is transient, such as one caused by a leader change.
-func passes(err error) bool {
+// isTransient reports whether an error is transient, such as one caused by a leader change.
+func isTransient(err error) bool {
 	var failed *client.Error
 	if !errors.As(err, &failed) {
 		return false

@@ -22,7 +22,8 @@ func TestFindNode(t *testing.T) {
 			t.Errorf("%q: got %s, %v; want %s", name, got.GetNodeId(), err, want)
 		}
 	}
-	for name, want := range map[string]string{"cccc": "any of 2 nodes: " + routertest.NodeC + " at n3:9095, " + routertest.NodeD, "n2:1": "no node matches", "z2": "no node matches"} {
+	for name, want := range map[string]string{"cccc": "it matches 2 nodes: " + routertest.NodeC + " at n3:9095, " + routertest.NodeD,
+		"n2:1": "no node matches", "z2": "no node matches"} {
 		if _, err := state.find(name); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", name, err, want)
 		}

@@ -40,7 +40,7 @@ type comparisonView struct {
 }
 
 func setUpCheckReplicas(set *flag.FlagSet) cli.Action {
-	ch := &change{client: client.Flags(set), patience: routerPatience, lines: output.ImportLineInterval}
+	ch := &change{client: client.Flags(set), routerTimeout: defaultRouterTimeout, lines: output.ImportLineInterval}
 	last := set.Bool("last", false, "only show the last comparisons")
 	set.DurationVar(&ch.waitTimeout, "wait-timeout", time.Hour, "`DURATION` how long to wait")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
@@ -70,7 +70,7 @@ func (ch *change) compare(ask *Asker, std cli.Streams, state State) (State, erro
 		return state, err
 	}
 	round := cluster.GetComparisons() + 1
-	w := &Wish{
+	w := &ChangePlan{
 		watch: "skerry check replicas -last", long: true,
 		Action: func(r *nodev1.OperateRequest) {
 			r.Action = &nodev1.OperateRequest_AskComparisons{AskComparisons: round}

@@ -15,8 +15,8 @@ func operationsPauseCommand() cli.Command {
 		Name: "operations pause", Args: "OPERATION", Summary: "pause the move of a range",
 		Detail: "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, func(o *clusterv1.Operation) (*Wish, error) {
-				return control(o, nodev1.ControlOperationAction_ACTION_PAUSE, nil), undecided(o)
+			return setUpControl(set, func(o *clusterv1.Operation) (*ChangePlan, error) {
+				return control(o, nodev1.ControlOperationAction_ACTION_PAUSE, nil), checkControllable(o)
 			})
 		},
 	}
@@ -27,8 +27,8 @@ func operationsResumeCommand() cli.Command {
 		Name: "operations resume", Args: "OPERATION", Summary: "resume a paused move",
 		Detail: "With -wait the command returns when the range has moved.\n\n" + ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, func(o *clusterv1.Operation) (*Wish, error) {
-				return control(o, nodev1.ControlOperationAction_ACTION_RESUME, operationLeft), undecided(o)
+			return setUpControl(set, func(o *clusterv1.Operation) (*ChangePlan, error) {
+				return control(o, nodev1.ControlOperationAction_ACTION_RESUME, operationLeft), checkControllable(o)
 			})
 		},
 	}
@@ -37,35 +37,36 @@ func operationsResumeCommand() cli.Command {
 func operationsCancelCommand() cli.Command {
 	return cli.Command{
 		Name: "operations cancel", Args: "OPERATION", Summary: "cancel a move: the range stays in its group",
-		Detail: "The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, the move cannot be cancelled: move the range back instead.\n\n" + ChangeHelp,
+		Detail: "The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, " +
+			"the move cannot be cancelled: move the range back instead.\n\n" + ChangeHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, planCancel)
 		},
 	}
 }
 
-func planCancel(o *clusterv1.Operation) (*Wish, error) {
+func planCancel(o *clusterv1.Operation) (*ChangePlan, error) {
 	w := control(o, nodev1.ControlOperationAction_ACTION_CANCEL, cancelLeft)
 	switch {
 	case o.GetKind() != clusterv1.Operation_KIND_MOVE:
 	case o.GetState() == clusterv1.Operation_STATE_FAILED:
-		return &Wish{Nothing: fmt.Sprintf("operation %d was given up already, and %s", o.GetOperationId(), whereIs(o))}, nil
+		return &ChangePlan{Nothing: fmt.Sprintf("operation %d was given up already, and %s", o.GetOperationId(), whereIs(o))}, nil
 	case o.GetState() == clusterv1.Operation_STATE_GIVEN_UP:
 		w.begun = &nodev1.OperateResponse{OperationId: o.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d was given up already", o.GetOperationId())}}
 		return w, nil
 	}
-	return w, undecided(o)
+	return w, checkControllable(o)
 }
 
 // setUpControl sets up a command that pauses, resumes or cancels an operation.
-func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*Wish, error)) cli.Action {
+func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*ChangePlan, error)) cli.Action {
 	ch := ChangeFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		id, err := oneID(args, "move", "skerry operations")
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -79,11 +80,11 @@ func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*Wish, err
 	}
 }
 
-// control builds the Wish for an action on an operation. left may be nil. It always receives the operation's id, even if the
+// control builds the ChangePlan for an action on an operation. left may be nil. It always receives the operation's id, even if the
 // cluster's response has none.
-func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) *Wish {
+func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action, left func(State, *nodev1.OperateResponse) (string, error)) *ChangePlan {
 	id := o.GetOperationId()
-	w := &Wish{
+	w := &ChangePlan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_ControlOperation{ControlOperation: &nodev1.ControlOperationAction{OperationId: id, Action: action}}
 		},
@@ -97,8 +98,8 @@ func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action
 	return w
 }
 
-// undecided returns an error unless the operation is a running move. Only such a move can be paused, resumed or cancelled.
-func undecided(o *clusterv1.Operation) error {
+// checkControllable returns an error unless the operation is a running move. Only such a move can be paused, resumed or cancelled.
+func checkControllable(o *clusterv1.Operation) error {
 	id := o.GetOperationId()
 	switch {
 	case o.GetKind() != clusterv1.Operation_KIND_MOVE:
@@ -124,7 +125,7 @@ func cancelLeft(state State, answer *nodev1.OperateResponse) (string, error) {
 	case o != nil && o.GetState() == clusterv1.Operation_STATE_FAILED:
 		return "", nil
 	case o != nil && (o.GetState() == clusterv1.Operation_STATE_MOVED || o.GetState() == clusterv1.Operation_STATE_DONE):
-		return "", undecided(o)
+		return "", checkControllable(o)
 	}
 	return operationLeft(state, answer)
 }

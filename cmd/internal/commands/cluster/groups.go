@@ -182,11 +182,11 @@ func setUpGroupsCreate(set *flag.FlagSet) cli.Action {
 		if !*fill && goal.GetStreamGroups() > 0 {
 			return flags.Usagef("-streams.groups requires -fill")
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			if *fill {
 				return planFill(ask, uint32(*count), goal)
 			}
-			return &Wish{
+			return &ChangePlan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: uint32(*count)}}
 				},

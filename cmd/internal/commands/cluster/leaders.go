@@ -106,7 +106,7 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -127,7 +127,7 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 					return nil, fmt.Errorf("node %s is not a voter of group %d: see: skerry groups", target, group)
 				}
 			}
-			return &Wish{
+			return &ChangePlan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_TransferLeader{TransferLeader: &nodev1.TransferLeaderAction{GroupId: group, NodeId: target}}
 				},

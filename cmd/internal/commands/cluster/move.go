@@ -43,7 +43,7 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 		if target == clusterv1.DirectoryGroup {
 			return flags.Usagef("-to is %d: that group is the directory, which takes no ranges; see: skerry groups", target)
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -54,14 +54,14 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 }
 
 // planMove checks whether the range is still in its old group, is moving, or has moved. This makes the command safe to repeat.
-func planMove(state State, id, to uint64) (*Wish, error) {
+func planMove(state State, id, to uint64) (*ChangePlan, error) {
 	if state.group(to) == nil {
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", to)
 	}
 	if err := rangesMove(state); err != nil {
 		return nil, err
 	}
-	w := &Wish{
+	w := &ChangePlan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: id, GroupId: to}}
 		},
@@ -70,7 +70,7 @@ func planMove(state State, id, to uint64) (*Wish, error) {
 	last := state.lastOf(id)
 	switch r := state.rangeOf(id); {
 	case r.GetGroupId() == to && r.GetOperationId() == 0:
-		return &Wish{Nothing: fmt.Sprintf("range %d is in group %d already", id, to)}, nil
+		return &ChangePlan{Nothing: fmt.Sprintf("range %d is in group %d already", id, to)}, nil
 	case targetOf(last) == to && last.GetState() != clusterv1.Operation_STATE_GIVEN_UP && !last.Ended():
 		w.begun = &nodev1.OperateResponse{
 			OperationId: last.GetOperationId(), Steps: []string{fmt.Sprintf("operation %d is already moving the range", last.GetOperationId())},
@@ -80,7 +80,7 @@ func planMove(state State, id, to uint64) (*Wish, error) {
 		}
 	case r != nil:
 	case len(last.Placed()) == 1 && state.rangeOf(last.Placed()[0].GetRangeId()).GetGroupId() == to:
-		return &Wish{Nothing: fmt.Sprintf("operation %d has ended, and %s", last.GetOperationId(), whereIs(last))}, nil
+		return &ChangePlan{Nothing: fmt.Sprintf("operation %d has ended, and %s", last.GetOperationId(), whereIs(last))}, nil
 	case len(last.Placed()) > 0:
 		return nil, fmt.Errorf("there is no range %d any more, operation %d replaced it: see: skerry ranges", id, last.GetOperationId())
 	default:

@@ -29,13 +29,15 @@ func nodeStateCommands() []cli.Command {
 		}),
 		nodeStateCommand(nodeChange{
 			name: "decommission", summary: "move a node's replicas elsewhere and remove it",
-			detail: "The node keeps serving while its replicas are recreated on other nodes. Once it is removed, it can be\nstopped and can never rejoin. Until then, -off cancels the decommissioning.\n",
-			state:  clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, canEnd: true, removes: true, left: replicasLeft,
+			detail: "The node keeps serving while its replicas are recreated on other nodes. Once it is removed, " +
+				"it can be\nstopped and can never rejoin. Until then, -off cancels the decommissioning.\n",
+			state: clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, canEnd: true, removes: true, left: replicasLeft,
 		}),
 		nodeStateCommand(nodeChange{
 			name: "replace", summary: "remove a node that is permanently lost, and recreate its replicas",
-			detail: "The node's replicas are recreated immediately from the surviving ones, and the node is removed. If it\nstarts again, it is rejected. To remove a node that still works, use: skerry decommission\n",
-			state:  clusterv1.NodeState_NODE_STATE_LOST, removes: true, left: replicasLeft,
+			detail: "The node's replicas are recreated immediately from the surviving ones, and the node is removed. If it\nstarts again, " +
+				"it is rejected. To remove a node that still works, use: skerry decommission\n",
+			state: clusterv1.NodeState_NODE_STATE_LOST, removes: true, left: replicasLeft,
 		}),
 	}
 }
@@ -109,24 +111,24 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one node; see: skerry nodes")
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
 			}
 			node, err := state.find(args[0])
 			if *ifPresent && errors.Is(err, errNoNode) {
-				return &Wish{Nothing: err.Error()}, nil
+				return &ChangePlan{Nothing: err.Error()}, nil
 			}
 			if err != nil {
 				return nil, err
 			}
 			id := node.GetNodeId()
 			if n.removes && !*off && node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
-				return &Wish{Nothing: fmt.Sprintf("node %s is REMOVED already", id)}, nil
+				return &ChangePlan{Nothing: fmt.Sprintf("node %s is REMOVED already", id)}, nil
 			}
 			if !*off {
-				return &Wish{
+				return &ChangePlan{
 					Action: setNodeState(id, n.state),
 					watch:  "skerry nodes",
 					left: func(state State, _ *nodev1.OperateResponse) (string, error) {
@@ -144,7 +146,7 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 			if now := node.GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_UP {
 				return nil, fmt.Errorf("node %s is %s, not %s: there is nothing to end", id, nodeState(now), nodeState(n.state))
 			}
-			return &Wish{Action: setNodeState(id, clusterv1.NodeState_NODE_STATE_UP)}, nil
+			return &ChangePlan{Action: setNodeState(id, clusterv1.NodeState_NODE_STATE_UP)}, nil
 		})
 	}
 }

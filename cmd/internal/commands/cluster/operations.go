@@ -94,7 +94,8 @@ func writeOperations(w io.Writer, view operationsView, state State) error {
 		if o.Paused && record.GetState() == clusterv1.Operation_STATE_RUNNING {
 			stage = "paused"
 		}
-		table.Row(o.ID, o.Kind, stage, group, spans(o.Before), spans(o.After), started, took, output.OneLine(o.Actor), output.OneLine(o.Reason), output.OneLine(o.Error))
+		table.Row(o.ID, o.Kind, stage, group, spans(o.Before), spans(o.After), started, took, output.OneLine(o.Actor), output.OneLine(o.Reason),
+			output.OneLine(o.Error))
 	}
 	if len(table.Rows) == 0 {
 		if _, err := fmt.Fprintln(w, "operations: none"); err != nil {

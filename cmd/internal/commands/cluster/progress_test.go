@@ -14,7 +14,8 @@ import (
 func moveIn(state clusterv1.Operation_State, paused bool, fault string, progress *clusterv1.MoveProgress) *clusterv1.Operation {
 	return &clusterv1.Operation{
 		OperationId: 9, Kind: clusterv1.Operation_KIND_MOVE, State: state, GroupId: 2, Paused: paused, Error: fault, Progress: progress,
-		Before: []*clusterv1.Range{{RangeId: 1, GroupId: 2}}, After: []*clusterv1.Range{{RangeId: 11, GroupId: 3}}, Kept: []*clusterv1.Range{{RangeId: 21, GroupId: 2}},
+		Before: []*clusterv1.Range{{RangeId: 1, GroupId: 2}}, After: []*clusterv1.Range{{RangeId: 11, GroupId: 3}},
+		Kept: []*clusterv1.Range{{RangeId: 21, GroupId: 2}},
 	}
 }
 
@@ -40,7 +41,7 @@ func TestMovesAreTold(t *testing.T) {
 		"impossible":     {moveIn(running, false, "", copying(5, math.MaxUint64, 1, "")), "  operation 9: copying, 5 B so far, 1 B/s\n"},
 		"waits": {
 			moveIn(running, false, "", copying(1, 4, 9, "a disk\x1b is full")),
-			"  operation 9: copying, 25% of 4 B; it waits: a disk? is full\n" +
+			"  operation 9: copying, 25% of 4 B; waiting: a disk? is full\n" +
 				"    do: nothing, if this is temporary; see: skerry doctor; or, to leave the range where it is: skerry operations cancel 9\n",
 		},
 		"paused": {
@@ -50,7 +51,8 @@ func TestMovesAreTold(t *testing.T) {
 		"moved": {moveIn(moved, false, "", nil), "  operation 9: the range is in its new group; the old one removes its data\n"},
 		"moved, waits": {
 			moveIn(moved, true, "", copying(1, 4, 9, "no leader")),
-			"  operation 9: the range is in its new group; the old one removes its data; it waits: no leader\n    do: nothing, if this is temporary; see: skerry doctor\n",
+			"  operation 9: the range is in its new group; the old one removes its data; waiting: no leader\n    do: nothing, if this is temporary; " +
+				"see: skerry doctor\n",
 		},
 		"given up": {moveIn(givenUp, false, "too large", nil), "  operation 9: given up (too large); group 3 is removing its partial copy\n"},
 		"done":     {moveIn(clusterv1.Operation_STATE_DONE, false, "", nil), ""},
@@ -100,13 +102,14 @@ func TestWaitForMoves(t *testing.T) {
 		move         *clusterv1.Operation
 		done, cancel outcome
 	}{
-		"running": {moveIn(running, false, "", nil), outcome{left: "operation 9: not heard"}, outcome{left: "operation 9: not heard"}},
+		"running": {moveIn(running, false, "", nil), outcome{left: "operation 9: no progress reported"}, outcome{left: "operation 9: not heard"}},
 		"moved": {
 			moveIn(moved, false, "", nil), outcome{left: "the range is in its new group"},
 			outcome{fault: "is decided, and the range is in group 3, as range 11: to bring it back, once the operation has ended: skerry ranges move 11 -to 2"},
 		},
 		"given up": {moveIn(givenUp, false, "too large", nil), outcome{left: "given up (too large)"}, outcome{left: "given up (too large)"}},
-		"done":     {moveIn(clusterv1.Operation_STATE_DONE, false, "", nil), outcome{}, outcome{fault: "operation 9 has ended, and the range is in group 3, as range 11: to bring it back: skerry ranges move 11 -to 2"}},
+		"done": {moveIn(clusterv1.Operation_STATE_DONE, false, "", nil), outcome{},
+			outcome{fault: "operation 9 has ended, and the range is in group 3, as range 11: to bring it back: skerry ranges move 11 -to 2"}},
 		"failed": {
 			moveIn(clusterv1.Operation_STATE_FAILED, false, "too large", nil),
 			outcome{fault: "operation 9 was given up, the range is in group 2, as range 21: too large"}, outcome{},

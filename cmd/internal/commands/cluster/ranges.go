@@ -112,7 +112,7 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			if *tenant != "" {
 				state, err := ask.Cluster()
 				if err != nil {
@@ -123,7 +123,7 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 				}
 				point = tenantPoint
 			}
-			return &Wish{
+			return &ChangePlan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: id, At: point}}
 				},
@@ -205,8 +205,8 @@ func setUpRangesMerge(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(*Asker) (*Wish, error) {
-			return &Wish{
+		return ch.Run(ctx, std, func(*Asker) (*ChangePlan, error) {
+			return &ChangePlan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_Merge{Merge: &nodev1.MergeAction{RangeId: id}}
 				},

@@ -38,9 +38,9 @@ command waits for that one.
 	}
 }
 
-// rebalanceWish returns a Wish that sends a rebalance action and waits for the rebalance.
-func rebalanceWish(action *nodev1.RebalanceAction) *Wish {
-	return &Wish{
+// rebalanceChange returns a ChangePlan that sends a rebalance action and waits for the rebalance.
+func rebalanceChange(action *nodev1.RebalanceAction) *ChangePlan {
+	return &ChangePlan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_Rebalance{Rebalance: action}
 		},
@@ -65,7 +65,8 @@ func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
 func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	ch, goal, action := ChangeFlags(set), goalFlags(set), &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START}
 	set.Func("plan", "`ID` of a plan that skerry rebalance plan has shown", func(id string) error {
-		if action.PlanId = id; id == "" {
+		action.PlanId = id
+		if id == "" {
 			return fmt.Errorf("want the id of a plan; a plan without moves has no id")
 		}
 		return nil
@@ -78,9 +79,9 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 		if action.GetPlanId() != "" && goal.GetStreamGroups() > 0 {
 			return flags.Usagef("a plan is carried out as it was shown: give -streams.groups to skerry rebalance plan")
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			last, err := rebalancing(ask)
-			w := rebalanceWish(action)
+			w := rebalanceChange(action)
 			w.left = untilSpread(std)
 			plain := action.GetPlanId() == "" && action.GetBytesPerSecond() == 0 && action.GetMovesAtOnce() == 0 && goal.GetStreamGroups() == 0
 			switch {
@@ -117,9 +118,9 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// onlySpread adjusts the Wish for a plan without range moves. With -wait, the command still waits for replicas and leaders to be
+// onlySpread adjusts the ChangePlan for a plan without range moves. With -wait, the command still waits for replicas and leaders to be
 // spread.
-func onlySpread(ask *Asker, w *Wish, wait bool) error {
+func onlySpread(ask *Asker, w *ChangePlan, wait bool) error {
 	state, err := ask.Cluster()
 	if status := state.GetRebalance(); wait && (status.GetSpreading() != "" || status.GetSpreadingBlocked() != "") {
 		w.begun = &nodev1.OperateResponse{Steps: []string{noMoves}}
@@ -183,8 +184,8 @@ func stillResizes(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (b
 	return plan.GetResizes(), err
 }
 
-func planFill(ask *Asker, count uint32, goal *clusterv1.RebalanceGoal) (*Wish, error) {
-	w := rebalanceWish(nil)
+func planFill(ask *Asker, count uint32, goal *clusterv1.RebalanceGoal) (*ChangePlan, error) {
+	w := rebalanceChange(nil)
 	w.Action = func(request *nodev1.OperateRequest) {
 		request.Action = &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: count, Fill: goal}}
 	}
@@ -204,9 +205,9 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 				if len(args) > 0 {
 					return flags.Usagef("unexpected argument %q", args[0])
 				}
-				return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+				return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 					last, err := rebalancing(ask)
-					w := rebalanceWish(wanted)
+					w := rebalanceChange(wanted)
 					w.left, w.again = left, ""
 					if action == nodev1.RebalanceAction_ACTION_STOP && (last == nil || last.GetState() == clusterv1.Rebalance_STATE_DONE) {
 						w.Nothing = "no rebalance is running"

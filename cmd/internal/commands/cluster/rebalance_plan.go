@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// measurePatience is how long the command waits for the nodes to measure their load.
-	measurePatience = 5 * time.Minute
-	hindered        = "nothing can move now, as groups cannot take part: see the plan's notes, and skerry doctor"
-	noMoves         = "no move would make the groups much more even"
+	// measureTimeout is how long the command waits for the nodes to measure their load.
+	measureTimeout = 5 * time.Minute
+	hindered       = "nothing can move now, as groups cannot take part: see the plan's notes, and skerry doctor"
+	noMoves        = "no move would make the groups much more even"
 )
 
 func rebalancePlanCommand() cli.Command {
@@ -65,7 +65,8 @@ by the mean, so 1 is perfectly even.
 
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
-	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the nodes and the add rate)", setNumber(&goal.StreamGroups, 4096))
+	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the nodes and the add rate)",
+		setNumber(&goal.StreamGroups, 4096))
 	return goal
 }
 
@@ -73,13 +74,13 @@ func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 func askPlan(ask *Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (*nodev1.RebalancePlan, error) {
 	progress := cli.ProgressLine{Std: std, Told: time.Now(), Lines: output.ImportLineInterval}
 	defer progress.Clear()
-	for began, pause := time.Now(), firstLook; ; pause = min(2*pause, slowestLook) {
+	for began, pause := time.Now(), firstPollInterval; ; pause = min(2*pause, maxPollInterval) {
 		answer, err := client.Call(ask.Context, ask.Client, adminv1.NewAdminServiceClient(ask.Conn).PlanRebalance, &nodev1.PlanRebalanceRequest{Goal: goal})
 		if err != nil || answer.GetPlan() != nil {
 			return answer.GetPlan(), err
 		}
-		if time.Since(began) > measurePatience {
-			return nil, fmt.Errorf("the load was not measured within %s: %s; see: skerry doctor", measurePatience, answer.GetWaits())
+		if time.Since(began) > measureTimeout {
+			return nil, fmt.Errorf("the load was not measured within %s: %s; see: skerry doctor", measureTimeout, answer.GetWaits())
 		}
 		progress.Write("measuring: " + answer.GetWaits())
 		select {
@@ -175,7 +176,8 @@ func newPlanView(plan *nodev1.RebalancePlan) planView {
 func movesTable(moves []plannedMoveView, column string, of func(plannedMoveView) string) *output.Grid {
 	table := output.NewGrid("SPACE", "POINTS", "FROM", "TO", "BLOCKS", "INDEX", "LOAD", column)
 	for _, m := range moves {
-		table.Row(m.Space, m.First+"-"+m.Last, m.From, m.To, output.Thousands(m.Blocks), output.Size(m.Bytes), fmt.Sprintf("%.3f", m.Processors), output.OneLine(of(m)))
+		table.Row(m.Space, m.First+"-"+m.Last, m.From, m.To, output.Thousands(m.Blocks), output.Size(m.Bytes), fmt.Sprintf("%.3f", m.Processors),
+			output.OneLine(of(m)))
 	}
 	return table
 }

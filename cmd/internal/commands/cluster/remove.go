@@ -37,7 +37,7 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 		if id == clusterv1.DirectoryGroup {
 			return flags.Usagef("group %d is the directory, which cannot be removed; see: skerry groups", id)
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -48,20 +48,20 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 }
 
 // planRemoval checks whether the group still exists, which makes the command safe to repeat.
-func planRemoval(state State, id uint64, keep bool) (*Wish, error) {
+func planRemoval(state State, id uint64, keep bool) (*ChangePlan, error) {
 	if err := rangesMove(state); err != nil {
 		return nil, err
 	}
 	switch known := id < state.GetMap().GetCluster().GetNextGroupId(); {
 	case state.group(id) != nil:
 	case known && !keep:
-		return &Wish{Nothing: fmt.Sprintf("group %d was removed already", id)}, nil
+		return &ChangePlan{Nothing: fmt.Sprintf("group %d was removed already", id)}, nil
 	case known:
 		return nil, fmt.Errorf("group %d was removed already: to make another one: skerry groups create", id)
 	default:
 		return nil, fmt.Errorf("there is no group %d: see: skerry groups", id)
 	}
-	w := &Wish{
+	w := &ChangePlan{
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_RemoveGroup{RemoveGroup: &nodev1.RemoveGroupAction{GroupId: id, Keep: keep}}
 		},

@@ -83,7 +83,8 @@ func ClusterSettings() []setting {
 			func(s *clusterv1.Settings) string { return ifSet(s.GetRebalance(), s.GetRebalance().Word()) },
 			func(s *clusterv1.Settings, value string) error {
 				mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
-				if s.Rebalance = clusterv1.RebalanceMode(mode); !known {
+				s.Rebalance = clusterv1.RebalanceMode(mode)
+				if !known {
 					return fmt.Errorf("want auto, advise or off")
 				}
 				return nil
@@ -97,7 +98,8 @@ func ClusterSettings() []setting {
 			},
 			func(s *clusterv1.Settings, value string) error {
 				after, err := time.ParseDuration(value)
-				if s.RebalanceAfter = int64(after); err != nil || after != s.RebalanceAfterOrDefault() {
+				s.RebalanceAfter = int64(after)
+				if err != nil || after != s.RebalanceAfterOrDefault() {
 					return fmt.Errorf("want a duration from 1s to 24h")
 				}
 				return nil
@@ -130,7 +132,8 @@ func ClusterSettings() []setting {
 			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder shared by all nodes, or off", "off",
 			(*clusterv1.Settings).GetBackupTo,
 			func(s *clusterv1.Settings, value string) error {
-				if s.BackupTo = ifSet(value != "off", value); value == "off" {
+				s.BackupTo = ifSet(value != "off", value)
+				if value == "off" {
 					return nil
 				}
 				return config.CheckNodePlace(value)
@@ -155,7 +158,8 @@ func ClusterSettings() []setting {
 			"compare-every", "time between comparisons of a group's replicas; or never", unset.CompareEveryOrDefault().String(),
 			func(s *clusterv1.Settings) string { return periodText(s.GetCompareEvery()) },
 			func(s *clusterv1.Settings, value string) error {
-				if s.CompareEvery = -1; value == "never" {
+				s.CompareEvery = -1
+				if value == "never" {
 					return nil
 				}
 				return setPeriod(&s.CompareEvery, value)
@@ -210,7 +214,8 @@ func periodText(nanoseconds int64) string {
 
 func setPeriod(to *int64, value string) error {
 	period, err := time.ParseDuration(value)
-	if *to = int64(period); err != nil || period < clusterv1.MinPeriod || period > clusterv1.MaxPeriod {
+	*to = int64(period)
+	if err != nil || period < clusterv1.MinPeriod || period > clusterv1.MaxPeriod {
 		return fmt.Errorf("want a duration such as 30m or 24h, from 1s to a year")
 	}
 	return nil
@@ -230,7 +235,8 @@ func unlessZero(n uint32) string { return ifSet(n, strconv.FormatUint(uint64(n),
 func setNumber(to *uint32, most uint64) func(string) error {
 	return func(text string) error {
 		n, err := strconv.ParseUint(text, 10, 32)
-		if *to = uint32(n); err != nil || n < 1 || n > most {
+		*to = uint32(n)
+		if err != nil || n < 1 || n > most {
 			return fmt.Errorf("want a number from 1 to %d", most)
 		}
 		return nil
@@ -240,7 +246,8 @@ func setNumber(to *uint32, most uint64) func(string) error {
 func setRate(to *uint64) func(string) error {
 	return func(text string) error {
 		n, err := flags.ParseBytes(strings.TrimSuffix(text, "/s"))
-		if *to = uint64(n); err != nil || n < clusterv1.MinRebalanceRate {
+		*to = uint64(n)
+		if err != nil || n < clusterv1.MinRebalanceRate {
 			return fmt.Errorf("want bytes such as 16MiB, at least %s", flags.FormatBytes(clusterv1.MinRebalanceRate))
 		}
 		return nil
@@ -336,7 +343,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 		if err := changeSettings(&clusterv1.Settings{}, args); err != nil {
 			return err
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -355,9 +362,9 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 				return nil, err
 			}
 			if proto.Equal(settings, before) {
-				return &Wish{Nothing: "the settings already have these values"}, nil
+				return &ChangePlan{Nothing: "the settings already have these values"}, nil
 			}
-			return &Wish{Action: func(request *nodev1.OperateRequest) {
+			return &ChangePlan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings, Before: before}}
 			}}, nil
 		})

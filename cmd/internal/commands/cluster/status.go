@@ -45,7 +45,7 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
-		seen := make(chan sight, 1)
+		seen := make(chan livenessView, 1)
 		go func() { seen <- seeCluster(ctx, c, conn) }()
 		answer, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).Status, &adminv1.StatusRequest{})
 		if err != nil {
@@ -60,30 +60,30 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// sightTimeout limits the wait for the directory. It is short, because people run status when the cluster is broken.
-const sightTimeout = 3 * time.Second
+// livenessTimeout limits the wait for the directory. It is short, because people run status when the cluster is broken.
+const livenessTimeout = 3 * time.Second
 
-// sight is the cluster's state as the directory's leader sees it. Without a leader it is the router's view, and fault gives the
+// livenessView is the cluster's state as the directory's leader sees it. Without a leader it is the router's view, and fault gives the
 // reason.
-type sight struct {
+type livenessView struct {
 	State
 	fault string
 }
 
-func seeCluster(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) sight {
+func seeCluster(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) livenessView {
 	hasty := *c
-	hasty.Timeout = min(c.Timeout, sightTimeout)
+	hasty.Timeout = min(c.Timeout, livenessTimeout)
 	state, err := Ask(ctx, &hasty, conn)
 	var failed *client.Error
 	switch {
 	case err == nil && !state.Whole():
-		return sight{State: state, fault: "its leader is unreachable; nodes count as alive if the router can reach them"}
+		return livenessView{State: state, fault: "its leader is unreachable; nodes count as alive if the router can reach them"}
 	case err == nil:
-		return sight{State: state}
+		return livenessView{State: state}
 	case errors.As(err, &failed):
-		return sight{fault: failed.Short()}
+		return livenessView{fault: failed.Short()}
 	}
-	return sight{fault: err.Error()}
+	return livenessView{fault: err.Error()}
 }
 
 func writeStatus(w io.Writer, view statusView) error {
@@ -222,7 +222,7 @@ func (v *statusView) addNodes(status *adminv1.StatusResponse, reports map[string
 }
 
 // addLiveness marks each node as alive or not, if that is known.
-func (v *statusView) addLiveness(seen sight) {
+func (v *statusView) addLiveness(seen livenessView) {
 	v.DirectoryError = seen.fault
 	for i := range v.Nodes {
 		if live := seen.Live(v.Nodes[i].ID); live != nil && !live.GetUnheard() {

@@ -142,7 +142,7 @@ func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
 		if len(args) > 0 {
 			return flags.Usagef("unexpected argument %q", args[0])
 		}
-		return ch.Run(ctx, std, func(ask *Asker) (*Wish, error) {
+		return ch.Run(ctx, std, func(ask *Asker) (*ChangePlan, error) {
 			state, err := ask.Cluster()
 			if err != nil {
 				return nil, err
@@ -153,9 +153,9 @@ func setUpUpgradeFinalize(set *flag.FlagSet) cli.Action {
 				return nil, fmt.Errorf("nothing was changed: %w", err)
 			}
 			if !advances {
-				return &Wish{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes support", view.ActiveFormat)}, nil
+				return &ChangePlan{Nothing: fmt.Sprintf("format %d is active, and the highest that all nodes support", view.ActiveFormat)}, nil
 			}
-			return &Wish{Action: func(request *nodev1.OperateRequest) {
+			return &ChangePlan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: view.CommonFormat}}
 			}}, nil
 		})

@@ -39,7 +39,8 @@ jobs that failed. The age is that of the block that has waited longest.
 		},
 		controlCommand("compaction retry", "JOB", "reset a job's failure count, so that it can be assigned again", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
 		controlCommand("compaction cancel", "JOB", "cancel a job, and return its blocks to the queue", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
-		controlCommand("compaction pause", "", "stop creating and assigning jobs; results of running jobs are still accepted", nodev1.ControlCompactionRequest_ACTION_PAUSE),
+		controlCommand("compaction pause", "", "stop creating and assigning jobs; results of running jobs are still accepted",
+			nodev1.ControlCompactionRequest_ACTION_PAUSE),
 		controlCommand("compaction resume", "", "resume compaction after a pause", nodev1.ControlCompactionRequest_ACTION_RESUME),
 	}
 }
@@ -64,7 +65,7 @@ func setUpCompaction(set *flag.FlagSet, write func(io.Writer, compactionView, *a
 type compactionView struct {
 	Levels []levelView           `json:"levels"`
 	Groups []groupCompactionView `json:"groups"`
-	silent *client.Silence
+	silent *client.FailedGroups
 }
 
 type levelView struct {
@@ -114,10 +115,10 @@ type jobView struct {
 }
 
 func newCompactionView(answer *adminv1.CompactionStatusResponse) compactionView {
-	view := compactionView{Levels: levelViews(answer.GetLevels()), Groups: []groupCompactionView{}, silent: client.NewSilence()}
+	view := compactionView{Levels: levelViews(answer.GetLevels()), Groups: []groupCompactionView{}, silent: client.NewFailedGroups()}
 	for _, group := range answer.GetGroups() {
 		status := group.GetStatus()
-		view.silent.Heard(group.GetGroupId(), group.GetError())
+		view.silent.Record(group.GetGroupId(), group.GetError())
 		g := groupCompactionView{
 			GroupID: group.GetGroupId(), Error: group.GetError(), Paused: status.GetPaused(), Now: output.Moment(status.GetNow()),
 			Levels: levelViews(status.GetLevels()), Queue: []queueView{}, Jobs: []jobView{},
@@ -140,7 +141,8 @@ func newCompactionView(answer *adminv1.CompactionStatusResponse) compactionView 
 func levelViews(levels []*nodev1.LevelBacklog) []levelView {
 	views := []levelView{}
 	for _, l := range levels {
-		views = append(views, levelView{l.GetLevel(), l.GetJobsWaiting(), l.GetJobsInProgress(), l.GetBlocksQueued(), l.GetBlocksReturned(), output.Moment(l.GetOldest())})
+		views = append(views, levelView{l.GetLevel(), l.GetJobsWaiting(), l.GetJobsInProgress(), l.GetBlocksQueued(), l.GetBlocksReturned(),
+			output.Moment(l.GetOldest())})
 	}
 	return views
 }
@@ -163,7 +165,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	var now int64
 	queue := output.NewGrid("LEVEL", "AGE", "TENANT", "SHARD", "BLOCKS", "GROUP", "WHY")
 	rows := []listed[*nodev1.QueueKey]{}
-	var truncated client.Cut
+	var truncated client.TruncatedGroups
 	var tombstones, waiting uint64
 	var paused []uint64
 	for _, group := range answer.GetGroups() {
@@ -187,7 +189,8 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		return cmp.Or(cmp.Compare(a.row.GetLevel(), b.row.GetLevel()), cmp.Compare(a.row.GetOldest(), b.row.GetOldest()))
 	})
 	for _, r := range rows {
-		queue.Row(r.row.GetLevel(), output.Age(r.now, r.row.GetOldest()), r.row.GetTenant(), r.row.GetShard(), output.Thousands(r.row.GetBlocks()), r.group, output.OneLine(r.row.GetReason()))
+		queue.Row(r.row.GetLevel(), output.Age(r.now, r.row.GetOldest()), r.row.GetTenant(), r.row.GetShard(), output.Thousands(r.row.GetBlocks()),
+			r.group, output.OneLine(r.row.GetReason()))
 	}
 	state := "running"
 	switch {
@@ -214,7 +217,7 @@ type listed[T any] struct {
 func writeCompactionJobs(w io.Writer, view compactionView, answer *adminv1.CompactionStatusResponse, limit uint) error {
 	table := output.NewGrid("LEVEL", "STATE", "AGE", "JOB", "SOURCES", "TOMBSTONES", "FAILURES", "LEASE ENDS", "GROUP", "WHY")
 	rows := []listed[*nodev1.JobInfo]{}
-	var truncated client.Cut
+	var truncated client.TruncatedGroups
 	var total uint64
 	for _, group := range answer.GetGroups() {
 		truncated.Note(group.GetGroupId(), group.GetStatus().GetTruncated())
@@ -312,10 +315,10 @@ type controlView struct {
 }
 
 func writeControl(std cli.Streams, c *client.Client, act nodev1.ControlCompactionRequest_Action, answer *adminv1.ControlCompactionResponse) error {
-	silent, views, table := client.NewSilence(), []controlView{}, output.NewGrid("GROUP", "RESULT")
+	silent, views, table := client.NewFailedGroups(), []controlView{}, output.NewGrid("GROUP", "RESULT")
 	for _, group := range answer.GetGroups() {
 		views = append(views, controlView{group.GetGroupId(), group.GetChanged(), group.GetError()})
-		if !silent.Heard(group.GetGroupId(), group.GetError()) {
+		if !silent.Record(group.GetGroupId(), group.GetError()) {
 			table.Row(group.GetGroupId(), "outcome unknown: "+output.OneLine(group.GetError()))
 		} else {
 			table.Row(group.GetGroupId(), outcome(act, group.GetChanged()))

@@ -81,10 +81,10 @@ func newTombstoneView(group uint64, info *nodev1.TombstoneInfo) tombstoneView {
 }
 
 func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTombstonesResponse, limit uint) error {
-	silent, views := client.NewSilence(), []tombstoneView{}
-	var truncated client.Cut
+	silent, views := client.NewFailedGroups(), []tombstoneView{}
+	var truncated client.TruncatedGroups
 	for _, group := range answer.GetGroups() {
-		silent.Heard(group.GetGroupId(), group.GetError())
+		silent.Record(group.GetGroupId(), group.GetError())
 		truncated.Note(group.GetGroupId(), group.GetList().GetTruncated())
 		for _, info := range group.GetList().GetTombstones() {
 			view := newTombstoneView(group.GetGroupId(), info)

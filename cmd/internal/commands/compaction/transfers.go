@@ -48,7 +48,7 @@ type transfersView struct {
 	Transfers uint64               `json:"transfers"`
 	Blocks    uint64               `json:"blocks"`
 	Groups    []groupTransfersView `json:"groups"`
-	silent    *client.Silence
+	silent    *client.FailedGroups
 }
 
 type groupTransfersView struct {
@@ -73,10 +73,10 @@ type outboxView struct {
 }
 
 func newTransfersView(answer *adminv1.TransferStatusResponse) transfersView {
-	view := transfersView{Now: output.Moment(answer.GetNow()), Groups: []groupTransfersView{}, silent: client.NewSilence()}
+	view := transfersView{Now: output.Moment(answer.GetNow()), Groups: []groupTransfersView{}, silent: client.NewFailedGroups()}
 	for _, group := range answer.GetGroups() {
 		status := group.GetStatus()
-		view.silent.Heard(group.GetGroupId(), group.GetError())
+		view.silent.Record(group.GetGroupId(), group.GetError())
 		view.Transfers += status.GetTransfers()
 		view.Blocks += status.GetBlocks()
 		g := groupTransfersView{
@@ -109,7 +109,7 @@ func groupText(id uint64) string {
 }
 
 func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferStatusResponse, limit uint) error {
-	var truncated client.Cut
+	var truncated client.TruncatedGroups
 	var oldest int64
 	groups := output.NewGrid("GROUP", "TRANSFERS", "BLOCKS", "OLDEST")
 	type row struct {
@@ -142,7 +142,8 @@ func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferSta
 		if view.silent.Err() != nil {
 			atLeast = "at least "
 		}
-		summary = fmt.Sprintf("%s%s with %s waiting, the oldest for %s", atLeast, output.Plural(view.Transfers, "transfer"), output.Plural(view.Blocks, "block"), output.Age(answer.GetNow(), oldest))
+		summary = fmt.Sprintf("%s%s with %s waiting, the oldest for %s", atLeast, output.Plural(view.Transfers, "transfer"),
+			output.Plural(view.Blocks, "block"), output.Age(answer.GetNow(), oldest))
 	}
 	if _, err := fmt.Fprintln(w, summary); err != nil {
 		return err

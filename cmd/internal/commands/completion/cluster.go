@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// completionPatience is short, because a user is waiting at the prompt.
-	completionPatience = time.Second
+	// completionTimeout is short, because a user is waiting at the prompt.
+	completionTimeout = time.Second
 	// If more than completionNamesMax names match, none is offered until the user types more letters.
 	completionNamesMax = 10_000
 )
@@ -50,7 +50,7 @@ func (c *completer) inCluster(placeholder, word string) []candidate {
 		return nil
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(c.ctx, completionPatience)
+	ctx, cancel := context.WithTimeout(c.ctx, completionTimeout)
 	defer cancel()
 	all := names(client, conn, ctx, word)
 	if len(all) > completionNamesMax {
@@ -98,7 +98,8 @@ func nodeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wor
 		ids = append(ids, candidate{id, strings.TrimSpace(node.GetApiAddress() + " " + node.GetZone())})
 		addresses = append(addresses, candidate{node.GetApiAddress(), strings.TrimSpace(id + " " + node.GetZone())})
 	}
-	if ids = beginning(ids, word); len(ids) > 0 {
+	ids = beginning(ids, word)
+	if len(ids) > 0 {
 		return shown(ids)
 	}
 	return shown(beginning(addresses, word))

@@ -81,14 +81,14 @@ func failureOf(err error) *diagnosis.Failure {
 // looks is how many times a transient condition must be seen before it is reported.
 const looks = 3
 
-// fleeting lists the findings that appear briefly with every leader or membership change.
-var fleeting = []string{"members-unknown", "no-leader"}
+// transientCodes lists the findings that appear briefly with every leader or membership change.
+var transientCodes = []string{"members-unknown", "no-leader"}
 
 // askSettled fetches the cluster's state, and retries a few times while the state has transient findings.
 func (d *doctor) askSettled() (cluster.State, error) {
 	for look := 1; ; look++ {
 		state, err := cluster.Ask(d.Context, d.Client, d.Conn)
-		passing := func(f *nodev1.Finding) bool { return slices.Contains(fleeting, f.GetCode()) }
+		passing := func(f *nodev1.Finding) bool { return slices.Contains(transientCodes, f.GetCode()) }
 		if err != nil || look == looks || !slices.ContainsFunc(state.GetFindings(), passing) {
 			return state, err
 		}

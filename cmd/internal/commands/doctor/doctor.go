@@ -129,7 +129,8 @@ func (v doctorView) verdict(strict bool) error {
 
 func writeDiagnosis(w io.Writer, view doctorView) error {
 	for _, f := range view.Findings {
-		if _, err := fmt.Fprintf(w, "%s: %s: %s\n", strings.ToUpper(f.Severity), output.Printable(output.OneLine(f.Subject)), output.Printable(output.OneLine(f.Code))); err != nil {
+		if _, err := fmt.Fprintf(w, "%s: %s: %s\n", strings.ToUpper(f.Severity), output.Printable(output.OneLine(f.Subject)),
+			output.Printable(output.OneLine(f.Code))); err != nil {
 			return err
 		}
 		for _, part := range []struct{ name, text string }{{"cause", f.Cause}, {"consequence", f.Consequence}, {"do", f.Command}} {

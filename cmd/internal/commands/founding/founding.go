@@ -60,7 +60,8 @@ func Command() cli.Command {
 				"`N` number of groups that share the streams, up to all of them; 0 is automatic: one stream replica for each node")
 			set.IntVar(&i.replicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are enough nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve")
-			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute, "`DURATION` how long to wait for all nodes to serve, and for each node to create its replicas")
+			set.DurationVar(&i.waitTimeout, "wait-timeout", 2*time.Minute,
+				"`DURATION` how long to wait for all nodes to serve, and for each node to create its replicas")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
 			set.StringVar(&i.restore, "restore", "", "`BACKUP` restore this backup into the cluster: PLACE/ID, or a PLACE for the newest backup there")
 			set.BoolVar(&i.unattended, "unattended", false, "succeed if there is a cluster already, and refuse a bucket that another cluster owns")
@@ -209,7 +210,7 @@ func (i *initialization) check(args []string) ([]string, error) {
 func (i *initialization) greetAll(ctx context.Context, out io.Writer, peers *peers) ([]greeted, error) {
 	nodes := make([]greeted, len(peers.all))
 	for at, peer := range peers.all {
-		err := i.persist(ctx, peer, "Hello", i.client.Timeout, func(ctx context.Context) (err error) {
+		err := i.retryCall(ctx, peer, "Hello", i.client.Timeout, func(ctx context.Context) (err error) {
 			nodes[at].hello, err = peer.node.Hello(ctx, &nodev1.HelloRequest{})
 			return err
 		})
@@ -259,13 +260,14 @@ func (i *initialization) found(ctx context.Context, out io.Writer, peers *peers,
 		first = "resuming the creation of"
 	}
 	if _, err := fmt.Fprintf(out, "\n%s cluster %s: %s, %s of %s\n", first, plan.clusterID,
-		output.Plural(uint64(len(m.GetNodes())), "node"), output.Plural(uint64(len(m.GetGroups())-1), "data group"), output.Plural(uint64(replicasOf(m)), "replica")); err != nil {
+		output.Plural(uint64(len(m.GetNodes())), "node"), output.Plural(uint64(len(m.GetGroups())-1), "data group"),
+		output.Plural(uint64(replicasOf(m)), "replica")); err != nil {
 		return err
 	}
 	for at, node := range plan.rest {
 		peer := peers.at(node.address)
 		// Found returns only after the node has created its replicas. That can take long with many groups or a busy disk.
-		err := i.persist(ctx, peer, "Found", i.waitTimeout, func(ctx context.Context) error {
+		err := i.retryCall(ctx, peer, "Found", i.waitTimeout, func(ctx context.Context) error {
 			_, err := peer.node.Found(ctx, &nodev1.FoundRequest{Map: m, NodeId: node.id(), NeedsFreeBucket: i.unattended && at == 0 && !plan.again})
 			if status.Code(err) != codes.FailedPrecondition {
 				return err
@@ -298,10 +300,10 @@ func replicasOf(m *clusterv1.RangeMap) int {
 	return len(groups[len(groups)-1].GetReplicas())
 }
 
-// persist retries an idempotent call while the node is unavailable, for up to the client's timeout. patience is the overall
+// retryCall retries an idempotent call while the node is unavailable, for up to the client's timeout. timeout is the overall
 // deadline, which also covers a slow response.
-func (i *initialization) persist(ctx context.Context, peer *peer, what string, patience time.Duration, call func(context.Context) error) error {
-	limited, cancel := context.WithTimeout(ctx, patience)
+func (i *initialization) retryCall(ctx context.Context, peer *peer, what string, timeout time.Duration, call func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reach, stop := context.WithTimeout(limited, i.client.Timeout)
 	defer stop()
@@ -314,7 +316,7 @@ func (i *initialization) persist(ctx context.Context, peer *peer, what string, p
 			return client.ErrInterrupted
 		}
 		if s := status.Convert(err); s.Code() != codes.Unavailable || i.pause(reach) != nil {
-			return &peerError{peer.address, what, s, patience}
+			return &peerError{peer.address, what, s, timeout}
 		}
 	}
 }

@@ -82,7 +82,7 @@ func (i *initialization) askPlace(ctx context.Context, template client.Client, p
 		return nil, err
 	}
 	defer there.close()
-	err = i.persist(ctx, there.all[0], "Hello", i.client.Timeout, func(ctx context.Context) error {
+	err = i.retryCall(ctx, there.all[0], "Hello", i.client.Timeout, func(ctx context.Context) error {
 		hello, err = there.all[0].node.Hello(ctx, &nodev1.HelloRequest{})
 		return err
 	})

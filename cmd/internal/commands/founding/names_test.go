@@ -42,7 +42,8 @@ func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 				t.Skip("the port is taken at another address: ", err)
 			}
 		}
-		node := &routertest.WaitingNode{Says: &nodev1.HelloResponse{Node: &clusterv1.Node{NodeId: fmt.Sprint("n", n), ApiAddress: fmt.Sprintf("node-%d:1", n), RaftAddress: "r"}}}
+		node := &routertest.WaitingNode{Says: &nodev1.HelloResponse{Node: &clusterv1.Node{NodeId: fmt.Sprint("n", n),
+			ApiAddress: fmt.Sprintf("node-%d:1", n), RaftAddress: "r"}}}
 		nodes = append(nodes, node)
 		server := grpc.NewServer(grpc.ForceServerCodecV2(wirecodec.Codec{}))
 		nodev1.RegisterNodeServiceServer(server, node)
@@ -74,7 +75,7 @@ func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 	for name, want := range map[string]string{
 		"all.test":    "name each: skerry init -nodes node-0:1,node-1:1,node-2:1; nothing was changed",
 		"silent.test": fmt.Sprintf("none answers at 127.0.0.4:%d: repeat this command when all do", port),
-		"two.test":    "leads to 2 nodes, node-0:1 and node-1:1: a cluster was created with 1, 3 or 5 nodes",
+		"two.test":    "leads to 2 nodes, node-0:1 and node-1:1: a cluster is created with 1, 3 or 5 nodes",
 		"dual.test":   "", "twice.test": "", "127.0.0.1": "", "none.test": "",
 	} {
 		got := init(fmt.Sprintf("%s:%d", name, port))
@@ -116,7 +117,8 @@ func TestLayoutSpreads(t *testing.T) {
 		replicas    int
 		zonesOfEach int
 	}{
-		{"abc", 3, 3, 3}, {"aaa", 3, 3, 1}, {"abcde", 3, 3, 3}, {"aabbc", 3, 3, 3}, {"aaabb", 3, 3, 2}, {"abcde", 5, 5, 5}, {"a", 3, 1, 1}, {"abc", 1, 1, 1}, {"abc", 5, 3, 3},
+		{"abc", 3, 3, 3}, {"aaa", 3, 3, 1}, {"abcde", 3, 3, 3}, {"aabbc", 3, 3, 3}, {"aaabb", 3, 3, 2}, {"abcde", 5, 5, 5}, {"a", 3, 1, 1},
+		{"abc", 1, 1, 1}, {"abc", 5, 3, 3},
 	} {
 		const groups = 20
 		var nodes []*clusterv1.Node
@@ -127,7 +129,8 @@ func TestLayoutSpreads(t *testing.T) {
 		for _, node := range nodes {
 			zoneOf[node.GetNodeId()] = node.GetZone()
 		}
-		m, err := layoutCluster(clusterv1.InitialLayout{ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:], Groups: groups, StreamGroups: 1, CreatedAt: 1}, test.factor)
+		m, err := layoutCluster(clusterv1.InitialLayout{ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:], Groups: groups,
+			StreamGroups: 1, CreatedAt: 1}, test.factor)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,7 +172,7 @@ func TestInitIsInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	i := &initialization{pause: func(context.Context) error { cancel(); return context.Canceled }}
 	i.client.Timeout = 1 << 40
-	err := i.persist(ctx, &peer{address: "a:1"}, "Hello", time.Hour, func(context.Context) error { cancel(); return status.Error(codes.Unavailable, "") })
+	err := i.retryCall(ctx, &peer{address: "a:1"}, "Hello", time.Hour, func(context.Context) error { cancel(); return status.Error(codes.Unavailable, "") })
 	if !errors.Is(err, client.ErrInterrupted) {
 		t.Error(err)
 	}

@@ -88,7 +88,8 @@ func (i *initialization) awaitReady(ctx context.Context, out io.Writer, peers *p
 				if ctx.Err() != nil {
 					return client.ErrInterrupted
 				}
-				return &cli.PendingError{Text: fmt.Sprintf("the cluster was created, but %s does not serve after %s: see /readyz of its -http.address, and its log", peer.address, i.waitTimeout)}
+				return &cli.PendingError{Text: fmt.Sprintf("the cluster was created, but %s does not serve after %s: "+
+					"see /readyz of its -http.address, and its log", peer.address, i.waitTimeout)}
 			}
 		}
 		if _, err := fmt.Fprintf(out, "%s serves\n", peer.address); err != nil {
@@ -102,7 +103,7 @@ func (i *initialization) awaitReady(ctx context.Context, out io.Writer, peers *p
 type peerError struct {
 	address, what string
 	status        *status.Status
-	patience      time.Duration // the timeout of the call, including retries
+	timeout       time.Duration // the timeout of the call, including retries
 }
 
 func (e *peerError) Error() string {
@@ -117,9 +118,10 @@ func (e *peerError) Error() string {
 	case referred:
 		return fmt.Sprintf("%s: %s", e.address, failed.Error())
 	case e.what != "Hello" && e.status.Code() == codes.DeadlineExceeded:
-		return fmt.Sprintf("%s is reachable, but has not responded to %s within %s: it is busy, see its log", e.address, e.what, e.patience)
+		return fmt.Sprintf("%s is reachable, but has not responded to %s within %s: it is busy, see its log", e.address, e.what, e.timeout)
 	case e.status.Code() == codes.Unavailable && failed.Unreachable(), e.status.Code() == codes.DeadlineExceeded:
-		return fmt.Sprintf("no node answers at %s (%s): start it with skerry node -node.address, or correct the address", e.address, strings.TrimSuffix(netfault.Plain(e.status.Message()), "."))
+		return fmt.Sprintf("no node answers at %s (%s): start it with skerry node -node.address, or correct the address", e.address,
+			strings.TrimSuffix(netfault.Plain(e.status.Message()), "."))
 	case e.status.Code() == codes.Unimplemented:
 		return fmt.Sprintf("%s does not serve the node API: give the -node.address of a node, not its -grpc.address, nor a router", e.address)
 	}

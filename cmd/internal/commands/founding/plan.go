@@ -58,7 +58,8 @@ func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.Ran
 	cluster := members[0].hello.GetClusterId()
 	for _, node := range members[1:] {
 		if other := node.hello.GetClusterId(); other != cluster {
-			return founding{}, fmt.Errorf("the nodes belong to different clusters, nothing was changed: %s to %s, %s to %s", members[0].address, cluster, node.address, other)
+			return founding{}, fmt.Errorf("the nodes belong to different clusters, nothing was changed: %s to %s, %s to %s", members[0].address,
+				cluster, node.address, other)
 		}
 	}
 	layout := begun(members)
@@ -96,12 +97,14 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		}
 		for _, n := range known {
 			if n.GetApiAddress() == node.hello.GetNode().GetApiAddress() && node.hello.GetClusterId() == "" {
-				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s there: its data folder was lost or replaced; start it on the right one, or let it join as a new node with -join",
+				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s there: its data folder was lost or replaced; "+
+					"start it on the right one, or let it join as a new node with -join",
 					node.address, node.id(), cluster, what, n.GetNodeId())
 			}
 		}
 		if node.hello.GetClusterId() == "" {
-			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that one with -join instead, so that it joins automatically", cluster, node.address, what)
+			return fmt.Errorf("cluster %s exists, and %s is not one of the nodes it %s: start that one with -join instead, "+
+				"so that it joins automatically", cluster, node.address, what)
 		}
 		return fmt.Errorf("cluster %s exists, and %s joined it later: there is nothing to create", cluster, node.address)
 	}
@@ -115,7 +118,8 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("cluster %s exists and %s more nodes than were given: %s; name exactly its nodes to complete its creation", cluster, what, strings.Join(missing, ", "))
+		return fmt.Errorf("cluster %s exists and %s more nodes than were given: %s; name exactly its nodes to complete its creation", cluster, what,
+			strings.Join(missing, ", "))
 	}
 	if layout == nil && len(rest) > 0 {
 		return fmt.Errorf("cluster %s exists: start %s with -join instead, so that it joins automatically", cluster, rest[0].address)
@@ -153,20 +157,25 @@ func checkNodes(nodes []greeted) error {
 			return fmt.Errorf("%s did not report its id and addresses: it cannot be a node of this release", node.address)
 		}
 		if !record.WorksWith(clusterv1.FirstFormat) {
-			return fmt.Errorf("%s runs release %s, which does not work with a new cluster of this one: install the same release everywhere", node.address, record.GetVersion())
+			return fmt.Errorf("%s runs release %s, which does not work with a new cluster of this one: install the same release everywhere",
+				node.address, record.GetVersion())
 		}
 		if before, twice := ids[record.GetNodeId()]; twice {
-			return fmt.Errorf("%s and %s are the same node %s: each node needs a data folder of its own, none copied from another", before, node.address, record.GetNodeId())
+			return fmt.Errorf("%s and %s are the same node %s: each node needs a data folder of its own, none copied from another", before,
+				node.address, record.GetNodeId())
 		}
 		if before, twice := rafts[record.GetRaftAddress()]; twice {
-			return fmt.Errorf("%s and %s both advertise the Raft address %s: start each with a -raft.address of its own that the others can dial", before, node.address, record.GetRaftAddress())
+			return fmt.Errorf("%s and %s both advertise the Raft address %s: start each with a -raft.address of its own that the others can dial",
+				before, node.address, record.GetRaftAddress())
 		}
 		if before, twice := apis[record.GetApiAddress()]; twice {
-			return fmt.Errorf("%s and %s both advertise the address %s: start each with a -node.address of its own that the others can dial", before, node.address, record.GetApiAddress())
+			return fmt.Errorf("%s and %s both advertise the address %s: start each with a -node.address of its own that the others can dial", before,
+				node.address, record.GetApiAddress())
 		}
 		ids[record.GetNodeId()], rafts[record.GetRaftAddress()], apis[record.GetApiAddress()] = node.address, node.address, node.address
 		if len(nodes) > 1 && !config.OnLoopback(node.address) && (config.OnLoopback(record.GetApiAddress()) || config.OnLoopback(record.GetRaftAddress())) {
-			return fmt.Errorf("%s advertises %s and %s, but other machines cannot dial a loopback address: start it with -node.address and -raft.address that the others can dial", node.address, record.GetApiAddress(), record.GetRaftAddress())
+			return fmt.Errorf("%s advertises %s and %s, but other machines cannot dial a loopback address: "+
+				"start it with -node.address and -raft.address that the others can dial", node.address, record.GetApiAddress(), record.GetRaftAddress())
 		}
 	}
 	return nil

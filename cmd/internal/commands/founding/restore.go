@@ -62,7 +62,8 @@ func (i *initialization) checkRestore(plan founding) error {
 	case r == nil:
 		return fmt.Errorf("these nodes are cluster %s, and a backup is restored only into a new one: start nodes with empty data directories", plan.clusterID)
 	default:
-		return fmt.Errorf("cluster %s was created for another backup: resume with -restore %s/%s, or start nodes with empty data directories", plan.clusterID, r.GetPlace(), r.GetBackupId())
+		return fmt.Errorf("cluster %s was created for another backup: resume with -restore %s/%s, or start nodes with empty data directories",
+			plan.clusterID, r.GetPlace(), r.GetBackupId())
 	}
 }
 

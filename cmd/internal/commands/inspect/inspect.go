@@ -27,7 +27,8 @@ func Commands() []cli.Command {
 		{Name: "inspect tree", Summary: "show the buckets of a stopped node's store with their sizes", Detail: inspectDetail, Setup: setUpInspectTree},
 		{Name: "inspect scan", Summary: "show the rows of a bucket of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectScan},
 		{Name: "inspect get", Args: "KEY", Summary: "show one row of a stopped node's store", Detail: inspectDetail, Setup: setUpInspectGet},
-		{Name: "inspect hash", Summary: "show a checksum of each group in a stopped node's store, for comparing replicas", Detail: inspectDetail, Setup: setUpInspectHash},
+		{Name: "inspect hash", Summary: "show a checksum of each group in a stopped node's store, for comparing replicas", Detail: inspectDetail,
+			Setup: setUpInspectHash},
 		{Name: "inspect check", Summary: "verify the store and the Raft log of a stopped node", Detail: inspectDetail, Setup: setUpInspectCheck},
 	}
 }

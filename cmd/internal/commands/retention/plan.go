@@ -78,10 +78,10 @@ func verdictViews(verdicts []*nodev1.RetentionVerdict) []verdictView {
 }
 
 func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanRetentionResponse, limit uint) error {
-	silent, views := client.NewSilence(), []retentionView{}
+	silent, views := client.NewFailedGroups(), []retentionView{}
 	for _, group := range answer.GetGroups() {
 		plan := group.GetPlan()
-		silent.Heard(group.GetGroupId(), group.GetError())
+		silent.Record(group.GetGroupId(), group.GetError())
 		views = append(views, retentionView{
 			group.GetGroupId(), group.GetError(), output.Moment(plan.GetNow()), verdictViews(plan.GetRemove()), verdictViews(plan.GetKeep()),
 			plan.GetTruncated(), plan.GetStopped(), questionViews(plan.GetQuestions()),
@@ -93,8 +93,8 @@ func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanReten
 	return client.Show(std, c, document, func(w io.Writer) error { return writeRetentionTables(w, answer, silent, limit) }, silent.Err())
 }
 
-func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, silent *client.Silence, limit uint) error {
-	var truncated client.Cut
+func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, silent *client.FailedGroups, limit uint) error {
+	var truncated client.TruncatedGroups
 	var blocks, bytes uint64
 	removed, kept := []groupVerdict{}, []groupVerdict{}
 	stops := output.NewGrid("GROUP", "WHY")
@@ -116,7 +116,8 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	if len(truncated) > 0 || silent.Err() != nil {
 		atLeast = "at least "
 	}
-	_, err := fmt.Fprintf(w, "would remove %s%s with %s, %s\n", atLeast, output.Plural(uint64(len(removed)), "shard"), output.Plural(blocks, "block"), output.Size(bytes))
+	_, err := fmt.Fprintf(w, "would remove %s%s with %s, %s\n", atLeast, output.Plural(uint64(len(removed)), "shard"),
+		output.Plural(blocks, "block"), output.Size(bytes))
 	if err != nil {
 		return err
 	}
@@ -124,7 +125,8 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	for _, group := range answer.GetGroups() {
 		asked = append(asked, group.GetPlan().GetQuestions()...)
 	}
-	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, output.Titled("would be removed, oldest first", verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why sweeps end", stops),
+	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, output.Titled("would be removed, oldest first",
+		verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why sweeps end", stops),
 		func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
 }
 
@@ -217,13 +219,14 @@ type approvalView struct {
 }
 
 func writeApproval(std cli.Streams, c *client.Client, answer *adminv1.ApproveRetentionResponse, dry bool) error {
-	silent, views, table := client.NewSilence(), []approvalView{}, output.NewGrid("GROUP", "SHARDS", "BLOCKS", "SIZE", "TENANTS")
+	silent, views, table := client.NewFailedGroups(), []approvalView{}, output.NewGrid("GROUP", "SHARDS", "BLOCKS", "SIZE", "TENANTS")
 	for _, group := range answer.GetGroups() {
 		approved := group.GetOutcome().GetApproved()
-		silent.Heard(group.GetGroupId(), group.GetError())
+		silent.Record(group.GetGroupId(), group.GetError())
 		views = append(views, approvalView{group.GetGroupId(), group.GetError(), append([]questionView{}, questionViews(approved)...)})
 		for _, q := range approved {
-			table.Row(group.GetGroupId(), output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()), output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()))
+			table.Row(group.GetGroupId(), output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()), output.Size(q.GetObjectBytes()),
+				tenantsText(q.GetTenants(), q.GetTenantCount()))
 		}
 	}
 	title := "approved"

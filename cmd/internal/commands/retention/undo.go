@@ -63,9 +63,9 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 
 // writeUndone reports how many removed shards keep their objects. incomplete is the error for groups that did not respond.
 func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (incomplete, err error) {
-	silent, kept, late := client.NewSilence(), uint64(0), uint64(0)
+	silent, kept, late := client.NewFailedGroups(), uint64(0), uint64(0)
 	for _, group := range answer.GetGroups() {
-		silent.Heard(group.GetGroupId(), group.GetError())
+		silent.Record(group.GetGroupId(), group.GetError())
 		kept += group.GetOutcome().GetIndexShards()
 		late += group.GetOutcome().GetLate()
 	}
@@ -77,7 +77,8 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) (
 		return nil, err
 	}
 	if late > 0 {
-		if _, err := fmt.Fprintf(w, "too late for %s: their objects will be deleted together with earlier removals\n", output.Plural(late, "removed shard")); err != nil {
+		if _, err := fmt.Fprintf(w, "too late for %s: their objects will be deleted together with earlier removals\n",
+			output.Plural(late, "removed shard")); err != nil {
 			return nil, err
 		}
 	}
