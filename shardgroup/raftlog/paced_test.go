@@ -64,7 +64,7 @@ func TestFailingFlushesArePaced(t *testing.T) {
 	if n := lines.Len(); n == 0 || n > 2*tries {
 		t.Errorf("%d lines logged", n)
 	}
-	// More than fits in memory: it must have been written out.
+	// Save more than the memtables can hold, which works only if flushes succeed again.
 	for index := range uint64(8) {
 		save(4 + index)
 	}
